@@ -20,15 +20,15 @@
 //!    ([`dispatch::evaluate`]): as a query on one replica, after which their
 //!    keys are claimed, their constraints are checked, and their rows are kept
 //!    in the transaction until COMMIT.
-//! 5. The sequencer ([`dispatch::write`]) combines waiting transactions into
+//! 5. The sequencer ([`leader::sequencer`]) combines waiting transactions into
 //!    one entry and proposes it to the [`log`], with one fsync for the batch.
 //! 6. When the entry is committed, the deliverer of each replica
-//!    ([`replica::deliver`]) sends it to the replica's [`endpoint`]. The
+//!    ([`leader::replica::deliver`]) sends it to the replica's [`endpoint`]. The
 //!    endpoint applies it through its [`engine`], in one database transaction
 //!    together with the applied index, the chain and the outcomes. It has
 //!    usually *prepared* the entry while the log was writing it, and then only
 //!    commits.
-//! 7. [`replica::tally`] compares the results of the replicas. When all
+//! 7. [`leader::replica::tally`] compares the results of the replicas. When all
 //!    replicas in sync have applied the entry with the same result, the claims
 //!    are released and the client receives its answer.
 //!
@@ -44,9 +44,9 @@
 //! Files within a layer must not import each other in a circle, except for
 //! those listed in `tidy/circles.rs`:
 //!
-//! `cli → sandbox → node → rest → frontend → session → dispatch → system →
-//! replica → log → endpoint → engine → plan → auth → peer → catalog → types → limits →
-//! error → tls, metrics, runtime`
+//! `cli → sandbox → node → rest → frontend → session → dispatch → leader →
+//! host → log → endpoint → system → engine → plan → auth → peer → catalog → types →
+//! limits → error → tls, metrics, runtime`
 //!
 //! The following always holds:
 //!
@@ -117,13 +117,14 @@ pub mod endpoint;
 pub mod engine;
 pub mod error;
 pub mod frontend;
+pub mod host;
+pub mod leader;
 pub mod limits;
 pub mod log;
 pub mod metrics;
 pub mod node;
 pub mod peer;
 pub mod plan;
-pub mod replica;
 pub mod rest;
 pub mod runtime;
 pub mod sandbox;

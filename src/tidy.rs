@@ -5,9 +5,9 @@ mod circles;
 use std::path::{Path, PathBuf};
 
 /// The layers from left to right: a module may name those right of it only.
-const LAYERS: [&str; 24] = [
-    "cli", "sandbox", "node", "rest", "frontend", "session", "dispatch", "system", "replica",
-    "log", "endpoint", "engine", "plan", "auth", "peer", "catalog", "config", "types", "limits",
+const LAYERS: [&str; 25] = [
+    "cli", "sandbox", "node", "rest", "frontend", "session", "dispatch", "leader", "host", "log",
+    "endpoint", "system", "engine", "plan", "auth", "peer", "catalog", "config", "types", "limits",
     "error", "tls", "metrics", "runtime", "tidy",
 ];
 

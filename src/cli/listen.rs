@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::dispatch::cluster::TRANSACTION_BYTES;
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::pg::RESERVED_SESSIONS;
+use crate::leader::cluster::TRANSACTION_BYTES;
 use crate::node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
 
 #[derive(Args)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Dispatch;
 use crate::catalog::ReplicaState;
 use crate::error::Result;
-use crate::replica::floor::{AWAY_BYTES_MAX, Reach};
+use crate::leader::replica::floor::{AWAY_BYTES_MAX, Reach};
 use crate::types::id::Index;
 
 /// The interval between checks of the log's length.

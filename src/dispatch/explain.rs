@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::chosen::Chosen;
-use super::cluster::DataCluster;
 use super::read;
-use super::refused::Refused;
 use super::run::{Call, RunResult};
-use super::transaction::OpenTransaction;
 use super::{Dispatch, point};
 use crate::error::{Error, Result};
+use crate::leader::chosen::Chosen;
+use crate::leader::cluster::DataCluster;
+use crate::leader::refused::Refused;
+use crate::leader::transaction::OpenTransaction;
 use crate::plan::Plan;
 use crate::plan::evaluation;
 use crate::plan::query::Query;

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use super::cluster::DataCluster;
 use super::{Dispatch, NodeParts};
 use crate::catalog::Place;
-use crate::replica::lease::Leadership;
+use crate::leader::cluster::DataCluster;
+use crate::leader::replica::lease::Leadership;
 use crate::types::id::ClusterId;
 
 impl Dispatch {

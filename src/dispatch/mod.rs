@@ -6,23 +6,13 @@
 //!   beside it; `admin`, `repair` and `compact` are for administration;
 //! - [`point`] and [`evaluate`] are the two ways to write: by full primary key,
 //!   or by a query that finds the rows;
-//! - [`transaction`] is an open transaction, [`written`] the rows that it has
-//!   written, and `submit` passes them to the sequencer; [`read`] queries
-//!   replicas;
-//! - [`cluster`] is the leader's state of a data cluster, [`mod@write`] its
-//!   sequencer;
-//! - `following` is what a node offers that does not lead: reads;
-//! - `order`, `pieces`, [`deferral`], `conversion`, [`rules`], [`claim`],
-//!   [`sequence`], [`chosen`] and [`refused`] use none of the above.
+//! - [`read`] queries replicas;
+//! - `following` is what a node offers that does not lead: reads.
+//!
+//! What outlasts a statement is in [`crate::leader`].
 
 pub mod admin;
-pub mod chosen;
-pub mod claim;
-pub mod cluster;
 mod compact;
-mod conversion;
-pub mod deferral;
-mod entry_size;
 pub mod evaluate;
 mod explain;
 mod following;
@@ -30,22 +20,13 @@ mod handover;
 pub mod joining;
 pub mod members;
 mod nodes;
-mod order;
-mod pieces;
 pub mod point;
 pub mod presence;
 pub mod read;
-pub mod refused;
 mod relations;
 mod repair;
-pub mod rules;
 mod run;
-pub mod sequence;
 pub mod serving;
-mod submit;
-pub mod transaction;
-pub mod write;
-pub mod written;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -58,19 +39,19 @@ use crate::endpoint::Endpoint;
 use crate::endpoint::line::Line;
 use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
+use crate::host::Host;
+use crate::leader::cluster::{DataCluster, Space, TransactionIds};
+use crate::leader::refused::{ambiguous, no_access};
+use crate::leader::replica::Replicas;
+use crate::leader::replica::lease::Leadership;
 use crate::limits::NodeLimits;
 use crate::log::Log;
 use crate::log::command::Command;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
-use crate::replica::Replicas;
-use crate::replica::host::Host;
-use crate::replica::lease::Leadership;
 use crate::runtime::{Runtime, TaskSet};
 use crate::system::System;
 use crate::types::id::{ClusterId, NodeId, ReplicaId};
-use cluster::{DataCluster, Space, TransactionIds};
-use refused::{ambiguous, no_access};
 pub use run::{Call, RunResult};
 
 /// The maximum time for ending tasks at the end of a term.

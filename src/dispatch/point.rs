@@ -8,16 +8,16 @@
 
 use std::sync::Arc;
 
-use super::claim::{ClaimKey, Contended, Held, Mode};
-use super::cluster::DataCluster;
 use super::evaluate::{Done, Relations, row_of_values};
-use super::order::{Content, Order};
-use super::refused::Refused;
-use super::rules::Rules;
-use super::submit::submit;
-use super::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::catalog::schema::Schema;
 use crate::error::Result;
+use crate::leader::claim::{ClaimKey, Contended, Held, Mode};
+use crate::leader::cluster::DataCluster;
+use crate::leader::order::{Content, Order};
+use crate::leader::refused::Refused;
+use crate::leader::submit::submit;
+use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
+use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::deparse;
 use crate::plan::evaluate::{evaluate, is_evaluable};

@@ -16,18 +16,20 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::chosen::Chosen;
-use super::cluster::DataCluster;
-use super::refused::{Refused, cancelled};
 use crate::catalog::Cluster;
 use crate::catalog::schema::Schema;
 use crate::endpoint::{Level, Overlay, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId};
 use crate::engine::sqlite::dialect::tables;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::chosen::Chosen;
+use crate::leader::cluster::DataCluster;
+use crate::leader::refused::{Refused, cancelled};
+use crate::leader::replica::{Member, Replicas};
+use crate::leader::transaction::{HeldSnapshot, OpenTransaction};
 use crate::limits::Limits;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
-use crate::replica::{Member, Replicas};
+use crate::plan::statement::Isolation;
 use crate::runtime::Instant;
 use crate::types::id::{Index, SchemaVersion, TableId, UserId};
 use crate::types::{Row, Value, row_bytes};
@@ -66,14 +68,6 @@ impl Question {
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)
     }
-}
-
-/// A snapshot that a transaction holds open on a replica.
-#[derive(Clone)]
-pub struct HeldSnapshot {
-    pub member: Arc<Member>,
-    pub id: SnapshotId,
-    pub index: Index,
 }
 
 /// Runs a query on the first replica that can answer it.
@@ -358,6 +352,26 @@ impl Drop for Busy<'_> {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// Returns the snapshot that all statements of a transaction read. The first statement
+/// opens it with the schema that it was planned against. Returns `None` under READ
+/// COMMITTED.
+pub async fn snapshot_of(
+    transaction: &mut OpenTransaction,
+    planned: &Arc<Schema>,
+) -> Result<Option<HeldSnapshot>, Refused> {
+    if transaction.isolation == Isolation::ReadCommitted {
+        return Ok(None);
+    }
+    if transaction.snapshot_index().is_none() {
+        let (cluster, chosen, user) = (&transaction.cluster, transaction.replica, transaction.user);
+        let watch = cluster.claims.watch_from(cluster.replicas.stable());
+        let schema = transaction.stored_schema(planned).clone();
+        let held = hold_snapshot(cluster, chosen, Level::Strong, schema.version, user).await?;
+        transaction.keep_snapshot(held, schema, watch);
+    }
+    Ok(transaction.snapshot())
 }
 
 /// Opens a snapshot on the chosen replica, or else on the least busy one that can do so

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Dispatch;
-use super::cluster::DataCluster;
-use super::refused::Refused;
 use super::run::{Call, RunResult};
 use crate::catalog::{Cluster, Replica};
 use crate::endpoint::RowStream;
 use crate::error::Result;
+use crate::leader::cluster::DataCluster;
+use crate::leader::refused::Refused;
 use crate::plan::query::Query;
 use crate::plan::statement::Statement;
 use crate::plan::{Derived, Plan};

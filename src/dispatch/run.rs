@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatch;
-use super::chosen::Chosen;
-use super::cluster::DataCluster;
 use super::evaluate::{Done, Evaluator, Writing};
 use super::point;
 use super::read::{self, Question};
-use super::refused::Refused;
-use super::sequence::OwnSequences;
-use super::transaction::{OpenTransaction, WaitLimits};
 use crate::catalog::User;
 use crate::catalog::schema::Schema;
 use crate::endpoint::{Level, RowStream};
 use crate::error::{Error, Result, SqlState};
+use crate::leader::chosen::Chosen;
+use crate::leader::cluster::DataCluster;
+use crate::leader::refused::Refused;
+use crate::leader::sequence::OwnSequences;
+use crate::leader::transaction::{OpenTransaction, WaitLimits};
 use crate::plan::Plan;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
@@ -148,7 +148,7 @@ impl Dispatch {
             evaluator.load_converted_tables(&call.plan.tables).await?;
         }
         transaction.note_reads(call.plan.tables_read());
-        let snapshot = transaction.snapshot(&call.schema).await?;
+        let snapshot = read::snapshot_of(transaction, &call.schema).await?;
         let mut question = question(cluster, call, shared).await?;
         question.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
         question.overlay = transaction.written.overlay()?;

@@ -7,6 +7,7 @@
 
 pub mod bind;
 pub mod coerce;
+pub mod constraints;
 pub mod context;
 pub mod deparse;
 pub mod evaluate;
@@ -24,7 +25,6 @@ pub mod query;
 pub mod reads;
 pub mod statement;
 pub mod syntax;
-pub mod violation;
 pub mod visit;
 
 use std::collections::BTreeSet;

@@ -7,10 +7,10 @@ use super::parsed::ParsedSettings;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
 use crate::catalog::schema::Schema;
-use crate::dispatch::deferral::Deferral;
-use crate::dispatch::sequence::OwnSequences;
-use crate::dispatch::transaction::OpenTransaction;
 use crate::error::Error;
+use crate::leader::deferral::Deferral;
+use crate::leader::sequence::OwnSequences;
+use crate::leader::transaction::OpenTransaction;
 use crate::plan::statement::{Isolation, TransactionModes};
 use crate::types::id::ObjectId;
 

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::dispatch::refused::cancelled;
 use crate::error::Result;
+use crate::leader::refused::cancelled;
 
 /// Cancels the statement that a session is running or about to run, even while
 /// it is being planned.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::Session;
 use super::reply::Reply;
-use crate::dispatch::deferral::Pending;
 use crate::dispatch::evaluate::Evaluator;
 use crate::dispatch::evaluate::copy::Copying;
-use crate::dispatch::refused::Refused;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::deferral::Pending;
+use crate::leader::refused::Refused;
 use crate::plan::statement::{Copy, CopyDirection, Statement};
 use crate::types::Row;
 

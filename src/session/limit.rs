@@ -8,9 +8,9 @@ use tokio::sync::mpsc;
 
 use super::Session;
 use super::reply::Reply;
-use crate::dispatch::refused::cancelled;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::cancelled;
 use crate::plan::Plan;
 use crate::runtime::Instant;
 use crate::types::{Row, Value};

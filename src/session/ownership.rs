@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Session;
 use super::reply::{Reply, done};
 use crate::catalog::{Catalog, Cluster};
-use crate::dispatch::refused::ambiguous;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::ambiguous;
 use crate::plan::function::names;
 use crate::types::id::{ClusterId, UserId};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::variables::SessionVariables;
-use crate::dispatch::chosen::Chosen;
+use crate::leader::chosen::Chosen;
 use crate::plan::statement::Isolation;
 
 #[derive(Clone, Debug)]

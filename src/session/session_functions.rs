@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::Session;
 use super::reply::{Reply, Tag};
-use crate::dispatch::refused::cancelled;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::cancelled;
 use crate::plan::evaluate::{evaluate, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{Body, Query};

@@ -5,9 +5,9 @@ use super::block::{Kind, Outside, Savepoint};
 use super::reply::{Reply, done};
 use super::value::{boolean, on_or_off};
 use super::variables::SessionVariables;
-use crate::dispatch::refused::Refused;
-use crate::dispatch::transaction::OpenTransaction;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::leader::transaction::OpenTransaction;
 use crate::plan::statement::{Isolation, Statement, TransactionModes, TransactionStatement};
 
 impl Session {

@@ -7,8 +7,8 @@ use super::reply::{Reply, done};
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
 use crate::catalog::{ScramVerifier, User, UserKind};
 use crate::dispatch::Dispatch;
-use crate::dispatch::refused::no_access;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::no_access;
 use crate::plan::statement::NewPassword;
 use crate::types::id::UserId;
 

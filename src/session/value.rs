@@ -2,8 +2,8 @@
 
 use super::definition::{Definition, Kind};
 use super::quantity::InvalidValue;
-use crate::dispatch::chosen::Chosen;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::chosen::Chosen;
 use crate::plan::function::string::quote_identifier;
 use crate::types::datetime::zone;
 use crate::types::interval::Interval;

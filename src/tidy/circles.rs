@@ -40,7 +40,7 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("plan/bind.rs", "plan/bind/call.rs"),
             ("plan/bind.rs", "plan/bind/composite.rs"),
             ("plan/bind.rs", "plan/bind/compound.rs"),
-            ("replica/mod.rs", "replica/lease.rs"),
+            ("leader/replica/mod.rs", "leader/replica/lease.rs"),
             ("runtime/mod.rs", "runtime/simulated.rs"),
             ("system/mod.rs", "system/filled.rs"),
             ("system/mod.rs", "system/relation.rs"),

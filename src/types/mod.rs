@@ -3,6 +3,7 @@
 pub mod array;
 pub mod binary;
 pub mod cast;
+pub mod claim;
 pub mod compare;
 pub mod datetime;
 pub mod difference;

@@ -10,8 +10,8 @@
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::snapshot::StatementSnapshot;
 use super::writing::Writing;
-use crate::dispatch::rules::Rules;
 use crate::error::{Error, Result};
+use crate::plan::constraints::Rules;
 use crate::plan::statement::Compound;
 use crate::types::Row;
 

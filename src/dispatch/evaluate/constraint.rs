@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
-use crate::dispatch::claim::Mode;
-use crate::dispatch::rules::{Rules, UniqueKey, same_keys};
-use crate::dispatch::transaction::ReadState;
 use crate::error::{Error, SqlState};
+use crate::leader::claim::Mode;
+use crate::leader::transaction::ReadState;
+use crate::plan::constraints::{Rules, UniqueKey, same_keys};
 use crate::types::Row;
 
 /// The maximum depth of nested foreign-key actions.

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
-use crate::dispatch::claim::Mode;
-use crate::dispatch::deferral::{Deferred, End, ForeignCheck, UniqueCheck};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::rules::{Reference, Rules, UniqueKey};
-use crate::dispatch::transaction::{ReadState, concurrent_update};
 use crate::error::{Error, Result};
+use crate::leader::claim::Mode;
+use crate::leader::deferral::{Deferred, End, ForeignCheck, UniqueCheck};
+use crate::leader::refused::Refused;
+use crate::leader::transaction::{ReadState, concurrent_update};
+use crate::plan::constraints::{Reference, Rules, UniqueKey};
 use crate::types::Value;
 use crate::types::id::ObjectId;
 

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::snapshot::StatementSnapshot;
 use crate::catalog::schema::{Schema, Table};
-use crate::dispatch::claim::{ClaimKey, Contended, Mode};
-use crate::dispatch::deferral::Pending;
 use crate::dispatch::read::{self, Question};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::rules::Rules;
-use crate::dispatch::transaction::{Claim, OpenTransaction, ReadState, WaitLimits};
 use crate::endpoint::Level;
 use crate::error::{Error, Result};
+use crate::leader::claim::{ClaimKey, Contended, Mode};
+use crate::leader::deferral::Pending;
+use crate::leader::refused::Refused;
+use crate::leader::transaction::{Claim, OpenTransaction, ReadState, WaitLimits};
 use crate::limits::Limits;
+use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
 use crate::types::id::{Index, TableId};
@@ -154,7 +154,7 @@ impl Evaluator<'_> {
     /// Creates a question that reads the transaction's snapshot and the rows
     /// that it has written.
     pub async fn question(&mut self, query: Arc<Query>) -> Result<Question, Refused> {
-        let snapshot = self.transaction.snapshot(&self.schema).await?;
+        let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
         let schema = self.transaction.read_version(&self.schema, &self.tables)?;
         let (level, snapshot, overlay) = match &self.snapshot {
             Some(snapshot) => {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use super::evaluator::Evaluator;
 use super::queries::{CHILD, PARENT, count_of_rows};
 use crate::catalog::schema::Table;
-use crate::dispatch::refused::Refused;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::plan::constraints::violation;
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve;
 use crate::plan::query::{From, JoinKind, RelationId};
 use crate::plan::statement::SchemaCheck;
-use crate::plan::violation;
 use crate::types::id::TableId;
 use crate::types::{Row, Type, Value};
 

@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use crate::dispatch::rules::Rules;
 use crate::endpoint::{RowStream, Rows};
 use crate::error::Result;
+use crate::plan::constraints::Rules;
 use crate::plan::query::{Body, From, Query};
 use crate::types::id::Index;
 use crate::types::value::estimated_bytes;

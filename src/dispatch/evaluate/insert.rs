@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::Found;
-use crate::dispatch::rules::Rules;
 use crate::error::Result;
+use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::evaluate::{RowScope, evaluate, is_evaluable};
 use crate::plan::expression::Expression;

@@ -9,10 +9,11 @@
 use std::sync::Arc;
 
 use super::evaluator::{ATTEMPTS_MAX, Evaluator};
-use crate::dispatch::claim::{ClaimKey, Contended, Mode};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::transaction::{Claim, ReadState};
+use crate::dispatch::read;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Contended, Mode};
+use crate::leader::refused::Refused;
+use crate::leader::transaction::{Claim, ReadState};
 use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::{self, LockedKey, of_select, plain};
 use crate::plan::expression::Expression;
@@ -113,7 +114,7 @@ impl Evaluator<'_> {
     async fn lock_rows(&mut self, query: &Query) -> Result<Vec<Row>, Refused> {
         let query = &*self.settled(Arc::new(query.clone())).await?;
         let (asked, keys) = evaluation::of_locks(query)?;
-        self.transaction.snapshot(&self.schema).await?;
+        read::snapshot_of(self.transaction, &self.schema).await?;
         for key in &keys {
             self.claim_table(key.table.id, Mode::RowShare).await?;
         }

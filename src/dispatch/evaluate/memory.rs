@@ -1,11 +1,11 @@
 //! Limits the memory of a large transaction while it writes.
 
 use super::evaluator::{Attempt, Evaluator};
-use crate::dispatch::claim::{Contended, Mode};
-use crate::dispatch::rules::Rules;
-use crate::dispatch::written::bulk::Bulk;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{Contended, Mode};
+use crate::leader::written::bulk::Bulk;
 use crate::limits::Kept;
+use crate::plan::constraints::Rules;
 use crate::types::id::TableId;
 
 /// While another transaction writes to its tables, a large transaction may use so

@@ -1,8 +1,8 @@
 //! Queries that the evaluation of statements needs internally.
 
 use super::evaluator::Evaluator;
-use crate::dispatch::refused::Refused;
 use crate::error::Result;
+use crate::leader::refused::Refused;
 use crate::plan::evaluation::of_select;
 use crate::plan::expression::{Aggregate, Expression, ExpressionKind};
 use crate::plan::function::resolve;

@@ -8,12 +8,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::catalog::schema::Schema;
-use crate::dispatch::read::{self, HeldSnapshot};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::rules::Rules;
-use crate::dispatch::transaction::{Closer, OpenTransaction};
+use crate::dispatch::read;
 use crate::endpoint::{Level, Overlay};
 use crate::error::Result;
+use crate::leader::refused::Refused;
+use crate::leader::transaction::{Closer, HeldSnapshot, OpenTransaction};
+use crate::plan::constraints::Rules;
 use crate::types::id::TableId;
 use crate::types::{Row, encode};
 
@@ -47,7 +47,7 @@ impl StatementSnapshot {
         schema: &Arc<Schema>,
         tables: &[TableId],
     ) -> Result<StatementSnapshot, Refused> {
-        let (held, closer) = match transaction.snapshot(schema).await? {
+        let (held, closer) = match read::snapshot_of(transaction, schema).await? {
             Some(held) => (held, None),
             None => {
                 let version = transaction.read_version(schema, tables)?;

@@ -8,9 +8,10 @@ use super::evaluator::{ATTEMPTS_MAX, Attempt, Done, Evaluator, Interrupted};
 use super::snapshot::StatementSnapshot;
 use super::writing::Writing;
 use crate::catalog::Counter;
-use crate::dispatch::claim::Mode;
-use crate::dispatch::refused::{Refused, cancelled};
+use crate::dispatch::read;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::Mode;
+use crate::leader::refused::{Refused, cancelled};
 use crate::types::id::TableId;
 
 /// The number of failed evaluations after which a statement claims its whole
@@ -48,7 +49,7 @@ impl Evaluator<'_> {
     async fn attempt(&mut self, writing: &Writing<'_>, attempt: usize) -> Attempt<Done> {
         // The snapshot is taken before the statement waits for claims: it must
         // not show later changes.
-        self.transaction.snapshot(&self.schema).await?;
+        read::snapshot_of(self.transaction, &self.schema).await?;
         let mode = if attempt >= ATTEMPTS_BEFORE_TABLE {
             Mode::ForUpdate
         } else {

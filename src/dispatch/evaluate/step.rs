@@ -24,13 +24,13 @@ use super::queries::CHILD;
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Schema, Table};
-use crate::dispatch::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
-use crate::dispatch::deferral::{Deferred, ForeignCheck};
 use crate::dispatch::read::{self, Question};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::rules::Rules;
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
+use crate::leader::deferral::{Deferred, ForeignCheck};
+use crate::leader::refused::Refused;
+use crate::plan::constraints::Rules;
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
 use crate::plan::statement::ColumnFill;
@@ -230,7 +230,7 @@ impl Evaluator<'_> {
     /// Returns the rows of a table as the replicas have them.
     async fn stored_rows(&mut self, table: &Arc<Table>) -> Result<Found, Refused> {
         let cluster = self.transaction.cluster.clone();
-        let snapshot = self.transaction.snapshot(&self.schema).await?;
+        let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
         let level = match &snapshot {
             Some(held) => Level::Evaluate(held.index),
             None => Level::Evaluate(cluster.replicas.stable()),

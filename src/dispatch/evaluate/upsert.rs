@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::scope::Relations;
-use crate::dispatch::claim::{ClaimKey, Mode};
-use crate::dispatch::rules::{Rules, Unique};
-use crate::dispatch::transaction::{ReadState, concurrent_update};
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Mode};
+use crate::leader::transaction::{ReadState, concurrent_update};
+use crate::plan::constraints::{Rules, Unique};
 use crate::plan::evaluate::evaluate;
 use crate::plan::query::RelationId;
 use crate::plan::statement::{ConflictUpdate, Insert, OnConflict};

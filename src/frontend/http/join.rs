@@ -19,8 +19,8 @@ use crate::auth::rights;
 use crate::catalog::SYSTEM_CLUSTER;
 use crate::dispatch::joining::Applicant;
 use crate::dispatch::members::NodeRecord;
-use crate::dispatch::refused::dropped;
 use crate::error::SqlState;
+use crate::leader::refused::dropped;
 use crate::plan::pyql::Json;
 use crate::session::joining::{self, Joining};
 

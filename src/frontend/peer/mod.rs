@@ -27,8 +27,8 @@ use super::waiting::Place;
 use super::{Limits, http, pg};
 use crate::dispatch::NodeParts;
 use crate::dispatch::members::NodeRecord;
+use crate::host::PATH;
 use crate::peer::Protocol;
-use crate::replica::host::PATH;
 use crate::runtime::Threads;
 
 /// The path of the log's calls.

@@ -11,7 +11,7 @@ use super::violation::{places, with_io};
 use super::{Done, Stop};
 use crate::catalog::schema::{ForeignKey, Table};
 use crate::engine::sqlite::{quote, values};
-use crate::plan::violation::{self, columns_text};
+use crate::plan::constraints::violation::{self, columns_text};
 use crate::types::write::Failure;
 use crate::types::{Row, Value};
 

@@ -12,7 +12,7 @@ use super::{Done, Stop};
 use crate::catalog::schema::{ForeignKey, Table};
 use crate::engine::sqlite::{quote, values};
 use crate::error::{Error, SqlState};
-use crate::plan::violation;
+use crate::plan::constraints::violation;
 use crate::types::Value;
 use crate::types::settings::{Io, Settings};
 use crate::types::write::Failure;

@@ -15,7 +15,7 @@ use crate::types::write::{Failure, Outcome};
 
 /// Submits writes and releases their claims, `held`, once the outcome is known.
 /// The claims are also released if the caller stops waiting.
-pub(super) async fn submit(
+pub async fn submit(
     cluster: &Arc<DataCluster>,
     held: Held,
     order: Order,

@@ -7,11 +7,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rules::Rules;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{PrimaryKey, Schema, Table};
 use crate::engine::sqlite::apply::Conversion;
 use crate::error::{Error, Result};
+use crate::plan::constraints::Rules;
 use crate::types::id::TableId;
 use crate::types::{Row, Value, compare};
 
@@ -121,7 +121,7 @@ fn hidden(table: &Table) -> bool {
 }
 
 /// Sorts rows by the table's primary key.
-pub(super) fn sort_by_key(table: &Table, rows: &mut [Row]) {
+pub fn sort_by_key(table: &Table, rows: &mut [Row]) {
     let key = table.key_positions();
     rows.sort_by(|a, b| {
         let mut parts = key

@@ -4,12 +4,12 @@
 
 use std::collections::HashSet;
 
-use super::deliver::DELIVERY_BYTES_MAX;
-use super::delivery::content;
 use super::{Member, Replicas};
 use crate::catalog::schema::Table;
 use crate::endpoint::{CopySource, DeliveryContent, Fault};
 use crate::error::Result;
+use crate::host::delivery::DELIVERY_BYTES_MAX;
+use crate::host::delivery::content;
 use crate::types::Value;
 use crate::types::difference::Written;
 use crate::types::encode::encode_key;

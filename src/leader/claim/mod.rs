@@ -25,10 +25,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::{Error, Result, SqlState};
+pub use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::Index;
 use changed::Changed;
 use key::KeyHash;
-pub use key::{ClaimKey, Owner, PRIMARY_KEY};
+pub use key::Owner;
 pub use mode::Mode;
 use mode::Modes;
 use slot::{Holding, Slot, Waiter};

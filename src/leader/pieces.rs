@@ -14,10 +14,10 @@ use crate::types::write::{Assigned, Assignment, RowChange, Write};
 
 /// The approximate maximum size of an entry. Larger transactions are split into
 /// pieces.
-pub(super) const ENTRY_BYTES_MAX: usize = 1 << 20;
+pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// Logs a piece of a large transaction. It has no effect yet.
-pub(super) async fn log_piece(
+pub async fn log_piece(
     log: &Log,
     cluster: ClusterId,
     of: TransactionId,
@@ -39,14 +39,14 @@ pub(super) async fn log_piece(
 /// Logs that a transaction will not be completed, so that its pieces can be
 /// removed. If the leader ends before it does this, the pieces are removed when
 /// the node next starts.
-pub(super) async fn abandon(log: &Log, of: TransactionId) {
+pub async fn abandon(log: &Log, of: TransactionId) {
     if let Err(error) = log.propose(Command::Abandon(of)).await {
         tracing::debug!(%error, "pieces are not abandoned");
     }
 }
 
 /// Returns the approximate size of a transaction in the log.
-pub(super) fn size_of(writes: &[Write]) -> usize {
+pub fn size_of(writes: &[Write]) -> usize {
     writes.iter().map(write_size).sum::<usize>() + 32
 }
 
@@ -81,7 +81,7 @@ fn assigned_size(assignment: &Assignment) -> usize {
 }
 
 /// Splits writes into pieces of about an entry's size, in the same order.
-pub(super) fn split(writes: Vec<Write>) -> Vec<Vec<Write>> {
+pub fn split(writes: Vec<Write>) -> Vec<Vec<Write>> {
     let mut pieces = vec![Vec::new()];
     let mut bytes = 0;
     for write in writes {

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use super::claim::ClaimKey;
 use super::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
-use super::rules::{Rules, UniqueKey};
 use crate::catalog::schema::Table;
 use crate::endpoint::{Overlay, OverlayRow, OverlayTable};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::constraints::{Rules, UniqueKey};
 use crate::types::id::TableId;
 use crate::types::value::estimated_bytes;
 use crate::types::write::{RowChange, RowHash, Write};

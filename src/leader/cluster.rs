@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 
 use super::claim::Claims;
 use super::refused::dropped;
-use super::rules::Rules;
 use super::sequence::Counters;
-use super::write::Sequencer;
+use super::sequencer::Sequencer;
 use crate::catalog::schema::{Schema, Table};
 use crate::catalog::{Cluster, EngineKind, SYSTEM_CLUSTER};
 use crate::error::Result;
+use crate::leader::replica::Replicas;
 use crate::limits::NodeLimits;
 use crate::log::Log;
 use crate::plan::Plan;
+use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
-use crate::replica::Replicas;
 use crate::runtime::{Runtime, TaskSet};
 use crate::types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, TransactionId};
 

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use super::key::{ClaimKey, KeyHash};
+use super::key::KeyHash;
 use super::mode::Mode;
+use crate::types::claim::ClaimKey;
 use crate::types::id::Index;
 
 /// The maximum number of changed keys that are stored. If there are more, the

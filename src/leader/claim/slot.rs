@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use tokio::sync::oneshot;
 
-use super::key::{ClaimKey, Owner};
+use super::key::Owner;
 use super::mode::{MODES, Mode, Modes};
+use crate::types::claim::ClaimKey;
 
 /// A claimed key.
 ///

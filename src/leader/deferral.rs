@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use super::rules::{Reference, Rules, Unique, UniqueKey};
 use crate::catalog::schema::ForeignKey;
+use crate::plan::constraints::{Reference, Rules, Unique, UniqueKey};
 use crate::types::id::ObjectId;
 use crate::types::{Value, encode};
 

@@ -18,14 +18,13 @@ use super::claim::{ClaimKey, Claimed, Contended, Held, Mode, Owner, Watch};
 use super::cluster::DataCluster;
 use super::conversion::{SchemaChangeEffects, TableConversion};
 use super::deferral::{Deferral, Deferred};
-use super::read;
 use super::refused::{Refused, cancelled};
+use super::replica::Member;
 use super::sequence::OwnSequences;
-
 use super::written::Written;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Schema;
-use crate::endpoint::Level;
+use crate::endpoint::SnapshotId;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
 use crate::plan::statement::Isolation;
@@ -83,8 +82,16 @@ pub struct OpenTransaction {
     submitted: bool,
 }
 
+/// A snapshot that a transaction holds open on a replica.
+#[derive(Clone)]
+pub struct HeldSnapshot {
+    pub member: Arc<Member>,
+    pub id: SnapshotId,
+    pub index: Index,
+}
+
 struct Snapshot {
-    held: read::HeldSnapshot,
+    held: HeldSnapshot,
     /// The schema at the time of the snapshot.
     schema: Arc<Schema>,
     /// Keeps recording changed keys while the snapshot is open.
@@ -95,11 +102,11 @@ struct Snapshot {
 /// Closes a snapshot on its replica when the transaction ends.
 pub struct Closer {
     cluster: Arc<DataCluster>,
-    held: read::HeldSnapshot,
+    held: HeldSnapshot,
 }
 
 impl Closer {
-    pub fn new(cluster: &Arc<DataCluster>, held: &read::HeldSnapshot) -> Closer {
+    pub fn new(cluster: &Arc<DataCluster>, held: &HeldSnapshot) -> Closer {
         Closer {
             cluster: cluster.clone(),
             held: held.clone(),
@@ -206,34 +213,20 @@ impl OpenTransaction {
         }
     }
 
-    /// Returns the snapshot that all statements of the transaction read. The
-    /// first statement opens it with the schema that it was planned against.
-    /// Returns `None` under READ COMMITTED.
-    pub async fn snapshot(
-        &mut self,
-        planned: &Arc<Schema>,
-    ) -> Result<Option<read::HeldSnapshot>, Refused> {
-        if self.isolation == Isolation::ReadCommitted {
-            return Ok(None);
-        }
-        if self.snapshot.is_none() {
-            let watch = self
-                .cluster
-                .claims
-                .watch_from(self.cluster.replicas.stable());
-            let schema = self.stored_schema(planned).clone();
-            let (level, version) = (Level::Strong, schema.version);
-            let held = read::hold_snapshot(&self.cluster, self.replica, level, version, self.user);
-            let held = held.await?;
-            let closer = Closer::new(&self.cluster, &held);
-            self.snapshot = Some(Snapshot {
-                held,
-                schema,
-                _watch: watch,
-                closer,
-            });
-        }
-        Ok(self.snapshot.as_ref().map(|snapshot| snapshot.held.clone()))
+    /// The snapshot that all statements of the transaction read, once it is open.
+    pub fn snapshot(&self) -> Option<HeldSnapshot> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.held.clone())
+    }
+
+    /// Keeps a snapshot with this schema until the transaction ends. `watch` must have
+    /// begun before it was opened.
+    pub fn keep_snapshot(&mut self, held: HeldSnapshot, schema: Arc<Schema>, watch: Watch) {
+        self.snapshot = Some(Snapshot {
+            closer: Closer::new(&self.cluster, &held),
+            held,
+            schema,
+            _watch: watch,
+        });
     }
 
     /// Records the tables that a statement reads. If one of them has changed

@@ -5,9 +5,12 @@ use crate::log::command::Command;
 use crate::log::{Log, LogEntry};
 use crate::types::id::ClusterId;
 
+/// The maximum size of the entries in a delivery, as bytes in the log.
+pub const DELIVERY_BYTES_MAX: usize = 4 << 20;
+
 /// Converts an entry to a delivery; `None` if it does not concern the replicas
 /// of the data cluster.
-pub(super) fn delivery(log: &Log, cluster: ClusterId, entry: LogEntry) -> Option<Delivery> {
+pub fn delivery(log: &Log, cluster: ClusterId, entry: LogEntry) -> Option<Delivery> {
     Some(Delivery {
         index: entry.index,
         content: content(log, cluster, &entry)?,
@@ -16,7 +19,7 @@ pub(super) fn delivery(log: &Log, cluster: ClusterId, entry: LogEntry) -> Option
     })
 }
 
-pub(super) fn content(log: &Log, cluster: ClusterId, entry: &LogEntry) -> Option<DeliveryContent> {
+pub fn content(log: &Log, cluster: ClusterId, entry: &LogEntry) -> Option<DeliveryContent> {
     match entry.command.as_deref()? {
         Command::Batch(batch) if batch.cluster == cluster => {
             Some(match log.pieces(batch.pieces.as_ref()) {

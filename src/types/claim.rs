@@ -1,9 +1,7 @@
-//! The keys that are claimed, and the owners of claims.
+//! The keys that transactions claim.
 
-use std::hash::{BuildHasherDefault, Hasher};
-
-use crate::types::id::{ObjectId, TableId};
-use crate::types::{Value, encode};
+use super::id::{ObjectId, TableId};
+use super::{Value, encode};
 
 /// The constraint id that stands for a table's primary key.
 pub const PRIMARY_KEY: ObjectId = ObjectId(0);
@@ -11,7 +9,7 @@ pub const PRIMARY_KEY: ObjectId = ObjectId(0);
 /// A hash of a table, a unique key and its values. If two keys have the same
 /// hash, their owners wait for each other unnecessarily, which is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClaimKey(pub(super) u128);
+pub struct ClaimKey(pub(crate) u128);
 
 impl ClaimKey {
     /// Returns the claim key for values of a unique constraint.
@@ -44,30 +42,3 @@ impl ClaimKey {
         ClaimKey(xxhash_rust::xxh3::xxh3_128(&bytes))
     }
 }
-
-/// Uses the lower half of a claim key as its hash, because claim keys are
-/// hashes already.
-#[derive(Default)]
-pub(super) struct KeyHasher(u64);
-
-impl Hasher for KeyHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
-        }
-    }
-
-    fn write_u128(&mut self, key: u128) {
-        self.0 = key as u64;
-    }
-}
-
-pub(super) type KeyHash = BuildHasherDefault<KeyHasher>;
-
-/// The owner of claims: a transaction, or a point write that has to wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Owner(pub u64);

@@ -5,6 +5,8 @@
 //! A delivery names only indexes: this node reads the entries from its own log,
 //! once it has applied as much of it as the leader had.
 
+pub mod delivery;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +14,6 @@ use std::time::Duration;
 use dashmap::DashMap;
 use futures::future::join_all;
 
-use super::deliver::DELIVERY_BYTES_MAX;
-use super::delivery::delivery;
 use crate::catalog::{Cluster, Place, Replica};
 use crate::endpoint::answer::Called;
 use crate::endpoint::embedded::{Embedded, EmbeddedConfig, found};
@@ -23,6 +23,7 @@ use crate::endpoint::{Apply, Delivery, Endpoint, Fault};
 use crate::log::Log;
 use crate::runtime::{Runtime, TaskSet};
 use crate::types::id::{ClusterId, Index, ReplicaId};
+use delivery::{DELIVERY_BYTES_MAX, delivery};
 
 /// The time limit for this node to reach the leader's position in the log.
 const REACH_MAX: Duration = Duration::from_secs(1);

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::delivery::delivery;
 use super::repair::Poison;
 use super::{Member, Replicas};
 use crate::catalog::{Replica, ReplicaState};
 use crate::endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
 use crate::error::SqlState;
+use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use crate::log::command::Command;
 use crate::runtime::Instant;
 use crate::types::id::{Index, TransactionId};
@@ -27,9 +27,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// The time after which an idle replica on another node gets the stable index. Others
 /// may follow within it, and under load the next delivery is sooner.
 const NEWS_WAIT: Duration = Duration::from_millis(3);
-
-/// The maximum size of the entries in a delivery, as bytes in the log.
-pub(super) const DELIVERY_BYTES_MAX: usize = 4 << 20;
 
 /// The time within which a replica that is applying a delivery must respond.
 const SILENT_MAX: Duration = Duration::from_millis(500);

@@ -4,11 +4,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
 use crate::catalog::change::{SchemaChange, SchemaStep};
-use crate::dispatch::claim::Held;
-use crate::dispatch::order::{Completed, Content, Order, ReadSet};
-use crate::dispatch::refused::Refused;
-use crate::dispatch::submit::submit;
 use crate::error::Result;
+use crate::leader::claim::Held;
+use crate::leader::order::{Completed, Content, Order, ReadSet};
+use crate::leader::refused::Refused;
+use crate::leader::submit::submit;
 use crate::log::command::{PieceList, SchemaEntry};
 use crate::plan::statement::Isolation;
 use crate::types::id::Index;

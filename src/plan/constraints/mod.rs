@@ -1,14 +1,15 @@
 //! The constraints of a table, compiled once per schema version.
 //!
 //! These are NOT NULL, CHECK, unique keys and foreign keys, and the queries
-//! that look up keys on a replica.
+//! that look up keys on a replica. [`violation`] has their errors.
+
+mod entry_size;
+pub mod violation;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::claim::{ClaimKey, PRIMARY_KEY};
-use super::entry_size::EntrySizes;
 use crate::catalog::schema::{ForeignKey, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
@@ -19,9 +20,11 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve;
 use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
-use crate::plan::violation::{self, columns_text};
+use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
 use crate::types::{Row, Type, Value};
+use entry_size::EntrySizes;
+use violation::columns_text;
 
 /// The relation id of the table in lookup queries.
 const LOOKUP: RelationId = RelationId(0);

@@ -14,11 +14,11 @@
 
 use tokio::sync::watch;
 
-use super::deliver::DELIVERY_BYTES_MAX;
-use super::delivery::delivery;
 use super::{Member, Replicas};
 use crate::catalog::ReplicaState;
 use crate::endpoint::{Apply, DeliveryContent};
+use crate::host::delivery::DELIVERY_BYTES_MAX;
+use crate::host::delivery::delivery;
 use crate::log::LogEntry;
 use crate::log::command::Command;
 

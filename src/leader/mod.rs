@@ -1,0 +1,28 @@
+//! The state of the node that leads, which ends with its term: claims, open
+//! transactions, the order of writes, and their delivery to the replicas.
+//!
+//! A file only imports files that are further down in this list:
+//! - [`transaction`] is an open transaction, [`written`] the rows that it has
+//!   written, and [`submit`] passes them to the sequencer;
+//! - [`cluster`] is the state of one data cluster;
+//! - [`sequencer`] puts its writes into the log;
+//! - [`replica`] delivers them, counts votes and repairs replicas;
+//! - [`order`], [`pieces`], [`deferral`], [`conversion`], [`claim`], [`sequence`],
+//!   [`chosen`] and [`refused`] use none of the above.
+//!
+//! Nothing here runs a client's statement.
+
+pub mod chosen;
+pub mod claim;
+pub mod cluster;
+pub mod conversion;
+pub mod deferral;
+pub mod order;
+pub mod pieces;
+pub mod refused;
+pub mod replica;
+pub mod sequence;
+pub mod sequencer;
+pub mod submit;
+pub mod transaction;
+pub mod written;
