@@ -6,17 +6,20 @@
 //! rows are fetched that it needs in addition, and all rows that have changed since. So
 //! the cache stays complete for every search that was made before. All tables in it are
 //! at the same index of the log, so each of its snapshots is a state that the replica
-//! had.
+//! had. One request is under way at a time; the next one carries the look-ups of all
+//! queries that have waited for it.
 //!
 //! A table's rows are removed when its columns change, and when the replica does not
 //! know all changes any more. A cache is replaced by an empty one when the incarnation
 //! changes, and when there is no room for another table.
 
 mod contents;
+mod queue;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,6 +43,7 @@ use crate::types::fetch::{Outdated, Wanted, Which};
 use crate::types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
 use crate::types::{Row, Value};
 use contents::Contents;
+use queue::Queue;
 
 /// The time limit for the replica to return some rows.
 const FETCH_MAX: Duration = Duration::from_secs(60);
@@ -74,6 +78,10 @@ pub(super) struct Fetching {
 struct Cache {
     incarnation: Incarnation,
     rows: RowCache,
+    queue: Queue,
+    /// Counts the changes that remove rows which still exist. It grows before they are
+    /// committed.
+    evictions: AtomicU64,
     /// Locked while rows are fetched.
     state: tokio::sync::Mutex<State>,
 }
@@ -120,6 +128,17 @@ impl Drop for Pinned {
     fn drop(&mut self) {
         self.cache.rows.reader().close_snapshot(self.id);
     }
+}
+
+/// A cache that has the rows for a query.
+struct Filled {
+    cache: Arc<Cache>,
+    /// Accepts the snapshots that still have these rows.
+    admit: Admit,
+    /// A snapshot, if the next change may add rows whose joined rows are missing.
+    pinned: Option<Pinned>,
+    /// The rows are valid after this entry.
+    index: Index,
 }
 
 /// What a query needs.
@@ -191,10 +210,15 @@ impl Fetching {
                 read: Some(&read),
                 limits: &read.context.limits,
             };
-            let (cache, pinned, index) = self.bring_up(&need).await?;
-            read.snapshot = pinned.as_ref().map(|pinned| pinned.id);
-            let keep = keep(&cache, request.schema);
-            self.run(keep, &cache, read, (request.level, index)).await
+            let filled = self.bring_up(&need).await?;
+            read.snapshot = filled.pinned.as_ref().map(|pinned| pinned.id);
+            self.run(
+                filled.admit,
+                &filled.cache,
+                read,
+                (request.level, filled.index),
+            )
+            .await
         };
         tokio::select! {
             biased;
@@ -246,11 +270,13 @@ impl Fetching {
             read: None,
             limits: &self.limits,
         };
-        let (cache, _, index) = self.bring_up(&need).await?;
-        let (id, snapshot) = cache
-            .rows
-            .reader()
-            .open_snapshot(user, &keep(&cache, schema))?;
+        let Filled {
+            cache,
+            admit,
+            index,
+            ..
+        } = self.bring_up(&need).await?;
+        let (id, snapshot) = cache.rows.reader().open_snapshot(user, &admit)?;
         let index = index.max(snapshot.applied);
         let opened = SnapshotId(self.runtime.random_u64());
         let held = Held {
@@ -269,17 +295,20 @@ impl Fetching {
         }
     }
 
-    /// Returns a cache with the rows that a query needs, and the index at which they
-    /// are valid. If the cache may lack some of them after its next change, also returns
-    /// a snapshot.
-    async fn bring_up(
-        &self,
-        need: &Need<'_>,
-    ) -> Result<(Arc<Cache>, Option<Pinned>, Index), ReadError> {
+    /// Returns a cache with the rows that a query needs.
+    async fn bring_up(&self, need: &Need<'_>) -> Result<Filled, ReadError> {
         let began = self.runtime.now();
         for attempt in 1.. {
             let cache = self.cache(need).await?;
-            let mut state = cache.state.lock().await;
+            let mut state = match cache.state.try_lock() {
+                Ok(state) => state,
+                Err(_) => {
+                    if let Some(needed) = &need.rows {
+                        cache.queue.add(need.schema, needed);
+                    }
+                    cache.state.lock().await
+                }
+            };
             let was_empty = state.contents.is_empty();
             let refreshed = self.refresh(&cache, &mut state, need, began).await?;
             let index = state.applied;
@@ -290,8 +319,17 @@ impl Fetching {
                     let pinned = changes
                         .then(|| Pinned::of(&cache, need.schema))
                         .transpose()?;
+                    let admit = match pinned {
+                        Some(_) => keep(&cache, need.schema),
+                        None => until_eviction(&cache, need.schema),
+                    };
                     drop(state);
-                    return Ok((cache, pinned, index));
+                    return Ok(Filled {
+                        cache,
+                        admit,
+                        pinned,
+                        index,
+                    });
                 }
                 Err(Useless::Full(error)) if was_empty || attempt == CACHES_MAX => {
                     self.discard(&cache).await;
@@ -325,6 +363,8 @@ impl Fetching {
         let cache = Arc::new(Cache {
             incarnation: need.incarnation,
             rows: created.await.map_err(failed)?,
+            queue: Queue::default(),
+            evictions: AtomicU64::new(0),
             state: tokio::sync::Mutex::new(State {
                 applied: Index(0),
                 schema: None,
@@ -369,6 +409,9 @@ impl Fetching {
             let is_new = round > 0 || state.satisfies(need.level, began);
             if missing.is_empty() && is_current && is_new {
                 return Ok(Ok(()));
+            }
+            if is_current {
+                cache.queue.take(need.schema, &state.contents, &mut missing);
             }
             if let Err(error) = self.add(cache, state, need, missing).await? {
                 return Ok(Err(Useless::Full(error)));
@@ -452,6 +495,9 @@ impl Fetching {
         let changing = cache.rows.begin().map_err(failed)?;
         if let Some(schema) = &snapshot.schema {
             cache.rows.alter(changing, schema).map_err(failed)?;
+        }
+        if !snapshot.forgotten.is_empty() {
+            cache.evictions.fetch_add(1, Ordering::SeqCst);
         }
         let mut counted = TemporaryFile::new(limits);
         let (mut outdated, mut found) = (snapshot.outdated, snapshot.found);
@@ -560,6 +606,20 @@ fn keep(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
         match snapshot.schema == schema {
             true => Ok(()),
             false => Err(ReadFailure::Schema(snapshot.schema)),
+        }
+    })
+}
+
+/// Like [`keep`], for a snapshot that is opened later. Until then, a request for another
+/// query may remove rows that the cache has now.
+fn until_eviction(cache: &Arc<Cache>, schema: SchemaVersion) -> Admit {
+    let (keep, cache) = (keep(cache, schema), cache.clone());
+    let evictions = cache.evictions.load(Ordering::SeqCst);
+    Arc::new(move |snapshot| {
+        keep(snapshot)?;
+        match cache.evictions.load(Ordering::SeqCst) == evictions {
+            true => Ok(()),
+            false => Err(ReadFailure::CannotServe("its rows must be fetched again")),
         }
     })
 }

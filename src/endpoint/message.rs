@@ -98,7 +98,7 @@ impl Request {
         match self {
             Request::Deliver(_, contents) => contents.iter().any(Content::has_pieces),
             Request::CopyIn(_) | Request::CopyOut | Request::KeepDifferences(..) => true,
-            Request::Hash(_) | Request::Fetch(_) | Request::FetchMore(_) => true,
+            Request::Hash(_) => true,
             _ => false,
         }
     }

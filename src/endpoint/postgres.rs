@@ -30,7 +30,6 @@ use crate::engine::postgres::Config;
 use crate::engine::postgres::session::Session;
 use crate::engine::postgres::snapshot::{Snapshot, Waiting};
 use crate::engine::postgres::writer::Writer;
-use crate::engine::recent::Recent;
 use crate::engine::sqlite::hash::Piece;
 use crate::engine::sqlite::position::LogPosition;
 use crate::engine::sqlite::writer::Portion;
@@ -53,8 +52,7 @@ pub struct Postgres {
     cluster: ClusterId,
     gate: Arc<Gate>,
     pub reads: Arc<Reads>,
-    /// The changes since the database was opened, for `reads`; `None` until then.
-    recent: Arc<parking_lot::Mutex<Option<Arc<Recent>>>>,
+    readers: Server,
     /// The files of copies are named after this one.
     copies: PathBuf,
     state: Mutex<State>,
@@ -89,16 +87,15 @@ impl Postgres {
     /// The files of copies are named after `copies`.
     pub fn new(server: Config, cluster: ClusterId, copies: PathBuf, runtime: &Runtime) -> Postgres {
         let gate = Arc::new(Gate::new(runtime.clone(), Index(0)));
-        let recent = Arc::default();
-        let source = Server {
+        let readers = Server {
             runtime: runtime.clone(),
-            config: server.clone(),
-            recent: Arc::clone(&recent),
+            config: Arc::new(server.clone()),
+            recent: Arc::default(),
             idle: Arc::default(),
         };
         Postgres {
-            reads: Arc::new(Reads::new(Box::new(source), &gate, runtime)),
-            recent,
+            reads: Arc::new(Reads::new(Box::new(readers.clone()), &gate, runtime)),
+            readers,
             gate,
             runtime: runtime.clone(),
             server,
@@ -151,7 +148,7 @@ impl Postgres {
                 opened
             }
         };
-        *self.recent.lock() = Some(open.recent().clone());
+        *self.readers.recent.lock() = Some(open.recent().clone());
         self.gate.applied_to(open.standing().applied);
         state.reached = Some(open.standing());
         state.term = state.term.max(open.standing().term);
@@ -246,11 +243,11 @@ impl Postgres {
     /// Takes a snapshot when the replica has applied exactly the entries up to
     /// `at`, or at once if it has applied those up to `from`.
     async fn snapshot_at(&self, request: &HashRequest) -> Result<Snapshot, Fault> {
-        let waiting = Waiting::connect(&self.server, &self.runtime).await;
+        let waiting = self.readers.connection().await?;
         let (reply, snapshot) = oneshot::channel();
         let pin = Pin {
             at: request.at,
-            waiting: waiting.map_err(failed)?,
+            waiting,
             reply,
         };
         {
@@ -260,6 +257,7 @@ impl Postgres {
                 return Err(Fault::Incarnation(position.incarnation));
             }
             if position.applied > request.at {
+                self.readers.keep(pin.waiting);
                 return Err(Fault::WrongPosition(Box::new(position)));
             }
             state.pins.push(pin);
@@ -420,6 +418,7 @@ impl Endpoint for Postgres {
             }
         };
         let sum = sum.map_err(failed)?;
+        self.readers.end(snapshot).await;
         let sum = sum.ok_or_else(|| Fault::Failed(format!("no {:?}", request.subject)))?;
         Ok(TableHash {
             rows: sum.rows,

@@ -1,7 +1,8 @@
 //! Returns rows of the tables to the leader, which runs queries on them.
 //!
 //! The leader keeps the rows and asks for what has changed since. If nothing has,
-//! no snapshot of the database is opened.
+//! no snapshot of the database is opened. Nor is one for a few look-ups in tables
+//! that no entry changes meanwhile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::catalog::schema::Schema;
 use crate::engine::recent::Recent;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::connections::Snapshot as Reached;
-use crate::engine::sqlite::read::ReadFailure;
+use crate::engine::sqlite::read::{Admit, ReadFailure};
 use crate::runtime::{Instant, Runtime};
 use crate::types::fetch::{Found, Outdated, Wanted, Which};
 use crate::types::id::{Index, TableId};
@@ -33,6 +34,9 @@ const OPEN_TIME: Duration = Duration::from_secs(30);
 /// those that it needs.
 const CHANGES_MAX: usize = 1024;
 
+/// The maximum number of lists of values that are looked up without a snapshot.
+const LOOK_UPS_MAX: usize = 256;
+
 /// The database of a replica, from which rows are read.
 #[async_trait]
 pub(super) trait Source: Send + Sync {
@@ -40,6 +44,17 @@ pub(super) trait Source: Send + Sync {
     fn recent(&self) -> Result<Arc<Recent>, Fault>;
 
     async fn open(&self) -> Result<Box<dyn Snapshot>, Fault>;
+
+    /// The schema with which [`Source::look_up`] can be called now, if any.
+    fn schema(&self) -> Option<Arc<Schema>> {
+        None
+    }
+
+    /// Looks up rows faster than a snapshot could, each at this position or a later
+    /// one. `None` if that is not possible, for whatever reason.
+    async fn look_up(&self, _wanted: &[Wanted], _reached: Reached) -> Option<Vec<Found>> {
+        None
+    }
 }
 
 /// A snapshot of a database.
@@ -86,16 +101,29 @@ impl Reads {
     }
 
     /// Answers a request for rows.
-    pub async fn answer(&self, request: Request) -> Outcome {
+    pub async fn answer(self: &Arc<Self>, request: Request) -> Outcome {
         match request {
             Request::Fetch(request) => self.fetch(request).await.map(Answer::Fetched),
-            Request::FetchMore(id) => self.fetch_more(id).await.map(Answer::FetchedMore),
+            Request::FetchMore(id) => {
+                let reads = self.clone();
+                let more = self.apart(async move { reads.fetch_more(id).await });
+                more.await.map(Answer::FetchedMore)
+            }
             Request::CloseFetch(id) => {
                 self.close(id).await;
                 Ok(Answer::Done)
             }
             _ => Err(Fault::Failed("a request for no rows".to_owned())),
         }
+    }
+
+    /// Reads many rows, without occupying a thread that serves other calls.
+    async fn apart<T: Send + 'static>(
+        &self,
+        read: impl Future<Output = Result<T, Fault>> + Send + 'static,
+    ) -> Result<T, Fault> {
+        let read = self.runtime.spawn_long("read rows", read).await;
+        read.map_err(|_| Fault::Failed("the rows were not read".to_owned()))?
     }
 
     /// Keeps a snapshot for the next call if rows are left.
@@ -131,7 +159,7 @@ impl Reads {
     }
 
     /// Returns changes of the rows that the leader has, and rows that it lacks.
-    async fn fetch(&self, request: Fetch) -> Result<Fetched, Fault> {
+    async fn fetch(self: &Arc<Self>, request: Fetch) -> Result<Fetched, Fault> {
         let (level, incarnation) = (request.level, request.incarnation);
         if let Err(failure) = self.gate.enter(level, incarnation).await {
             return refused(failure);
@@ -139,13 +167,61 @@ impl Reads {
         let admit = self.gate.admit(level, incarnation, request.schema, false);
         let recent = self.source.recent()?;
         let (applied, schema) = recent.position();
-        let is_known = |table: &TableId| recent.last_change(*table) <= request.since;
-        if !request.is_new && request.wanted.is_empty() && request.known.iter().all(is_known) {
-            return match admit(Reached { applied, schema }) {
-                Ok(()) => Ok(Fetched::Snapshot(FetchedSnapshot::unchanged(applied))),
-                Err(failure) => refused(failure),
-            };
+        let reached = Reached { applied, schema };
+        if let Some(fetched) = self.look_up(&request, reached, &recent).await {
+            return admit(reached).map_or_else(refused, |()| Ok(Fetched::Snapshot(fetched)));
         }
+        let reads = self.clone();
+        self.apart(async move { reads.fetch_snapshot(request, admit).await })
+            .await
+    }
+
+    /// Answers without a snapshot, with the rows at a position that the database has
+    /// reached. `None` if a snapshot is needed.
+    async fn look_up(
+        &self,
+        request: &Fetch,
+        reached: Reached,
+        recent: &Arc<Recent>,
+    ) -> Option<FetchedSnapshot> {
+        let applied = reached.applied;
+        // An earlier snapshot may have seen a commit before `recent` was told of it.
+        if request.is_new || applied < request.since {
+            return None;
+        }
+        let is_known = |table: &TableId| recent.last_change(*table) <= request.since;
+        if request.wanted.is_empty() && request.known.iter().all(is_known) {
+            return Some(FetchedSnapshot::unchanged(applied));
+        }
+        let schema = self
+            .source
+            .schema()
+            .filter(|it| it.version == reached.schema)?;
+        let changes = Changes::of(request, &schema, applied, recent);
+        let all = || changes.wanted.iter().chain(&request.wanted);
+        let look_ups = all().map(|wanted| match &wanted.rows {
+            Which::With { values, .. } if !wanted.or_all => Some(values.len()),
+            _ => None,
+        });
+        // Changes are recorded before they become visible.
+        let is_unchanged = || all().all(|it| recent.last_change(it.table) <= applied);
+        if look_ups.sum::<Option<usize>>()? > LOOK_UPS_MAX || !is_unchanged() {
+            return None;
+        }
+        let mut wanted = Vec::new();
+        all().for_each(|it| it.clone().merge_into(&mut wanted));
+        let found = self.source.look_up(&wanted, reached).await?;
+        let is_same_database = Arc::ptr_eq(recent, &self.source.recent().ok()?);
+        (is_same_database && is_unchanged()).then(|| FetchedSnapshot {
+            changed: changes.changed,
+            outdated: changes.outdated,
+            forgotten: changes.forgotten,
+            found,
+            ..FetchedSnapshot::unchanged(applied)
+        })
+    }
+
+    async fn fetch_snapshot(&self, request: Fetch, admit: Admit) -> Result<Fetched, Fault> {
         self.forget_idle();
         if self.is_full() {
             return Ok(Fetched::CannotServe("too many reads".to_owned()));
@@ -154,7 +230,12 @@ impl Reads {
         // Only now, since the database may have been opened again before the snapshot.
         // And before the check, which notices if that happens later.
         let recent = self.source.recent()?;
-        let changes = Changes::of(&request, &*snapshot, &recent);
+        let changes = Changes::of(
+            &request,
+            snapshot.schema(),
+            snapshot.reached().applied,
+            &recent,
+        );
         if let Err(failure) = admit(snapshot.reached()) {
             snapshot.end().await;
             return refused(failure);
@@ -222,18 +303,17 @@ struct Changes {
 }
 
 impl Changes {
-    fn of(request: &Fetch, snapshot: &dyn Snapshot, recent: &Recent) -> Changes {
+    fn of(request: &Fetch, schema: &Schema, applied: Index, recent: &Recent) -> Changes {
         let mut changes = Changes::default();
         for table in &request.known {
             let most = match request.partial.contains(table) {
                 true => CHANGES_MAX,
                 false => usize::MAX,
             };
-            changes.add(*table, most, request.since, snapshot, recent);
+            changes.add(*table, most, (request.since, applied), schema, recent);
         }
         let asked = request.wanted.iter().map(|it| it.table);
         let tables = changes.wanted.iter().map(|it| it.table).chain(asked);
-        let applied = snapshot.reached().applied;
         let last = |table| (table, recent.last_change(table).min(applied));
         changes.changed = tables.map(last).collect();
         changes
@@ -245,12 +325,12 @@ impl Changes {
         &mut self,
         table: TableId,
         most: usize,
-        since: Index,
-        snapshot: &dyn Snapshot,
+        (since, applied): (Index, Index),
+        schema: &Schema,
         recent: &Recent,
     ) {
-        let touched = recent.since(table, since, snapshot.reached().applied);
-        let definition = snapshot.schema().table(table);
+        let touched = recent.since(table, since, applied);
+        let definition = schema.table(table);
         let touched = touched.filter(|touched| touched.keys.len() <= most);
         let (Some(touched), Some(definition)) = (touched, definition) else {
             return self.forgotten.push(table);

@@ -15,6 +15,30 @@ pub struct Wanted {
     pub or_all: bool,
 }
 
+impl Wanted {
+    /// Adds these rows to a request. A look-up of few values joins one in the same
+    /// columns.
+    pub fn merge_into(self, request: &mut Vec<Wanted>) {
+        for other in request.iter_mut().filter(|it| it.table == self.table) {
+            if let Which::With { places, values } = &self.rows
+                && let Which::With {
+                    places: same,
+                    values: known,
+                } = &mut other.rows
+                && places == same
+            {
+                for values in values {
+                    if !known.contains(values) {
+                        known.push(values.clone());
+                    }
+                }
+                return;
+            }
+        }
+        request.push(self);
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Which {
     /// All rows in the order of their keys, after the one with the key `after`.
@@ -93,6 +117,17 @@ impl Comparison {
 }
 
 impl Condition {
+    /// The conditions that the columns at these positions have these values.
+    pub fn all_equal(places: &[usize], values: &[Value]) -> Vec<Condition> {
+        let pairs = places.iter().zip(values);
+        let equal = pairs.map(|(place, value)| Condition {
+            place: *place,
+            comparison: Comparison::Equal,
+            value: value.clone(),
+        });
+        equal.collect()
+    }
+
     /// Whether a row satisfies the condition.
     pub fn holds(&self, row: &Row) -> bool {
         let found = &row[self.place];

@@ -22,9 +22,10 @@ use crate::types::id::TableId;
 const IDLE_MAX: usize = 4;
 
 /// The connections for reading.
+#[derive(Clone)]
 pub(super) struct Server {
     pub(super) runtime: Runtime,
-    pub(super) config: Config,
+    pub(super) config: Arc<Config>,
     /// The changes since the database was opened; `None` until then.
     pub(super) recent: Arc<Mutex<Option<Arc<Recent>>>>,
     pub(super) idle: Arc<Mutex<Vec<Waiting>>>,
@@ -32,10 +33,37 @@ pub(super) struct Server {
 
 struct Open {
     snapshot: snapshot::Snapshot,
-    idle: Arc<Mutex<Vec<Waiting>>>,
+    server: Server,
 }
 
 impl Server {
+    /// Returns a connection that responds.
+    pub(super) async fn connection(&self) -> Result<Waiting, Fault> {
+        let idle = self.idle.lock().pop();
+        if let Some(mut idle) = idle
+            && idle.responds().await
+        {
+            return Ok(idle);
+        }
+        Waiting::connect(&self.config, &self.runtime)
+            .await
+            .map_err(failed)
+    }
+
+    /// Ends a snapshot and keeps its connection.
+    pub(super) async fn end(&self, snapshot: snapshot::Snapshot) {
+        if let Ok(connection) = snapshot.end().await {
+            self.keep(connection);
+        }
+    }
+
+    pub(super) fn keep(&self, connection: Waiting) {
+        let mut idle = self.idle.lock();
+        if idle.len() < IDLE_MAX {
+            idle.push(connection);
+        }
+    }
+
     async fn snapshot(&self) -> Result<snapshot::Snapshot, Fault> {
         loop {
             let idle = self.idle.lock().pop();
@@ -61,8 +89,23 @@ impl Source for Server {
 
     async fn open(&self) -> Result<Box<dyn Snapshot>, Fault> {
         let snapshot = self.snapshot().await?;
-        let idle = self.idle.clone();
-        Ok(Box::new(Open { snapshot, idle }))
+        let server = self.clone();
+        Ok(Box::new(Open { snapshot, server }))
+    }
+
+    fn schema(&self) -> Option<Arc<Schema>> {
+        self.idle.lock().last()?.schema().cloned()
+    }
+
+    async fn look_up(&self, wanted: &[Wanted], reached: Reached) -> Option<Vec<Found>> {
+        let fits =
+            |idle: &mut Waiting| idle.schema().is_some_and(|it| it.version == reached.schema);
+        let mut connection = self.idle.lock().pop_if(fits)?;
+        // After an error the connection is closed. If the error lasts, the snapshot that
+        // is opened instead reports it.
+        let found = connection.look_up(wanted, reached.applied).await.ok()?;
+        self.keep(connection);
+        found
     }
 }
 
@@ -88,13 +131,7 @@ impl Snapshot for Open {
         self.snapshot.find(wanted).await
     }
 
-    /// Ends the snapshot and keeps its connection.
     async fn end(self: Box<Self>) {
-        if let Ok(waiting) = self.snapshot.end().await {
-            let mut idle = self.idle.lock();
-            if idle.len() < IDLE_MAX {
-                idle.push(waiting);
-            }
-        }
+        self.server.end(self.snapshot).await;
     }
 }

@@ -10,9 +10,13 @@ use super::values::{Parameter, receive, receive_row};
 use crate::catalog::schema::{Schema, Table};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{Partial, Search};
-use crate::types::fetch::Condition;
+use crate::types::fetch::{Condition, Found, Wanted, Which};
+use crate::types::id::Index;
 use crate::types::name::{public, quote};
-use crate::types::{Row, Type};
+use crate::types::{Row, Type, Value};
+
+/// A search with this many rows is too large for [`look_up`].
+const LOOK_UP_ROWS_MAX: usize = 512;
 
 /// Loads the results of all open searches. All rows are loaded if further writes
 /// are expected later; otherwise only as many as can matter.
@@ -69,6 +73,18 @@ pub(super) async fn rows_with(
     values: &[Row],
     limit: u64,
 ) -> Result<Vec<Row>, StorageError> {
+    let (sql, parameters) = search_rows(table, places, values, limit);
+    let rows = session.fetch(&sql, parameters).await?;
+    rows.iter().map(|row| receive_row(row, table)).collect()
+}
+
+/// The statement for [`rows_with`], and its parameters.
+fn search_rows(
+    table: &Table,
+    places: &[usize],
+    values: &[Row],
+    limit: u64,
+) -> (String, Vec<Parameter>) {
     let search = Search::Rows {
         table: table.id,
         places: places.to_vec(),
@@ -78,8 +94,59 @@ pub(super) async fn rows_with(
     let mut parameters = vec![Parameter::integer(limit)];
     let places = types.iter().enumerate();
     parameters.extend(places.map(|(place, ty)| Parameter::column(values, place, ty)));
-    let rows = session.fetch(&sql, parameters).await?;
-    rows.iter().map(|row| receive_row(row, table)).collect()
+    (sql, parameters)
+}
+
+/// Looks up rows by lists of values in one round trip, outside of a transaction. Each
+/// search sees a state of its own, and reads its position, too.
+///
+/// Returns `None` if one of these states lacks the entry `applied`, or if there are
+/// many rows.
+pub(super) async fn look_up(
+    session: &mut Session,
+    schema: &Schema,
+    wanted: &[Wanted],
+    applied: Index,
+) -> Result<Option<Vec<Found>>, StorageError> {
+    let mut tables = Vec::with_capacity(wanted.len());
+    for wanted in wanted {
+        let (table, places, values) = match (schema.table(wanted.table), &wanted.rows) {
+            (Some(table), Which::With { places, values })
+                if places.iter().all(|place| *place < table.columns.len()) =>
+            {
+                (table, places, values)
+            }
+            _ => return Err(StorageError::failed("no look-up in a known table")),
+        };
+        let (rows, parameters) = search_rows(table, places, values, LOOK_UP_ROWS_MAX as u64);
+        let sql = format!(
+            "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
+             WHERE p.id = 0 LIMIT $1::int8"
+        );
+        session.queue(&sql, parameters).await?;
+        tables.push(table);
+    }
+    let mut found = Vec::with_capacity(tables.len());
+    for (table, rows) in tables.into_iter().zip(session.send().await?) {
+        let position = rows
+            .first()
+            .map(|row| row.try_get::<_, i64>(table.columns.len()));
+        let is_current = position
+            .transpose()?
+            .is_some_and(|it| Index(it as u64) >= applied);
+        if !is_current || rows.len() >= LOOK_UP_ROWS_MAX {
+            return Ok(None);
+        }
+        let rows = rows.iter().map(|row| receive_row(row, table));
+        let mut rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
+        // Without any match, the join returns NULLs. Real rows have a key.
+        rows.retain(|row| !row.iter().all(Value::is_null));
+        found.push(Found {
+            table: table.id,
+            rows,
+        });
+    }
+    Ok(Some(found))
 }
 
 /// The rows of a table that satisfy conditions, which are read with a cursor.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_postgres::Config;
 
-use super::fetch::{RowsWhere, rows_with};
+use super::fetch::{RowsWhere, look_up, rows_with};
 use super::position;
 use super::rows::Pages;
 use super::session::Session;
@@ -14,8 +14,8 @@ use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::position::LogPosition;
 use crate::runtime::Runtime;
 use crate::types::compare::is_equal;
-use crate::types::fetch::{Comparison, Condition, Found, Wanted, Which};
-use crate::types::id::TableId;
+use crate::types::fetch::{Condition, Found, Wanted, Which};
+use crate::types::id::{Index, TableId};
 use crate::types::name::public;
 use crate::types::{Row, row_bytes};
 
@@ -60,6 +60,29 @@ impl Waiting {
     /// Whether the connection was lost.
     pub fn is_closed(&self) -> bool {
         self.session.is_closed()
+    }
+
+    /// Whether the server answers on this connection.
+    pub async fn responds(&mut self) -> bool {
+        self.session.ping().await.is_ok()
+    }
+
+    /// The schema of its last snapshot.
+    pub fn schema(&self) -> Option<&Arc<Schema>> {
+        self.schema.as_ref()
+    }
+
+    /// Looks up rows without a snapshot, see [`look_up`]. The tables must still be
+    /// those of [`Waiting::schema`].
+    pub async fn look_up(
+        &mut self,
+        wanted: &[Wanted],
+        applied: Index,
+    ) -> Result<Option<Vec<Found>>, StorageError> {
+        match &self.schema {
+            Some(schema) => look_up(&mut self.session, schema, wanted, applied).await,
+            None => Ok(None),
+        }
     }
 
     /// Opens the snapshot. If the writer waits for it, it has exactly the
@@ -213,13 +236,6 @@ fn incomplete(places: &[usize], values: &[Row], found: &[Row]) -> Vec<Which> {
     };
     let count = |values: &&Row| found.iter().filter(|row| has(row, values)).count();
     let many = values.iter().filter(|it| count(it) >= ROWS_OF_VALUES_MAX);
-    let conditions = many.map(|values| {
-        let conditions = places.iter().zip(values).map(|(place, value)| Condition {
-            place: *place,
-            comparison: Comparison::Equal,
-            value: value.clone(),
-        });
-        Which::Where(conditions.collect())
-    });
+    let conditions = many.map(|values| Which::Where(Condition::all_equal(places, values)));
     conditions.collect()
 }

@@ -13,9 +13,9 @@ use super::position::{self, LogPosition};
 use super::schema::{all_names, key_columns, names};
 use super::{StorageError, file, quote, stored_row, values};
 use crate::catalog::schema::{Schema, Table};
-use crate::types::fetch::{Comparison, Condition, Found, Wanted, Which};
+use crate::types::fetch::{Condition, Found, Wanted, Which};
 use crate::types::id::TableId;
-use crate::types::{Row, Value, row_bytes};
+use crate::types::{Row, row_bytes};
 
 /// The size of the rows that are returned at once, in bytes.
 const FOUND_BYTES: usize = 8 << 20;
@@ -88,7 +88,7 @@ impl Snapshot {
                 let Some(next) = values.last() else {
                     return Ok((Vec::new(), true));
                 };
-                let rows = self.read(table, &equal(places, next), room)?;
+                let rows = self.read(table, &Condition::all_equal(places, next), room)?;
                 if self.last.is_none() {
                     values.pop();
                 }
@@ -159,15 +159,4 @@ fn select(
     Ok(format!(
         "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
     ))
-}
-
-/// The conditions that the columns at these positions have these values.
-fn equal(places: &[usize], values: &[Value]) -> Vec<Condition> {
-    let pairs = places.iter().zip(values);
-    let equal = pairs.map(|(place, value)| Condition {
-        place: *place,
-        comparison: Comparison::Equal,
-        value: value.clone(),
-    });
-    equal.collect()
 }

@@ -27,6 +27,8 @@ PRAGMA synchronous = OFF;
 PRAGMA wal_autocheckpoint = 4096;
 PRAGMA foreign_keys = OFF;";
 
+const PAGE_BYTES: u64 = 4096;
+
 /// The tables of a replica, with the rows that were fetched.
 pub struct RowCache {
     path: PathBuf,
@@ -67,6 +69,9 @@ impl RowCache {
             }),
         };
         let writer = cache.writer.lock();
+        writer
+            .database
+            .run(&format!("PRAGMA page_size = {PAGE_BYTES}"))?;
         file::prepare(writer.database.connection())?;
         writer.database.run(SETTINGS)?;
         position::prepare(writer.database.connection(), Index(0), false)?;
@@ -88,7 +93,7 @@ impl RowCache {
             writer.database.run("ROLLBACK")?;
             writer.schema = writer.committed.clone();
         }
-        writer.database.run("BEGIN")?;
+        writer.database.execute("BEGIN", [])?;
         writer.last.0 += 1;
         Ok(writer.last)
     }
@@ -132,11 +137,11 @@ impl RowCache {
         for found in found {
             writer.insert(found)?;
         }
-        let size = "SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()";
+        let size = "PRAGMA page_count";
         let size = writer
             .database
             .first(size, [], |row| row.get::<_, i64>(0))?;
-        Ok(size.unwrap_or(0).unsigned_abs())
+        Ok(size.unwrap_or(0).unsigned_abs() * PAGE_BYTES)
     }
 
     /// Makes the changes visible, as the state after the entry `applied`.
@@ -150,7 +155,7 @@ impl RowCache {
             schema: open.schema.version,
         };
         position::store(&open.database, &standing)?;
-        open.database.run("COMMIT")?;
+        open.database.execute("COMMIT", [])?;
         writer.committed = writer.schema.clone();
         Ok(())
     }

@@ -1,0 +1,98 @@
+//! The look-ups of queries that wait while rows are fetched for another one. The next
+//! request fetches the rows for all of them.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use super::contents::Contents;
+use crate::plan::needs::Needed;
+use crate::types::Row;
+use crate::types::fetch::{Wanted, Which};
+use crate::types::id::{SchemaVersion, TableId};
+
+/// The maximum number of lists of values in the queue. Queries that find no room
+/// fetch their rows themselves.
+const VALUES_MAX: usize = 128;
+
+#[derive(Default)]
+pub(super) struct Queue(Mutex<LookUps>);
+
+#[derive(Default)]
+struct LookUps {
+    /// The lists of values, by the table and the positions of their columns.
+    values: BTreeMap<(SchemaVersion, TableId, Vec<usize>), Vec<Row>>,
+    count: usize,
+}
+
+impl Queue {
+    /// Adds the look-ups of a query that was planned with this schema version.
+    pub(super) fn add(&self, schema: SchemaVersion, needed: &Needed) {
+        let mut queue = self.0.lock();
+        for (table, searches) in &needed.rows {
+            for search in searches {
+                if let Which::With { places, values } = search
+                    && queue.count + values.len() <= VALUES_MAX
+                {
+                    queue.count += values.len();
+                    let known = queue.values.entry((schema, *table, places.clone()));
+                    known.or_default().extend_from_slice(values);
+                }
+            }
+        }
+    }
+
+    /// Empties the queue, and adds what the cache lacks of its rows to `wanted`. Tables
+    /// of which it has no rows yet are left to the queries that need them.
+    pub(super) fn take(
+        &self,
+        schema: SchemaVersion,
+        contents: &Contents,
+        wanted: &mut Vec<Wanted>,
+    ) {
+        let queued = std::mem::take(&mut *self.0.lock());
+        for ((planned, table, places), values) in queued.values {
+            if planned == schema && contents.has_some(table) {
+                let missing = contents.missing(table, &[Which::With { places, values }]);
+                missing.into_iter().for_each(|it| it.merge_into(wanted));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Value;
+
+    fn keys(table: u32, keys: &[i64]) -> Wanted {
+        let values = keys.iter().map(|key| vec![Value::Int(*key)]).collect();
+        let places = vec![0];
+        Wanted {
+            table: TableId(table),
+            rows: Which::With { places, values },
+            or_all: false,
+        }
+    }
+
+    #[test]
+    fn missing_keys_of_the_same_schema_are_fetched_together() {
+        let (queue, mut contents) = (Queue::default(), Contents::default());
+        contents.add(keys(1, &[7]));
+        let too_many: Vec<i64> = (1000..2000).collect();
+        for (schema, wanted) in [
+            (3, keys(1, &[1])),
+            (3, keys(1, &[2, 7])),
+            (2, keys(1, &[3])),
+            (3, keys(2, &[4])),
+            (3, keys(1, &too_many)),
+        ] {
+            let mut needed = Needed::default();
+            needed.rows.insert(wanted.table, vec![wanted.rows]);
+            queue.add(SchemaVersion(schema), &needed);
+        }
+        let mut wanted = vec![keys(1, &[1])];
+        queue.take(SchemaVersion(3), &contents, &mut wanted);
+        assert_eq!(wanted, [keys(1, &[1, 2])]);
+    }
+}
