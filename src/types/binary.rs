@@ -304,20 +304,7 @@ fn receive_numeric(input: &mut &[u8]) -> Result<Numeric> {
     if scale > super::numeric::MAXIMUM_SCALE {
         return Err(invalid("invalid scale in external \"numeric\" value"));
     }
-    let mut decimal = String::with_capacity(usize::from(length) * 4);
-    for _ in 0..length {
-        let digit = u16::from_be_bytes(take(input)?);
-        if u32::from(digit) >= BASE {
-            return Err(invalid("invalid digit in external \"numeric\" value"));
-        }
-        decimal.push_str(&format!("{digit:04}"));
-    }
-    let magnitude: BigInt = match decimal.as_str() {
-        "" => BigInt::ZERO,
-        digits => digits
-            .parse()
-            .map_err(|_| invalid("invalid digit in external \"numeric\" value"))?,
-    };
+    let magnitude = receive_digits(input, length)?;
     let digits = if sign == Sign::Minus {
         -magnitude
     } else {
@@ -329,8 +316,31 @@ fn receive_numeric(input: &mut &[u8]) -> Result<Numeric> {
         return Err(invalid("invalid scale in external \"numeric\" value"));
     }
     // Digits beyond the display scale are truncated.
-    let exact = super::numeric::cut_to_scale(&digits, exact_scale, scale);
+    let exact = super::numeric::cut_to_scale(digits, exact_scale, scale);
     Numeric::finite(exact, scale)
+}
+
+/// Reads an integer that has so many digits in base [`BASE`].
+fn receive_digits(input: &mut &[u8], length: u16) -> Result<BigInt> {
+    let mut number = BigInt::ZERO;
+    let mut left = u32::from(length);
+    while left > 0 {
+        // Four digits fit into a machine word.
+        let (count, mut word) = (left.min(4), 0_u64);
+        for _ in 0..count {
+            let digit = u16::from_be_bytes(take(input)?);
+            if u32::from(digit) >= BASE {
+                return Err(invalid("invalid digit in external \"numeric\" value"));
+            }
+            word = word * u64::from(BASE) + u64::from(digit);
+        }
+        number = match number.sign() {
+            Sign::NoSign => BigInt::from(word),
+            _ => number * u64::from(BASE).pow(count) + word,
+        };
+        left -= count;
+    }
+    Ok(number)
 }
 
 fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
@@ -350,8 +360,9 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
     // Groups of four digits are aligned to the decimal point: pad the fraction.
     let padding = (BASE_DIGITS - i64::from(scale) % BASE_DIGITS) % BASE_DIGITS;
     let fraction_groups = (i64::from(scale) + padding) / BASE_DIGITS;
-    let filled = digits.magnitude() * 10_u32.pow(padding as u32);
-    let mut groups: Vec<u16> = match filled.to_u64() {
+    let (magnitude, filling) = (digits.magnitude(), 10_u64.pow(padding as u32));
+    let small = magnitude.to_u64().and_then(|it| it.checked_mul(filling));
+    let mut groups: Vec<u16> = match small {
         Some(mut rest) => {
             let mut groups = Vec::with_capacity(5);
             while rest > 0 {
@@ -361,7 +372,7 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
             groups
         }
         None => {
-            let text = filled.to_string();
+            let text = (magnitude * filling).to_string();
             text.as_bytes()
                 .rchunks(BASE_DIGITS as usize)
                 .map(|chunk| {

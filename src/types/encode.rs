@@ -189,13 +189,13 @@ fn put_numeric(value: &Numeric, out: &mut Vec<u8>) {
         Sign::NoSign | Sign::Plus => tag::NUMERIC_POSITIVE,
     });
     put_unsigned(u64::from(scale), out);
-    match digits.sign() {
-        Sign::NoSign => put_unsigned(0, out),
-        _ => {
-            let (_, magnitude) = digits.to_bytes_be();
-            put_unsigned(magnitude.len() as u64, out);
-            out.extend_from_slice(&magnitude);
-        }
+    let mut put = |magnitude: &[u8]| {
+        put_unsigned(magnitude.len() as u64, out);
+        out.extend_from_slice(magnitude);
+    };
+    match u64::try_from(digits.magnitude()) {
+        Ok(small) => put(&small.to_be_bytes()[small.leading_zeros() as usize / 8..]),
+        Err(_) => put(&digits.magnitude().to_bytes_be()),
     }
 }
 

@@ -28,14 +28,17 @@ pub(super) struct Bulk<'a> {
 }
 
 impl<'a> Bulk<'a> {
-    /// Begins to copy rows into the table `name`, which has the columns of `table`.
+    /// Begins to copy rows into the table `name`, which has the columns of `table`. If
+    /// it `is_new` in this transaction, the rows are stored as visible to all, so that the
+    /// server need not write them again when they are first read.
     pub(super) async fn begin(
         session: &mut Session,
         table: &'a Table,
         name: &str,
+        is_new: bool,
     ) -> Result<Bulk<'a>, StorageError> {
         let columns = all_names(table);
-        let sql = format!("COPY {name} ({columns}) FROM STDIN (FORMAT binary)");
+        let sql = format!("COPY {name} ({columns}) FROM STDIN (FORMAT binary, FREEZE {is_new})");
         let mut sink = Box::pin(session.copy_in(&sql).await?);
         sink.feed(Bytes::from_static(HEADER)).await?;
         Ok(Bulk {

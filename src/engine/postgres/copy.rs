@@ -2,24 +2,29 @@
 //! format in which replicas are copied.
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
+
+use futures::StreamExt;
 
 use super::bulk::Bulk;
 use super::change::{drop_table, finish};
 use super::fetch::count;
 use super::position;
 use super::room::make_room;
-use super::rows::{Pages, key_of};
-use super::schema::create_table;
+use super::rows::key_of;
+use super::schema::{all_names, create_table, names};
 use super::session::Session;
 use super::snapshot::Snapshot;
-use super::values::Parameter;
+use super::values::{Parameter, receive_row};
 use super::writer::Writer;
 use crate::catalog::schema::Schema;
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::transfer::{Builder, Source};
+use crate::engine::sqlite::schema::key_columns;
+use crate::engine::sqlite::transfer::{Builder, READ_BYTES, Source};
 use crate::types::id::Index;
 use crate::types::name::public;
+use crate::types::row_bytes;
 
 impl Snapshot {
     /// Writes the replica to the file `target`, which must not exist. Its
@@ -36,11 +41,18 @@ impl Snapshot {
         }
         let mut builder = Builder::create(target, &self.standing, &self.schema)?;
         for table in self.schema.tables.values() {
-            let mut pages = Pages::new(table);
-            loop {
-                let page = pages.next(&mut self.session).await?;
-                if page.is_empty() {
-                    break;
+            let (columns, name) = (all_names(table), public(&table.name));
+            let key = names(table, &key_columns(table));
+            let sql = format!("SELECT {columns} FROM {name} ORDER BY {key}");
+            let mut stream = pin!(self.session.stream(&sql).await?.fuse());
+            while !stream.is_done() {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                while bytes < READ_BYTES
+                    && let Some(row) = stream.next().await
+                {
+                    let row = receive_row(&row?, table)?;
+                    bytes += row_bytes(&row);
+                    page.push(row);
                 }
                 builder.add(table, &page)?;
                 rows += page.len() as u64;
@@ -99,7 +111,7 @@ async fn copy_tables(
         let name = public(&table.name);
         make_room(session, &table.name).await?;
         session.run(&create_table(table, &name)).await?;
-        let mut bulk = Bulk::begin(session, table, &name).await?;
+        let mut bulk = Bulk::begin(session, table, &name, true).await?;
         let mut after = None;
         loop {
             let rows = source.rows(table, after.take())?;

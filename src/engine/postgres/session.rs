@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{FutureExt, maybe_done};
-use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, Statement};
+use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, RowStream, Statement};
 
 use super::values::Parameter;
 use crate::engine::sqlite::StorageError;
@@ -241,6 +241,13 @@ impl Session {
         self.queue(sql, parameters).await?;
         let mut results = self.send().await?;
         results.pop().ok_or_else(|| gone("a result"))
+    }
+
+    /// Runs a query without parameters after the queued statements. The server sends
+    /// further rows while the first ones are used.
+    pub(super) async fn stream(&mut self, sql: &str) -> Result<RowStream, StorageError> {
+        self.send().await?;
+        Ok(self.client.query_raw(sql, Vec::<Parameter>::new()).await?)
     }
 
     /// Begins a COPY FROM STDIN after the queued statements.

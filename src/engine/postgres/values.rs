@@ -88,8 +88,9 @@ pub(super) fn receive(
 
 /// Reads a table's row from a query that selects all of its columns in order.
 pub(super) fn receive_row(row: &tokio_postgres::Row, table: &Table) -> Result<Row, StorageError> {
-    let columns = table.columns.iter().enumerate();
-    columns
-        .map(|(place, column)| receive(row, place, &column.ty))
-        .collect()
+    let mut values = Row::with_capacity(table.columns.len());
+    for (place, column) in table.columns.iter().enumerate() {
+        values.push(receive(row, place, &column.ty)?);
+    }
+    Ok(values)
 }

@@ -49,7 +49,7 @@ async fn copy(
     name: &str,
     rows: &[Row],
 ) -> Result<(), StorageError> {
-    let mut bulk = Bulk::begin(session, table, name).await?;
+    let mut bulk = Bulk::begin(session, table, name, false).await?;
     for rows in portions(rows) {
         bulk.add(rows).await?;
     }

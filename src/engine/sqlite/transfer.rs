@@ -16,8 +16,11 @@ use crate::catalog::schema::{Schema, Table};
 use crate::types::id::Index;
 use crate::types::{Row, row_bytes};
 
-/// Rows are read in pages of about this size.
-const READ_BYTES: usize = 8 << 20;
+/// Rows are read in pages of about this size, which stay in the processor's cache.
+pub const READ_BYTES: usize = 256 << 10;
+
+/// The number of values that one statement inserts, unless a single row has more.
+const INSERT_VALUES: usize = 128;
 
 /// Writes a copy of the replica in a user's file, without the user's own tables, to
 /// `target`, which must not exist. Its progress is passed to `tell`: the rows copied
@@ -97,12 +100,18 @@ impl Builder {
 
     /// Inserts rows, which should come in the order of their keys.
     pub fn add(&mut self, table: &Table, rows: &[Row]) -> Result<(), StorageError> {
-        let marks = vec!["?"; table.columns.len()].join(", ");
+        let marks = format!("({})", vec!["?"; table.columns.len()].join(", "));
         let name = super::quote(&table.name);
-        let sql = format!("INSERT INTO {name} VALUES ({marks})");
-        let mut insert = self.database.prepare(&sql)?;
-        for row in rows {
-            insert.execute(params_from_iter(row.iter().map(values::encode)))?;
+        let together = (INSERT_VALUES / table.columns.len().max(1)).max(1);
+        let (most, rest) = rows.split_at(rows.len() - rows.len() % together);
+        for (rows, count) in [(most, together), (rest, 1)] {
+            let marks = vec![marks.as_str(); count].join(", ");
+            // With OR FAIL, SQLite does not prepare for undoing a statement.
+            let sql = format!("INSERT OR FAIL INTO {name} VALUES {marks}");
+            let mut insert = self.database.prepare(&sql)?;
+            for rows in rows.chunks(count) {
+                insert.execute(params_from_iter(rows.iter().flatten().map(values::encode)))?;
+            }
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ const REST_FACTOR: f64 = 30.0;
 pub(super) const REST_MIN: Duration = Duration::from_millis(2);
 const REST_MAX: Duration = Duration::from_secs(2);
 
-/// The same for a round whose result is waited for.
+/// The same for a round whose result is waited for, while clients write.
 const HURRY_REST_FACTOR: f64 = 0.25;
 
 /// The number of rows in a piece while a copy is compared. Each piece needs a snapshot,
@@ -172,11 +172,12 @@ impl Replicas {
         let mut began: Option<Index> = None;
         let mut tries = 0;
         loop {
-            let asked = self.runtime.now();
+            let (asked, stable) = (self.runtime.now(), self.stable());
             let compared = self.compare_piece(subject, after.as_ref(), round).await;
             let took = self.runtime.now().since(asked);
             let factor = match round.is_urgent() {
                 false => REST_FACTOR,
+                true if self.stable() == stable => 0.0,
                 true => HURRY_REST_FACTOR,
             };
             // There is also a pause after the last piece of a table, because

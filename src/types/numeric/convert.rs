@@ -1,6 +1,7 @@
 //! Conversion of numerics from and to text, integers and floats, and fitting to
 //! a precision and scale.
 
+use std::cmp::Ordering;
 use std::str::FromStr;
 
 use num_bigint::BigInt;
@@ -254,10 +255,10 @@ fn from_float(value: f64, significant: usize) -> Numeric {
 }
 
 /// Converts digits from the scale `from` to the scale `to` by truncation.
-pub(crate) fn cut_to_scale(digits: &BigInt, from: i64, to: i64) -> BigInt {
-    if to >= from {
-        digits * power_of_ten(to - from)
-    } else {
-        digits / power_of_ten(from - to)
+pub(crate) fn cut_to_scale(digits: BigInt, from: i64, to: i64) -> BigInt {
+    match to.cmp(&from) {
+        Ordering::Equal => digits,
+        Ordering::Greater => digits * power_of_ten(to - from),
+        Ordering::Less => digits / power_of_ten(from - to),
     }
 }
