@@ -10,7 +10,6 @@
 //! the data directory prevents it.
 
 pub mod found;
-mod kept;
 mod source;
 mod writer_thread;
 
@@ -24,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::gate::Gate;
+use super::kept::Kept;
 use super::reads::Reads;
 use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
@@ -99,7 +99,7 @@ pub struct Embedded {
     checkpoints: Worker<()>,
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
-    kept: Mutex<Vec<Difference>>,
+    kept: Arc<Kept>,
 }
 
 /// A request to the writer's thread.
@@ -168,7 +168,7 @@ impl Embedded {
             }
             Next::JobOrTimeout(DURABLE_PERIOD)
         });
-        let kept_path = kept::path(&path);
+        let kept = Arc::new(Kept::open(&path));
         let started = |error| Fault::Failed(format!("a thread did not start: {error}"));
         let embedded = Embedded {
             runtime: runtime.clone(),
@@ -180,7 +180,7 @@ impl Embedded {
             writer: writer.map_err(started)?,
             checkpoints: checkpoints.map_err(started)?,
             checkpointer,
-            kept: Mutex::new(kept::load(&kept_path)),
+            kept,
             background: match runtime.is_simulated() {
                 true => Background::inline(),
                 false => Background::threads(),
@@ -486,22 +486,13 @@ impl Endpoint for Embedded {
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
         let (own, agreed) = (self.path.clone(), source.path.clone());
         let now = self.runtime.unix_micros();
-        let found = self.background.run(move || {
-            let found = difference::find(&own, &agreed, &since, now)?;
-            kept::add(&kept::path(&own), &found.kept)?;
-            Ok(found)
-        });
-        let found = found.await.map_err(failed)?;
-        let count = found.kept.len() as u64 + found.more;
-        let mut kept = self.kept.lock();
-        kept.extend(found.kept);
-        let surplus = kept.len().saturating_sub(kept::ROWS_MAX);
-        kept.drain(..surplus);
-        Ok(count)
+        let kept = self.kept.clone();
+        let keep = move || kept.add(difference::find(&own, &agreed, &since, now)?);
+        self.background.run(keep).await.map_err(failed)
     }
 
     fn kept(&self) -> Vec<Difference> {
-        self.kept.lock().clone()
+        self.kept.rows()
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

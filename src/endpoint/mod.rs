@@ -10,6 +10,7 @@ pub mod directory;
 pub mod embedded;
 mod fetching;
 mod gate;
+mod kept;
 pub mod line;
 pub mod message;
 mod portion;

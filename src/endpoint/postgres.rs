@@ -19,6 +19,7 @@ use async_trait::async_trait;
 use tokio::sync::{Mutex, oneshot};
 
 use super::gate::Gate;
+use super::kept::Kept;
 use super::portion::{Suspect, failed, portion};
 use super::reads::Reads;
 use super::{
@@ -33,8 +34,9 @@ use crate::engine::postgres::writer::Writer;
 use crate::engine::sqlite::hash::Piece;
 use crate::engine::sqlite::position::LogPosition;
 use crate::engine::sqlite::writer::Portion;
-use crate::engine::sqlite::{StorageError, copy};
+use crate::engine::sqlite::{StorageError, copy, difference};
 use crate::runtime::{Instant, Runtime};
+use crate::types::difference::{Difference, Written};
 use crate::types::id::{ClusterId, Index, Term};
 use crate::types::write::Outcome;
 use source::Server;
@@ -55,6 +57,7 @@ pub struct Postgres {
     readers: Server,
     /// The files of copies are named after this one.
     copies: PathBuf,
+    kept: Arc<Kept>,
     state: Mutex<State>,
     /// The connection that shows that the server responds while the other one is
     /// busy.
@@ -100,6 +103,7 @@ impl Postgres {
             runtime: runtime.clone(),
             server,
             cluster,
+            kept: Arc::new(Kept::open(&copies)),
             copies,
             state: Mutex::new(State {
                 writer: None,
@@ -371,7 +375,7 @@ impl Endpoint for Postgres {
             writer.set_cluster(self.cluster).await.map_err(failed)
         };
         let copied = copied.await;
-        let _ = self.runtime.disk().remove(&source.path);
+        copy::discard(&source.path);
         copied?;
         self.begin_incarnation(state);
         self.position_in(state).await
@@ -382,6 +386,22 @@ impl Endpoint for Postgres {
         let hosts: Vec<String> = hosts.map(|host| format!("{host:?}")).collect();
         let database = self.server.get_dbname().unwrap_or_default();
         format!("PostgreSQL database {database} at {}", hosts.join(", "))
+    }
+
+    async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
+        let own = self.copy_out(Arc::default()).await?.path;
+        let (agreed, kept) = (source.path.clone(), self.kept.clone());
+        let now = self.runtime.unix_micros();
+        let keep = move || {
+            let found = difference::find(&own, &agreed, &since, now);
+            copy::discard(&own);
+            kept.add(found?)
+        };
+        self.runtime.blocking(keep).await.map_err(failed)
+    }
+
+    fn kept(&self) -> Vec<Difference> {
+        self.kept.rows()
     }
 
     async fn renew(&self, grant: Option<Grant>) -> Result<Stamp, Fault> {

@@ -124,6 +124,14 @@ pub fn remove_leftovers(path: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// Removes a copy, with the files that reading it has created. What stays is removed at
+/// the next start.
+pub fn discard(copy: &Path) {
+    if let Err(error) = remove_log(copy).and_then(|()| remove(copy)) {
+        tracing::warn!(%error, "a copy stays");
+    }
+}
+
 /// The path at which a copy of the file is written.
 pub fn copy_path(path: &Path, random: u64) -> PathBuf {
     beside(path, &format!("{COPY_SUFFIX}{random:016x}"))

@@ -19,13 +19,7 @@ const COPY: &str = "_pyql_copy";
 /// transaction. The file of the copy is removed.
 pub fn load(path: &Path, copy: &Path, cluster: ClusterId) -> Result<(), StorageError> {
     let loaded = replace_tables(path, copy, cluster);
-    let removed = copy::remove_log(copy).and_then(|()| {
-        let removed = std::fs::remove_file(copy);
-        removed.map_err(|error| StorageError::failed(format!("files: {error}")))
-    });
-    if let Err(error) = removed {
-        tracing::warn!(%error, "a loaded copy stays");
-    }
+    copy::discard(copy);
     loaded
 }
 

@@ -1,25 +1,54 @@
-//! Stores rows for the operator in a file beside that of the replica. Each line
+//! Stores rows for the operator in a file of the replica's process. Each line
 //! is a JSON object, the newest is the last. The operator may delete the file.
 
 use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
 use crate::engine::sqlite::StorageError;
+use crate::engine::sqlite::difference::Found;
 use crate::engine::sqlite::file::beside;
 use crate::types::difference::Difference;
 
 /// The number of rows that are kept in memory; older ones remain in the file.
-pub(super) const ROWS_MAX: usize = 2000;
+const ROWS_MAX: usize = 2000;
 
 /// A longer file is overwritten.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-pub(super) fn path(replica: &Path) -> PathBuf {
-    beside(replica, ".kept")
+/// The rows in which a replica differed from the copies that replaced it.
+pub(super) struct Kept {
+    path: PathBuf,
+    rows: Mutex<Vec<Difference>>,
+}
+
+impl Kept {
+    /// Opens the file that is named after this one.
+    pub(super) fn open(named_after: &Path) -> Kept {
+        let path = beside(named_after, ".kept");
+        let rows = Mutex::new(load(&path));
+        Kept { path, rows }
+    }
+
+    pub(super) fn rows(&self) -> Vec<Difference> {
+        self.rows.lock().clone()
+    }
+
+    /// Stores the result of a comparison, and returns how many rows differ. This blocks.
+    pub(super) fn add(&self, found: Found) -> Result<u64, StorageError> {
+        append(&self.path, &found.kept)?;
+        let count = found.kept.len() as u64 + found.more;
+        let mut rows = self.rows.lock();
+        rows.extend(found.kept);
+        let surplus = rows.len().saturating_sub(ROWS_MAX);
+        rows.drain(..surplus);
+        Ok(count)
+    }
 }
 
 /// Loads the newest rows of a file, up to the first line that cannot be read.
-pub(super) fn load(path: &Path) -> Vec<Difference> {
+fn load(path: &Path) -> Vec<Difference> {
     let Ok(file) = std::fs::File::open(path) else {
         return Vec::new();
     };
@@ -32,7 +61,7 @@ pub(super) fn load(path: &Path) -> Vec<Difference> {
     rows
 }
 
-pub(super) fn add(path: &Path, rows: &[Difference]) -> Result<(), StorageError> {
+fn append(path: &Path, rows: &[Difference]) -> Result<(), StorageError> {
     if rows.is_empty() {
         return Ok(());
     }
