@@ -225,6 +225,18 @@ pub struct Replica {
     pub reason: Option<String>,
 }
 
+impl Replica {
+    /// The number of votes that it has lost in the hour before `now`, in microseconds
+    /// since 1970.
+    pub fn lost_votes(&self, now: i64) -> usize {
+        const HOUR_MICROS: i64 = 3_600_000_000;
+        self.lost_votes_at
+            .iter()
+            .filter(|at| **at > now - HOUR_MICROS)
+            .count()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EngineKind {
     Sqlite,

@@ -1,10 +1,14 @@
 //! Answers the calls of the leader to a replica in this process, except
 //! deliveries.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
-use super::{CopySource, Endpoint, Fault};
+use super::{Copied, CopySource, Endpoint, Fault};
 use crate::engine::sqlite::copy::copy_path;
 use crate::runtime::Runtime;
 
@@ -14,6 +18,29 @@ pub struct Called<'a> {
     pub replica: &'a dyn Endpoint,
     /// The files of copies are named after this one.
     pub beside: &'a Path,
+    pub copies: &'a Copies,
+}
+
+/// The progress of the copies that a process is making or loading.
+#[derive(Default)]
+pub struct Copies(Mutex<HashMap<CopyId, Weak<Copied>>>);
+
+impl Copies {
+    /// Returns the counters for a copy. It is known as long as they are used.
+    fn begin(&self, copy: CopyId) -> Arc<Copied> {
+        let (mut copies, told) = (self.0.lock(), Arc::default());
+        copies.retain(|_, told| told.strong_count() > 0);
+        copies.insert(copy, Arc::downgrade(&told));
+        told
+    }
+
+    fn progress(&self, copy: CopyId) -> Answer {
+        let told = self.0.lock().get(&copy).and_then(Weak::upgrade);
+        let counted = told.map(|told| told.get());
+        counted.map_or(Answer::Done, |(rows, of_rows)| {
+            Answer::Progress(rows, of_rows)
+        })
+    }
 }
 
 impl Called<'_> {
@@ -36,9 +63,9 @@ impl Called<'_> {
     async fn copy(&self, request: Request) -> Outcome {
         let disk = self.runtime.disk();
         match request {
-            Request::CopyOut => {
-                let made = self.replica.copy_out(Default::default()).await?;
-                let copy = CopyId(self.runtime.random_u64());
+            Request::Progress(copy) => Ok(self.copies.progress(copy)),
+            Request::CopyOut(copy) => {
+                let made = self.replica.copy_out(self.copies.begin(copy)).await?;
                 disk.rename(&made.path, &self.path(copy)).map_err(failed)?;
                 Ok(Answer::Copy(CopyHead {
                     copy,
@@ -74,7 +101,8 @@ impl Called<'_> {
                 Ok(self.kept(added))
             }
             Request::CopyIn(head) => {
-                let position = self.replica.copy_in(self.source(head)).await;
+                let told = self.copies.begin(head.copy);
+                let position = self.replica.copy_in(self.source(head), told).await;
                 position.map(Answer::Position)
             }
             _ => Err(Fault::Failed(

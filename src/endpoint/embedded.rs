@@ -109,7 +109,7 @@ enum Job {
     Prepare(Box<Apply>),
     Check(Reply<()>),
     Pin(Box<Pin>, Reply<Pinned>),
-    CopyIn(Box<CopySource>, Reply<Position>),
+    CopyIn(Box<CopySource>, Arc<Copied>, Reply<Position>),
     RestoreDeleted(Reply<Position>),
     Release(Reply<()>),
 }
@@ -450,10 +450,7 @@ impl Endpoint for Embedded {
         };
         self.check_disk_space()?;
         let copied = self.background.run(move || {
-            let copied = copy_out(&path, &target, &|rows, of_rows| {
-                told.rows.store(rows, Ordering::Relaxed);
-                told.of_rows.store(of_rows, Ordering::Relaxed);
-            });
+            let copied = copy_out(&path, &target, &|rows, of_rows| told.set(rows, of_rows));
             match copied {
                 Ok((standing, schema)) => Ok(CopySource {
                     index: standing.applied,
@@ -471,8 +468,9 @@ impl Endpoint for Embedded {
         copied.await.map_err(failed)
     }
 
-    async fn copy_in(&self, source: CopySource) -> Result<Position, Fault> {
-        self.ask(|reply| Job::CopyIn(Box::new(source), reply)).await
+    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
+        self.ask(|reply| Job::CopyIn(Box::new(source), told, reply))
+            .await
     }
 
     async fn restore_deleted(&self) -> Result<Position, Fault> {

@@ -74,7 +74,9 @@ pub enum Request {
     Kept,
     RestoreDeleted,
     /// Makes a copy of the replica, which the leader then reads in parts.
-    CopyOut,
+    CopyOut(CopyId),
+    /// Asks how far a copy is made or loaded.
+    Progress(CopyId),
     /// Reads a part of a copy.
     ReadCopy {
         copy: CopyId,
@@ -97,7 +99,7 @@ impl Request {
     pub fn is_long(&self) -> bool {
         match self {
             Request::Deliver(_, contents) => contents.iter().any(Content::has_pieces),
-            Request::CopyIn(_) | Request::CopyOut | Request::KeepDifferences(..) => true,
+            Request::CopyIn(_) | Request::CopyOut(_) | Request::KeepDifferences(..) => true,
             Request::Hash(_) => true,
             _ => false,
         }
@@ -290,6 +292,8 @@ pub enum Answer {
     /// Rows of a table; `None` after the last one.
     SeedRows(Option<(String, Vec<Row>)>),
     Copy(CopyHead),
+    /// The number of rows that are done, and of all rows.
+    Progress(u64, u64),
     Part(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 

@@ -22,7 +22,7 @@ pub mod shared_index;
 pub mod user_database;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -116,8 +116,9 @@ pub trait Endpoint: Send + Sync {
     /// replica of the same engine can load. Progress is reported in `told`.
     async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault>;
 
-    /// Replaces the database with a copy and begins a new incarnation.
-    async fn copy_in(&self, source: CopySource) -> Result<Position, Fault>;
+    /// Replaces the database with a copy and begins a new incarnation. If its rows
+    /// are loaded one by one, their number is reported in `told`.
+    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault>;
 
     /// Restores a file that was deleted while it was in use, from the connection
     /// that still has it open. The incarnation changes.
@@ -467,6 +468,22 @@ pub struct TableHash {
 pub struct Copied {
     pub rows: AtomicU64,
     pub of_rows: AtomicU64,
+}
+
+impl Copied {
+    /// The number of rows that are done, and of all rows.
+    pub fn get(&self) -> (u64, u64) {
+        (
+            self.rows.load(Ordering::Relaxed),
+            self.of_rows.load(Ordering::Relaxed),
+        )
+    }
+
+    /// Sets both numbers. `of_rows` is 0 if it is not known.
+    pub fn set(&self, rows: u64, of_rows: u64) {
+        self.rows.store(rows, Ordering::Relaxed);
+        self.of_rows.fetch_max(of_rows, Ordering::Relaxed);
+    }
 }
 
 /// A copy of a whole replica, in a file on this machine.

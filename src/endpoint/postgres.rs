@@ -12,7 +12,6 @@ mod source;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -344,10 +343,7 @@ impl Endpoint for Postgres {
         let path = copy::copy_path(&self.copies, self.runtime.random_u64());
         let waiting = Waiting::connect(&self.server, &self.runtime).await;
         let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
-        let tell = |rows, of_rows| {
-            told.rows.store(rows, Ordering::Relaxed);
-            told.of_rows.store(of_rows, Ordering::Relaxed);
-        };
+        let tell = |rows, of_rows| told.set(rows, of_rows);
         if let Err(error) = snapshot.copy_out(&path, &tell).await {
             // The incomplete copy is useless.
             let _ = self.runtime.disk().remove(&path);
@@ -361,7 +357,7 @@ impl Endpoint for Postgres {
         })
     }
 
-    async fn copy_in(&self, source: CopySource) -> Result<Position, Fault> {
+    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         let copied = async {
@@ -370,7 +366,9 @@ impl Endpoint for Postgres {
                 return Err(Fault::Failed("the copy is not what it says".to_owned()));
             }
             let writer = self.open(state).await?;
-            let copied = writer.copy_in(&source.path, &|_| {}).await;
+            let copied = writer
+                .copy_in(&source.path, &|rows| told.set(rows, 0))
+                .await;
             copied.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
         };

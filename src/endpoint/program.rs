@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore};
 
-use super::answer::Called;
+use super::answer::{Called, Copies};
 use super::directory::failed;
 use super::message::{
     self, Answer, Call, Content, Description, Order, OrderedEntry, Outcome, PieceOf, Request,
@@ -54,6 +54,7 @@ pub struct Program {
     /// Identifies this program until it ends.
     process: uuid::Uuid,
     directory: PathBuf,
+    copies: Copies,
     /// The replica as one of this data cluster.
     open: Mutex<Option<(ClusterId, Opened)>>,
     calls: Arc<Semaphore>,
@@ -88,6 +89,7 @@ impl Program {
             uuid,
             process: runtime.random_uuid(),
             directory,
+            copies: Copies::default(),
             open: Mutex::new(None),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             serves: AtomicBool::new(is_replica),
@@ -169,6 +171,7 @@ impl Program {
                 let called = Called {
                     runtime: &self.runtime,
                     replica: &*replica,
+                    copies: &self.copies,
                     beside: &copies(&self.directory),
                 };
                 called.answer(request).await

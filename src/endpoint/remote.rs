@@ -48,6 +48,12 @@ const SEED_MAX: Duration = Duration::from_secs(60);
 /// The time limit for hashing a part of a table.
 const HASH_MAX: Duration = Duration::from_secs(60);
 
+/// The interval at which the process is asked how far a copy is.
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+
+/// A copy fails if the process answers nothing for this time.
+const COPY_SILENCE_MAX: Duration = Duration::from_secs(20);
+
 /// A replica in another process.
 pub struct Remote {
     calls: Arc<Calls>,
@@ -95,6 +101,29 @@ impl Remote {
 
     async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
         self.calls.ask_within(limit, request).await
+    }
+
+    /// Waits for work on a copy as long as the process responds, and passes its progress
+    /// on.
+    async fn watch(&self, request: Request, copy: CopyId, told: &Copied) -> Outcome {
+        let watched = async {
+            loop {
+                self.runtime.sleep(PROGRESS_EVERY).await;
+                match self
+                    .ask_within(COPY_SILENCE_MAX, Request::Progress(copy))
+                    .await
+                {
+                    Ok(Answer::Progress(rows, of_rows)) => told.set(rows, of_rows),
+                    Err(fault @ Fault::Unreachable(_)) => return fault,
+                    _ => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = self.ask(request) => outcome,
+            fault = watched => Err(fault),
+        }
     }
 
     /// Asks what the database is and has.
@@ -187,7 +216,7 @@ impl Remote {
                 offset,
                 bytes,
             };
-            self.ask(request).await?;
+            self.ask_within(COPY_SILENCE_MAX, request).await?;
             offset += length;
         }
         let head = CopyHead {
@@ -213,7 +242,10 @@ impl Remote {
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;
-            let part = match self.ask(Request::ReadCopy { copy, offset }).await? {
+            let part = match self
+                .ask_within(COPY_SILENCE_MAX, Request::ReadCopy { copy, offset })
+                .await?
+            {
                 Answer::Part(part) if !part.is_empty() => part,
                 _ => return Err(Fault::Failed("a copy broke off".to_owned())),
             };
@@ -309,8 +341,9 @@ impl Endpoint for Remote {
         self.fetching.close_snapshot(snapshot);
     }
 
-    async fn copy_out(&self, _: Arc<Copied>) -> Result<CopySource, Fault> {
-        let head = match self.ask(Request::CopyOut).await? {
+    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
+        let copy = CopyId(self.runtime.random_u64());
+        let head = match self.watch(Request::CopyOut(copy), copy, &told).await? {
             Answer::Copy(head) => head,
             _ => return unexpected(),
         };
@@ -335,11 +368,13 @@ impl Endpoint for Remote {
         })
     }
 
-    async fn copy_in(&self, source: CopySource) -> Result<Position, Fault> {
+    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault> {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
         let _ = self.runtime.disk().remove(&source.path);
-        match self.ask(Request::CopyIn(sent?)).await? {
+        let head = sent?;
+        let copy = head.copy;
+        match self.watch(Request::CopyIn(head), copy, &told).await? {
             Answer::Position(position) => Ok(position),
             _ => unexpected(),
         }
@@ -358,7 +393,8 @@ impl Endpoint for Remote {
 
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
         let head = self.send(source).await?;
-        match self.ask(Request::KeepDifferences(head, since)).await? {
+        let (copy, request) = (head.copy, Request::KeepDifferences(head, since));
+        match self.watch(request, copy, &Copied::default()).await? {
             Answer::Kept { rows, added } => {
                 *self.kept.lock() = Some(rows);
                 Ok(added)

@@ -15,7 +15,7 @@ use dashmap::DashMap;
 use futures::future::join_all;
 
 use crate::catalog::{Cluster, Place, Replica};
-use crate::endpoint::answer::Called;
+use crate::endpoint::answer::{Called, Copies};
 use crate::endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use crate::endpoint::message::PATH;
 use crate::endpoint::message::{self, Answer, Call, Order, Outcome, Request};
@@ -39,6 +39,7 @@ pub struct Host {
     runtime: Runtime,
     log: Arc<Log>,
     directory: PathBuf,
+    copies: Copies,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
     /// Held while a replica is opened, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
@@ -56,6 +57,7 @@ impl Host {
             runtime: runtime.clone(),
             log,
             directory,
+            copies: Copies::default(),
             replicas: DashMap::new(),
             opening: tokio::sync::Mutex::new(()),
         });
@@ -141,6 +143,7 @@ impl Host {
                 let called = Called {
                     runtime: &self.runtime,
                     replica: &*replica,
+                    copies: &self.copies,
                     beside: replica.path(),
                 };
                 called.answer(request).await

@@ -499,7 +499,11 @@ async fn a_foreign_hand_begins_a_new_incarnation() {
         assert!(matches!(fault, Fault::Incarnation(_)), "{name}: {fault}");
         // Repair it with a copy of a good replica.
         let source = good.embedded.copy_out(Arc::default()).await.unwrap();
-        let healed = replica.embedded.copy_in(source).await.unwrap();
+        let healed = replica
+            .embedded
+            .copy_in(source, Arc::default())
+            .await
+            .unwrap();
         assert_eq!(healed.chain, good.position().await.chain, "{name}");
         assert_ne!(healed.incarnation, after.incarnation, "{name}");
         replica.apply(vec![insert(7)]).await.unwrap();

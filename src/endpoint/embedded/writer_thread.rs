@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::{EmbeddedConfig, Job, Pin, Reply, failed, unreadable};
 use crate::endpoint::gate::Gate;
 use crate::endpoint::portion::{Suspect, portion};
-use crate::endpoint::{Applied, Apply, CopySource, Fault, Position};
+use crate::endpoint::{Applied, Apply, Copied, CopySource, Fault, Position};
 use crate::engine::recent::Recent;
 use crate::engine::sqlite::checkpoint::Checkpointer;
 use crate::engine::sqlite::hash::Pinned;
@@ -101,8 +101,8 @@ impl WriterThread {
                 let _ = reply.send(self.check());
             }
             Job::Pin(pin, reply) => self.pin(*pin, reply),
-            Job::CopyIn(source, reply) => {
-                let _ = reply.send(self.copy_in(&source));
+            Job::CopyIn(source, told, reply) => {
+                let _ = reply.send(self.copy_in(&source, &told));
             }
             Job::RestoreDeleted(reply) => {
                 let _ = reply.send(self.restore_deleted());
@@ -329,7 +329,7 @@ impl WriterThread {
     }
 
     /// Replaces the file with a copy, or only its tables if it is a user's.
-    fn copy_in(&mut self, source: &CopySource) -> Result<Position, Fault> {
+    fn copy_in(&mut self, source: &CopySource, told: &Copied) -> Result<Position, Fault> {
         let standing = copy::inspect(&source.path).map_err(failed)?;
         if standing.applied != source.index || standing.chain != source.chain {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
@@ -338,7 +338,7 @@ impl WriterThread {
         self.close_file();
         let (path, cluster) = (&self.config.path, self.config.cluster);
         let replaced = match self.config.user_copies {
-            Some(_) => user_file::load(path, &source.path, cluster),
+            Some(_) => user_file::load(path, &source.path, cluster, &|rows| told.set(rows, 0)),
             None => copy::replace(path, &source.path),
         };
         replaced.map_err(failed)?;

@@ -20,6 +20,7 @@ pub mod encode;
 pub mod error;
 mod front;
 mod join;
+mod metrics;
 mod occupied;
 mod plans;
 mod quorum;

@@ -12,6 +12,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
 use super::error::{Failure, ok};
+use super::metrics;
 use super::quorum::quorum_json;
 use super::request::{Admin, Caller, Local, NamedCluster, cluster_of};
 use super::views::View;
@@ -46,7 +47,7 @@ pub(super) fn routes_of_follower() -> Router<Arc<Serving>> {
         )
         .route(
             METRICS,
-            get(async |State(serving): State<Arc<Serving>>| serving.parts().metrics.render()),
+            get(async |State(serving): State<Arc<Serving>>| metrics::render(serving.following())),
         )
         .route(
             NODE,
@@ -60,7 +61,10 @@ pub(super) fn routes_of_follower() -> Router<Arc<Serving>> {
 pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
         .route(READY, get(ready))
-        .route(METRICS, get(metrics))
+        .route(
+            METRICS,
+            get(async |State(http): State<Arc<Http>>| metrics::render(&http.dispatch)),
+        )
         .route(NODE, get(node))
         .route("/pyql/quorum", get(local_quorum).post(update_quorum))
         .route("/pyql/quorum/check", post(check_quorum))
@@ -75,12 +79,6 @@ pub(super) fn routes() -> Router<Arc<Http>> {
         .route("/cluster/jobqueue/{kind}", post(next_job))
         .route("/internal/jobs", get(internal_jobs))
         .route("/internal/job", get(internal_job))
-}
-
-/// Returns the metrics in Prometheus' text format. They contain no names of
-/// users or tables.
-async fn metrics(State(http): State<Arc<Http>>) -> String {
-    http.dispatch.metrics().render()
 }
 
 /// Checks the quorum. Requires no authentication, so that monitoring probes can

@@ -621,10 +621,8 @@ impl Replicas {
     /// stores the earlier lost votes, so that restarts and changes of
     /// leadership do not matter.
     fn loses_once_too_often(&self, replica: ReplicaId) -> bool {
-        let since = self.runtime.unix_micros() - LOST_VOTES_WITHIN.as_micros() as i64;
-        let lost = self.replica(replica).map_or(0, |it| {
-            it.lost_votes_at.iter().filter(|at| **at > since).count()
-        });
+        let now = self.runtime.unix_micros();
+        let lost = self.replica(replica).map_or(0, |it| it.lost_votes(now));
         lost + 1 >= LOST_VOTES_MAX
     }
 }
@@ -633,10 +631,9 @@ impl Replicas {
 /// Then its client gets error 08007.
 const STALLED_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// The number of lost votes within [`LOST_VOTES_WITHIN`] after which a replica
+/// The number of lost votes within an hour after which a replica
 /// is barred until an operator starts a repair.
 const LOST_VOTES_MAX: usize = 3;
-const LOST_VOTES_WITHIN: std::time::Duration = std::time::Duration::from_secs(3600);
 
 impl Leaving {
     fn holds(self, now: Instant) -> bool {

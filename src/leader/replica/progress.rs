@@ -2,7 +2,6 @@
 //! entries that are done, the rate and the time left.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::{Member, Replicas};
 use crate::endpoint::Copied;
@@ -12,7 +11,10 @@ use crate::types::id::Index;
 /// The phase of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
+    /// Another replica writes a copy.
     Copying,
+    /// The replica takes over the rows of the copy.
+    Loading,
     CatchingUp,
 }
 
@@ -20,6 +22,7 @@ impl Phase {
     pub fn name(self) -> &'static str {
         match self {
             Phase::Copying => "copying",
+            Phase::Loading => "loading",
             Phase::CatchingUp => "catching up",
         }
     }
@@ -51,19 +54,18 @@ pub struct Pace {
 impl Progress {
     pub fn pace(&self, now: Instant) -> Pace {
         let seconds = now.since(self.began).as_secs_f64();
-        let rows = self.copied.as_ref().map(|copied| {
-            let done = copied.rows.load(Ordering::Relaxed);
-            (done, copied.of_rows.load(Ordering::Relaxed))
-        });
+        let rows = self.copied.as_ref().map(|copied| copied.get());
         let (done, left) = match (self.phase, rows) {
-            (Phase::Copying, Some((done, all))) => (done, all.saturating_sub(done)),
-            (Phase::Copying, None) => (0, 0),
+            (Phase::Copying | Phase::Loading, Some((done, all))) => {
+                (done, all.saturating_sub(done))
+            }
+            (Phase::Copying | Phase::Loading, None) => (0, 0),
             (Phase::CatchingUp, _) => {
                 let done = self.behind_at_first.saturating_sub(self.behind);
                 (done, self.behind)
             }
         };
-        let copies = self.phase == Phase::Copying && seconds > 0.0;
+        let copies = self.phase != Phase::CatchingUp && seconds > 0.0;
         Pace {
             rows: rows.map(|(done, _)| done),
             of_rows: rows.map(|(_, all)| all),
@@ -76,11 +78,11 @@ impl Progress {
 }
 
 impl Replicas {
-    /// Records that a copy begins, and returns the counters for its progress.
-    pub(super) fn copy_begins(&self, member: &Member) -> Arc<Copied> {
+    /// Records that a phase of a copy begins, and returns the counters for its progress.
+    pub(super) fn copy_begins(&self, member: &Member, phase: Phase) -> Arc<Copied> {
         let copied = Arc::new(Copied::default());
         let progress = Progress {
-            phase: Phase::Copying,
+            phase,
             began: self.runtime.now(),
             behind: 0,
             behind_at_first: 0,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::progress::Phase;
 use super::{Member, Replicas, RowCheck};
 use crate::catalog::{Replica, ReplicaState};
 use crate::endpoint::{Fault, Position};
@@ -99,7 +100,7 @@ impl Replicas {
                 ReplicaState::CatchingUp,
                 incarnation,
                 false,
-                None,
+                self.reason_of(member),
             )
             .await)
     }
@@ -113,6 +114,11 @@ impl Replicas {
         let lacks_much = || self.behind(position.applied, Index(u64::MAX)) > NEW_ENTRIES_MAX;
         let copies = position.chain == 0 && lacks_much() && !is_alone && self.has_source(member);
         trusted && self.can_replay(position) && !copies
+    }
+
+    /// Why the replica is repaired. It is shown until the replica is in sync again.
+    fn reason_of(&self, member: &Member) -> Option<String> {
+        self.replica(member.id)?.reason
     }
 
     /// Whether another replica is in sync.
@@ -158,9 +164,15 @@ impl Replicas {
         if self.is_stalled() {
             return Err(Fault::Failed("the only source fails".to_owned()));
         }
-        self.log_state(member.id, ReplicaState::Copying, None, false, None)
-            .await;
-        let told = self.copy_begins(member);
+        self.log_state(
+            member.id,
+            ReplicaState::Copying,
+            None,
+            false,
+            self.reason_of(member),
+        )
+        .await;
+        let told = self.copy_begins(member, Phase::Copying);
         tracing::info!(cluster = %self.cluster, replica = %member.id, source = %source.id, "copying");
         let stood = source.applied();
         member.update(|status| {
@@ -168,7 +180,7 @@ impl Replicas {
             status.copied_from = Some(source.id);
         });
         let copied = self.runtime.timeout(COPY_MAX, async {
-            let chunks = source.endpoint.copy_out(told).await?;
+            let chunks = source.endpoint.copy_out(told.clone()).await?;
             // If another program has changed the source, the copy must not be
             // used.
             let checked = source.endpoint.check().await;
@@ -181,7 +193,11 @@ impl Replicas {
             if member.status().keep_differences {
                 self.keep_differences(member, &chunks).await;
             }
-            member.endpoint.copy_in(chunks).await
+            let ((_, rows), loaded) = (told.get(), self.copy_begins(member, Phase::Loading));
+            loaded.set(0, rows);
+            let position = member.endpoint.copy_in(chunks, loaded.clone()).await?;
+            loaded.set(rows, rows);
+            Ok(position)
         });
         let position = copied
             .await

@@ -16,14 +16,25 @@ use crate::types::name::quote;
 const COPY: &str = "_pyql_copy";
 
 /// Replaces the replica's tables and position by those of a copy, in one
-/// transaction. The file of the copy is removed.
-pub fn load(path: &Path, copy: &Path, cluster: ClusterId) -> Result<(), StorageError> {
-    let loaded = replace_tables(path, copy, cluster);
+/// transaction. The file of the copy is removed. After each table, `tell` is called with
+/// the number of rows so far.
+pub fn load(
+    path: &Path,
+    copy: &Path,
+    cluster: ClusterId,
+    tell: &dyn Fn(u64),
+) -> Result<(), StorageError> {
+    let loaded = replace_tables(path, copy, cluster, tell);
     copy::discard(copy);
     loaded
 }
 
-fn replace_tables(path: &Path, copy: &Path, cluster: ClusterId) -> Result<(), StorageError> {
+fn replace_tables(
+    path: &Path,
+    copy: &Path,
+    cluster: ClusterId,
+    tell: &dyn Fn(u64),
+) -> Result<(), StorageError> {
     if path.exists() && is_damaged(path) {
         set_aside(path)?;
     }
@@ -34,7 +45,7 @@ fn replace_tables(path: &Path, copy: &Path, cluster: ClusterId) -> Result<(), St
         connection.execute(&format!("ATTACH ?1 AS {COPY}"), [copy])?;
         connection.execute_batch("BEGIN IMMEDIATE")?;
         drop_tables(connection)?;
-        copy_tables(connection)?;
+        copy_tables(connection, tell)?;
         store_cluster(connection, cluster)?;
         Ok(connection.execute_batch("COMMIT")?)
     })
@@ -119,7 +130,8 @@ fn referred_to(
 }
 
 /// Creates the tables of the copy with their rows and indexes.
-fn copy_tables(connection: &Connection) -> Result<(), StorageError> {
+fn copy_tables(connection: &Connection, tell: &dyn Fn(u64)) -> Result<(), StorageError> {
+    let mut rows = 0;
     for kind in ["table", "index"] {
         let sql = format!(
             "SELECT name, sql FROM {COPY}.sqlite_schema WHERE type = '{kind}' AND sql IS NOT NULL \
@@ -135,9 +147,13 @@ fn copy_tables(connection: &Connection) -> Result<(), StorageError> {
             connection.execute_batch(create)?;
             if kind == "table" {
                 // SQLite copies the rows as they are, since both tables are equal.
-                let name = quote(name);
+                let (is_own, name) = (name.starts_with(OWN), quote(name));
                 let insert = format!("INSERT INTO main.{name} SELECT * FROM {COPY}.{name}");
-                connection.execute_batch(&insert)?;
+                let inserted = connection.execute(&insert, [])?;
+                if !is_own {
+                    rows += inserted as u64;
+                    tell(rows);
+                }
             }
         }
     }

@@ -164,7 +164,7 @@ fn row(table: &Table, fields: &[&str]) -> Row {
 #[test]
 fn a_replica_leaves_ordinary_tables() {
     let file = File::new(OWN);
-    load(&file.path, &file.copy(), CLUSTER).unwrap();
+    load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     let others = ["broken", "names", "notes"].map(str::to_owned).to_vec();
     assert_eq!(describe(&file.path).unwrap(), (Some(CLUSTER), others));
     assert_eq!(file.read("SELECT * FROM names"), "own");
@@ -175,7 +175,7 @@ fn a_replica_leaves_ordinary_tables() {
         .unwrap()
         .execute_batch("CREATE TABLE more (id INTEGER PRIMARY KEY, o REFERENCES orders (id))")
         .unwrap();
-    load(&file.path, &file.copy(), CLUSTER).unwrap();
+    load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     assert_eq!(file.read("SELECT count(*) FROM _pyql_kept_orders_2"), "2");
     let writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
     assert_eq!(writer.standing().applied, Index(5));
@@ -197,7 +197,7 @@ fn a_replica_leaves_ordinary_tables() {
 #[test]
 fn own_tables_are_not_copied() {
     let file = File::new(OWN);
-    load(&file.path, &file.copy(), CLUSTER).unwrap();
+    load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     let target = file.directory.path().join("target.db");
     let (standing, _) = transfer::copy_out(&file.path, &target, &|_, _| {}).unwrap();
     assert_eq!((standing.applied, standing.chain), (Index(5), 7));
@@ -236,14 +236,14 @@ fn tables_make_room_for_those_of_entries() {
 #[test]
 fn a_damaged_file_is_kept() {
     let file = File::new(OWN);
-    load(&file.path, &file.copy(), CLUSTER).unwrap();
+    load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     // This moves the write-ahead log into the file.
     file.read("SELECT count(*) FROM notes");
     let mut bytes = std::fs::read(&file.path).unwrap();
     let length = bytes.len();
     bytes[4096..length - 4096].fill(0xff);
     std::fs::write(&file.path, &bytes).unwrap();
-    load(&file.path, &file.copy(), CLUSTER).unwrap();
+    load(&file.path, &file.copy(), CLUSTER, &|_| {}).unwrap();
     assert_eq!(file.read("SELECT count(*) FROM items"), "2");
     assert!(beside(&file.path, ".damaged").exists());
 }

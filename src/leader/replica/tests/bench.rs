@@ -191,7 +191,7 @@ impl Endpoint for Fake {
         })
     }
 
-    async fn copy_in(&self, source: CopySource) -> Result<Position, Fault> {
+    async fn copy_in(&self, source: CopySource, _: Arc<Copied>) -> Result<Position, Fault> {
         let mut position = self.position.lock();
         position.incarnation = Incarnation(self.runtime.random_u64());
         position.applied = source.index;
