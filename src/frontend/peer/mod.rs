@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,7 +87,13 @@ impl Server {
             Err(_) => return,
         };
         if stream.get_ref().1.alpn_protocol() == Some(Protocol::Postgresql.name()) {
-            let session = self.pg.clone().relayed(stream, peer, place);
+            let (pg, mut stream) = (self.pg.clone(), stream);
+            let session = async move {
+                if let Err(error) = move_to_current_threads(stream.get_mut().0) {
+                    tracing::debug!(%peer, %error, "a session stays on the threads of the log");
+                }
+                pg.relayed(stream, peer, place).await;
+            };
             let _ = self.statements.spawn("relayed session", session).await;
         } else {
             self.calls(stream, peer, &place).await;
@@ -150,4 +157,11 @@ impl Server {
         let dispatch = self.http.dispatch().filter(|_| own)?;
         dispatch.admit(&record).await.ok().map(|_| Vec::new())
     }
+}
+
+/// Lets the threads of the calling task wait for a socket. Otherwise each message would
+/// first wake one of those that have accepted it.
+fn move_to_current_threads(socket: &mut TcpStream) -> std::io::Result<()> {
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
 }

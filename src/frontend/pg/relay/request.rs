@@ -53,7 +53,8 @@ fn kind<'a>(messages: &[(u8, &'a [u8])]) -> Option<Kind<'a>> {
     let (parse, rest) = match messages {
         [(b'Q', text)] => {
             let text = lone_string(text).ok()?;
-            return (is_query(text) && !text.contains(';')).then_some(Kind::Simple(text));
+            let is_one = !text.trim_end().trim_end_matches(';').contains(';');
+            return (is_query(text) && is_one).then_some(Kind::Simple(text));
         }
         [(b'P', parse), rest @ ..] => (Some(*parse), rest),
         rest => (None, rest),
@@ -110,7 +111,7 @@ mod tests {
         let unnamed = parse(b"select 1");
         let bind_unnamed = message(b'B', &[0; 8]);
         assert!(kind(&[&unnamed, &bind_unnamed, &execute, &sync]).contains("Unnamed"));
-        let simple = message(b'Q', b" (VALUES (1))\0");
+        let simple = message(b'Q', b" (VALUES (1));\n\0");
         assert!(kind(&[&simple, &sync]).contains("VALUES"));
         let two = message(b'Q', b"select 1; select 2\0");
         let named = message(b'P', b"s1\0select 1\0\0\0");
