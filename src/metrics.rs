@@ -50,6 +50,8 @@ pub struct Metrics {
     pub comparison: Timing,
     /// The number of reads that this node has answered while another one led.
     pub follower_reads: AtomicU64,
+    /// How often this node has taken a replica out of sync, by the replica's id.
+    pub taken_out: DashMap<u64, u64>,
     /// 1 while this node leads, else 0.
     pub leader: AtomicU64,
 }

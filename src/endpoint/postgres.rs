@@ -169,10 +169,21 @@ impl Postgres {
         state.pins.clear();
     }
 
-    async fn position_in(&self, state: &mut State) -> Result<Position, Fault> {
-        let now = self.runtime.now();
+    /// Whether it is time to ask the server what is on disk.
+    fn is_due(&self, state: &State) -> bool {
         let asked = state.durable_asked;
-        let due = asked.is_none_or(|asked| now.since(asked) >= DURABLE_PERIOD);
+        asked.is_none_or(|asked| self.runtime.now().since(asked) >= DURABLE_PERIOD)
+    }
+
+    async fn check_in(&self, state: &mut State) -> Result<(), Fault> {
+        match self.writer(state).await?.check().await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.fault(state, error).await),
+        }
+    }
+
+    async fn position_in(&self, state: &mut State) -> Result<Position, Fault> {
+        let (now, due) = (self.runtime.now(), self.is_due(state));
         let writer = self.writer(state).await?;
         let durable = match due {
             true => Some(writer.durable().await.map_err(failed)?),
@@ -230,8 +241,13 @@ impl Postgres {
                 Err(fault) => fault,
             },
             StorageError::Tampered(what) => {
-                state.writer = None;
                 self.begin_incarnation(state);
+                // The leader knows now, and decides whether the rows are used.
+                if let Some(mut writer) = state.writer.take()
+                    && let Err(error) = writer.forget_edits().await
+                {
+                    tracing::debug!(%error, "an edit will be reported again");
+                }
                 Fault::Tampered(what)
             }
             StorageError::Transaction {
@@ -321,6 +337,10 @@ impl Endpoint for Postgres {
             return Err(Fault::StaleTerm(state.term));
         }
         state.term = request.term;
+        // With entries, the check is a part of their transaction.
+        if request.entries.is_empty() && self.is_due(state) {
+            self.check_in(state).await?;
+        }
         let outcomes = match self.apply_and_pin(state, portion(&request)).await {
             Ok(outcomes) => outcomes,
             Err(error) => return Err(self.fault(state, error).await),
@@ -446,13 +466,7 @@ impl Endpoint for Postgres {
     }
 
     async fn check(&self) -> Result<(), Fault> {
-        let mut state = self.state.lock().await;
-        let state = &mut *state;
-        let checked = self.writer(state).await?.check().await;
-        match checked {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.fault(state, error).await),
-        }
+        self.check_in(&mut *self.state.lock().await).await
     }
 
     async fn close(&self) {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::edits;
 use super::failed;
 use super::room::{has_dependents, make_room};
 use super::rows::{Pages, insert};
@@ -66,7 +67,7 @@ async fn create(
     finish(session, schema, table).await
 }
 
-/// Adds the primary key and the indexes to a table that may have rows.
+/// Adds the primary key, the indexes and the trigger to a table that may have rows.
 pub(super) async fn finish(
     session: &mut Session,
     schema: &Arc<Schema>,
@@ -79,7 +80,7 @@ pub(super) async fn finish(
     for index in &table.indexes {
         add_index(session, schema, table, index).await?;
     }
-    Ok(())
+    session.run(&edits::create_trigger(table)).await
 }
 
 async fn add_index(

@@ -9,6 +9,7 @@ use futures::StreamExt;
 
 use super::bulk::Bulk;
 use super::change::{drop_table, finish};
+use super::edits;
 use super::fetch::count;
 use super::position;
 use super::room::make_room;
@@ -95,6 +96,7 @@ async fn replace(
         drop_table(session, table).await?;
     }
     copy_tables(session, source, tell).await?;
+    session.run(edits::FORGET).await?;
     position::store_schema(session, &source.schema).await?;
     position::store(session, &source.standing).await?;
     session.run("COMMIT").await

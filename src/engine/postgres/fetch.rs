@@ -3,6 +3,7 @@
 //! Each search is one statement for all its values, which looks them up one by
 //! one in an index.
 
+use super::edits;
 use super::rows::{FIRST_ROWS, fitting, portions};
 use super::schema::{all_names, array_type, joined, side_table};
 use super::session::Session;
@@ -100,8 +101,8 @@ fn search_rows(
 /// Looks up rows by lists of values in one round trip, outside of a transaction. Each
 /// search sees a state of its own, and reads its position, too.
 ///
-/// Returns `None` if one of these states lacks the entry `applied`, or if there are
-/// many rows.
+/// Returns `None` if one of these states lacks the entry `applied` or was edited, or if
+/// there are many rows.
 pub(super) async fn look_up(
     session: &mut Session,
     schema: &Schema,
@@ -121,7 +122,8 @@ pub(super) async fn look_up(
         let (rows, parameters) = search_rows(table, places, values, LOOK_UP_ROWS_MAX as u64);
         let sql = format!(
             "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
-             WHERE p.id = 0 LIMIT $1::int8"
+             WHERE p.id = 0 AND {} LIMIT $1::int8",
+            edits::NONE
         );
         session.queue(&sql, parameters).await?;
         tables.push(table);

@@ -12,13 +12,13 @@
 //! Tables of other programs are left alone unless they have the name of one of
 //! pyql's; see [`room`].
 //!
-//! Not handled: TLS. Nothing detects that another program changes rows, except a
-//! comparison of hashes.
+//! Not handled: TLS.
 
 mod bulk;
 mod change;
 pub mod copy;
 pub mod database;
+mod edits;
 pub mod existing;
 mod fetch;
 mod groups;

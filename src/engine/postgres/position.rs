@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::edits;
 use super::session::Session;
 use super::values::Parameter;
 use crate::catalog::schema::Schema;
@@ -40,6 +41,7 @@ CREATE TABLE IF NOT EXISTS pyql.outcomes (
 pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), StorageError> {
     session.run("BEGIN").await?;
     session.run(CREATE).await?;
+    session.run(edits::CREATE).await?;
     let position = format!(
         "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
     );

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use super::change::drop_entries;
+use super::edits;
 use super::schema::{create_index, names};
 use super::session::Session;
 use crate::catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table};
@@ -46,6 +47,7 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
+    session.run(edits::DROP).await?;
     session
         .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes; COMMIT")
         .await

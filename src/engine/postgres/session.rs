@@ -51,6 +51,7 @@ SET jit = off;";
 /// Settings of the session that writes. A power loss may undo its last commits,
 /// which are then delivered again.
 const WRITER_SETTINGS: &str = "
+SET pyql.writer = on;
 SET lock_timeout = '2s';
 SET synchronous_commit = off;";
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio_postgres::Config;
 
+use super::edits;
 use super::fetch::{RowsWhere, look_up, rows_with};
 use super::position;
 use super::rows::Pages;
@@ -93,6 +94,7 @@ impl Waiting {
             schema,
         } = self;
         session.open_snapshot().await?;
+        edits::expect_none(&mut session, Index(0)).await?;
         let standing = position::load(&mut session).await?;
         let schema = match schema.filter(|known| known.version == standing.schema) {
             Some(known) => known,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use tokio_postgres::Config;
 
 use super::change;
+use super::edits;
 use super::fetch::{count, load_missing};
 use super::groups::{CHANGES_TOGETHER, groups};
 use super::position;
@@ -133,17 +134,24 @@ impl Writer {
     }
 
     /// Checks whether the position in the database is still that of this writer.
-    /// It is not if a backup was restored.
+    /// It is not if a backup was restored. Also fails after an edit by another program.
     pub async fn check(&mut self) -> Result<(), StorageError> {
         if self.unsettled {
             return self.settle().await;
         }
+        edits::expect_none(&mut self.session, self.standing.applied).await?;
         let found = position::load(&mut self.session).await?;
         if found != self.standing {
             let what = "the position in the database moved";
             return Err(StorageError::Tampered(what.to_owned()));
         }
         Ok(())
+    }
+
+    /// Accepts the rows as other programs have left them.
+    pub async fn forget_edits(&mut self) -> Result<(), StorageError> {
+        self.session.clear_queue();
+        self.session.run(edits::FORGET).await
     }
 
     /// The index up to which the data survive a power loss of the server. It
@@ -224,6 +232,7 @@ impl Writer {
     ) -> Result<Vec<Outcome>, StorageError> {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ";
         self.session.queue(begin, Vec::new()).await?;
+        edits::expect_none(&mut self.session, self.standing.applied).await?;
         let mut run = Run {
             schema: Arc::clone(&self.schema),
             outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),

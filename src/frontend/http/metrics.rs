@@ -28,5 +28,14 @@ pub(super) fn render(dispatch: &Dispatch) -> String {
         let (id, lost) = (replica.id, replica.lost_votes(now));
         let _ = writeln!(out, "pyql_replica_lost_votes{{replica=\"{id}\"}} {lost}");
     }
+    out.push_str("# HELP pyql_replica_failures_total How often this node took it out of sync.\n");
+    out.push_str("# TYPE pyql_replica_failures_total counter\n");
+    for counted in &dispatch.metrics().taken_out {
+        let (id, count) = counted.pair();
+        let _ = writeln!(
+            out,
+            "pyql_replica_failures_total{{replica=\"{id}\"}} {count}"
+        );
+    }
     out
 }

@@ -571,6 +571,7 @@ impl Replicas {
             member.damaged.store(false, Ordering::Relaxed);
             return false;
         }
+        *self.metrics.taken_out.entry(member.id.0).or_default() += 1;
         let void = self.lease_void(member).await;
         member.update(|status| status.leaving = Some(Leaving::Until(void)));
         let now = self.runtime.now();

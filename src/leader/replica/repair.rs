@@ -84,6 +84,10 @@ impl Replicas {
         let position = match self.known_position(member).await {
             Ok(position) if self.may_replay(member, &position) => position,
             Err(fault @ Fault::Unreachable(_)) => return Err(fault),
+            Err(Fault::Tampered(_)) => {
+                member.update(|status| (status.must_copy, status.keep_differences) = (true, true));
+                self.copy(member).await?
+            }
             _ => self.copy(member).await?,
         };
         self.with_tally(|tally| tally.forget(member.id));

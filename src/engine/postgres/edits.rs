@@ -1,0 +1,67 @@
+//! Notices that another program has written to a replica's tables.
+//!
+//! A trigger on each table leaves a mark, which becomes visible with the edit. No entry
+//! is applied and no row is returned while there is one. Hashes would find the edit,
+//! too, but later, and of two replicas they cannot tell which is right.
+//!
+//! Not handled: programs that switch triggers off. These are left to the hashes.
+
+use super::session::Session;
+use super::values::Parameter;
+use crate::catalog::schema::Table;
+use crate::engine::sqlite::StorageError;
+use crate::types::id::Index;
+use crate::types::name::public;
+
+/// The table has no key, so that editors never wait for each other.
+pub(super) const CREATE: &str = r#"
+CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL);
+CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF TG_TABLE_SCHEMA = 'public' AND NOT EXISTS (SELECT FROM pyql.edits) THEN
+        INSERT INTO pyql.edits VALUES (TG_TABLE_NAME);
+    END IF;
+    RETURN NULL;
+END $$;
+CREATE OR REPLACE FUNCTION pyql.expect(expected int8) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    edited text := (SELECT name FROM pyql.edits LIMIT 1);
+BEGIN
+    IF edited IS NOT NULL THEN
+        RAISE 'another program has written to table "%"', edited USING ERRCODE = '23000';
+    ELSIF NOT EXISTS (SELECT FROM pyql.position WHERE id = 0 AND applied >= expected) THEN
+        RAISE 'the position in the database went back' USING ERRCODE = '23000';
+    END IF;
+END $$;"#;
+
+/// Removes all of that, with the triggers.
+pub(super) const DROP: &str =
+    "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE pyql.edits";
+
+/// Removes the marks.
+pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
+
+/// The condition that there is no mark.
+pub(super) const NONE: &str = "NOT EXISTS (SELECT FROM pyql.edits)";
+
+/// The statement that adds the trigger to a table.
+pub(super) fn create_trigger(table: &Table) -> String {
+    format!(
+        "CREATE TRIGGER _pyql_edit AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON {} \
+         WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
+         EXECUTE FUNCTION pyql.note_edit()",
+        public(&table.name)
+    )
+}
+
+/// Queues a statement that fails with [`StorageError::Tampered`] if there is a mark, or if
+/// the database lacks the entry `applied`, as it does after a backup was restored.
+pub(super) async fn expect_none(session: &mut Session, applied: Index) -> Result<(), StorageError> {
+    session
+        .queue(
+            "SELECT pyql.expect($1)",
+            vec![Parameter::integer(applied.0)],
+        )
+        .await
+}
