@@ -1,11 +1,8 @@
 //! Answers the calls of the leader to a replica in this process, except
 //! deliveries.
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
-
-use parking_lot::Mutex;
+use std::sync::Arc;
 
 use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
 use super::{Copied, CopySource, Endpoint, Fault};
@@ -18,29 +15,8 @@ pub struct Called<'a> {
     pub replica: &'a dyn Endpoint,
     /// The files of copies are named after this one.
     pub beside: &'a Path,
-    pub copies: &'a Copies,
-}
-
-/// The progress of the copies that a process is making or loading.
-#[derive(Default)]
-pub struct Copies(Mutex<HashMap<CopyId, Weak<Copied>>>);
-
-impl Copies {
-    /// Returns the counters for a copy. It is known as long as they are used.
-    fn begin(&self, copy: CopyId) -> Arc<Copied> {
-        let (mut copies, told) = (self.0.lock(), Arc::default());
-        copies.retain(|_, told| told.strong_count() > 0);
-        copies.insert(copy, Arc::downgrade(&told));
-        told
-    }
-
-    fn progress(&self, copy: CopyId) -> Answer {
-        let told = self.0.lock().get(&copy).and_then(Weak::upgrade);
-        let counted = told.map(|told| told.get());
-        counted.map_or(Answer::Done, |(rows, of_rows)| {
-            Answer::Progress(rows, of_rows)
-        })
-    }
+    /// Counts the rows of a copy.
+    pub told: Arc<Copied>,
 }
 
 impl Called<'_> {
@@ -63,9 +39,8 @@ impl Called<'_> {
     async fn copy(&self, request: Request) -> Outcome {
         let disk = self.runtime.disk();
         match request {
-            Request::Progress(copy) => Ok(self.copies.progress(copy)),
             Request::CopyOut(copy) => {
-                let made = self.replica.copy_out(self.copies.begin(copy)).await?;
+                let made = self.replica.copy_out(self.told.clone()).await?;
                 disk.rename(&made.path, &self.path(copy)).map_err(failed)?;
                 Ok(Answer::Copy(CopyHead {
                     copy,
@@ -101,7 +76,7 @@ impl Called<'_> {
                 Ok(self.kept(added))
             }
             Request::CopyIn(head) => {
-                let told = self.copies.begin(head.copy);
+                let told = self.told.clone();
                 let position = self.replica.copy_in(self.source(head), told).await;
                 position.map(Answer::Position)
             }

@@ -2,11 +2,23 @@
 
 use std::time::Duration;
 
-use super::Fault;
 use super::line::Line;
-use super::message::{self, Call, Outcome, Request};
+use super::message::{self, Answer, Call, CallId, Outcome, PART_BYTES, Request};
+use super::{Copied, Fault};
 use crate::runtime::Runtime;
 use crate::types::id::{ClusterId, ReplicaId};
+
+/// The interval at which the process is asked about a call that has no answer yet.
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+
+/// The time for a short call to arrive, and for its answer.
+const TRAVEL_MAX: Duration = Duration::from_secs(2);
+
+/// Longer ones have more time: that of a network with so many bytes a second.
+const SLOWEST_NETWORK: f64 = 65_536.0;
+
+/// A call is given up if the process answers no other one for this time.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The connection to one replica in another process.
 pub(super) struct Calls {
@@ -17,19 +29,63 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) async fn ask(&self, request: Request) -> Outcome {
-        let call = Call {
-            cluster: self.cluster,
-            replica: self.replica,
-            request,
+    /// Waits for the answer as long as the process says that it works on the request.
+    /// The progress of a copy is passed to `told`.
+    pub(super) async fn ask(&self, request: Request, told: &Copied) -> Outcome {
+        let id = CallId(self.runtime.random_u64());
+        let answer_bytes = match request {
+            Request::ReadCopy { .. } | Request::KeepDifferences(..) => PART_BYTES,
+            _ => 0,
         };
-        let answer = self.line.call(message::encode(&call)?).await?;
-        message::decode::<Outcome>(&answer)?
+        let call = self.encode(request, Some(id))?;
+        let transfer =
+            Duration::from_secs_f64((call.len() + answer_bytes) as f64 / SLOWEST_NETWORK);
+        tokio::select! {
+            biased;
+            outcome = self.send(call) => outcome,
+            fault = self.watch(id, transfer, told) => Err(fault),
+        }
     }
 
     pub(super) async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
-        let asked = self.runtime.timeout(limit, self.ask(request)).await;
+        let call = self.encode(request, None)?;
+        let asked = self.runtime.timeout(limit, self.send(call)).await;
         asked.map_err(|_| Fault::Unreachable(format!("{} is silent", self.line.place())))?
+    }
+
+    /// Completes when a call or its answer must have been lost. Their bytes may need the
+    /// time `transfer`.
+    async fn watch(&self, id: CallId, transfer: Duration, told: &Copied) -> Fault {
+        let (mut heard, mut missed) = (self.runtime.now(), None);
+        loop {
+            self.runtime.sleep(PROGRESS_EVERY).await;
+            let progress = self.ask_within(TRAVEL_MAX, Request::Progress(id)).await;
+            let now = self.runtime.now();
+            match progress {
+                Ok(Answer::Progress(rows, of_rows)) => {
+                    told.set(rows, of_rows);
+                    (heard, missed) = (now, None);
+                }
+                Ok(_) if now.since(*missed.get_or_insert(now)) > TRAVEL_MAX + transfer => {
+                    return Fault::Unreachable(format!("a call to {} was lost", self.line.place()));
+                }
+                Err(fault) if now.since(heard) > SILENCE_MAX + transfer => return fault,
+                _ => {}
+            }
+        }
+    }
+
+    fn encode(&self, request: Request, id: Option<CallId>) -> Result<Vec<u8>, Fault> {
+        message::encode(&Call {
+            cluster: self.cluster,
+            replica: self.replica,
+            request,
+            id,
+        })
+    }
+
+    async fn send(&self, call: Vec<u8>) -> Outcome {
+        message::decode::<Outcome>(&self.line.call(call).await?)?
     }
 }
 

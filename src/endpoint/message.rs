@@ -38,7 +38,14 @@ pub struct Call {
     pub cluster: ClusterId,
     pub replica: ReplicaId,
     pub request: Request,
+    /// Set if the leader may ask for its [`Request::Progress`].
+    #[serde(default)]
+    pub id: Option<CallId>,
 }
+
+/// A random number that identifies a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CallId(pub u64);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -75,8 +82,8 @@ pub enum Request {
     RestoreDeleted,
     /// Makes a copy of the replica, which the leader then reads in parts.
     CopyOut(CopyId),
-    /// Asks how far a copy is made or loaded.
-    Progress(CopyId),
+    /// Asks whether a call runs, and how far it has made or loaded a copy.
+    Progress(CallId),
     /// Reads a part of a copy.
     ReadCopy {
         copy: CopyId,

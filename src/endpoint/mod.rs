@@ -18,6 +18,7 @@ pub mod postgres;
 pub mod program;
 pub mod reads;
 pub mod remote;
+pub mod running;
 pub mod shared_index;
 pub mod user_database;
 

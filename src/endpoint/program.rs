@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore};
 
-use super::answer::{Called, Copies};
+use super::answer::Called;
 use super::directory::failed;
 use super::message::{
     self, Answer, Call, Content, Description, Order, OrderedEntry, Outcome, PieceOf, Request,
     SeedTables,
 };
+use super::running::Running;
 use super::user_database::{Opened, Seed, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
 use crate::engine::existing::Table;
@@ -54,7 +55,7 @@ pub struct Program {
     /// Identifies this program until it ends.
     process: uuid::Uuid,
     directory: PathBuf,
-    copies: Copies,
+    running: Running,
     /// The replica as one of this data cluster.
     open: Mutex<Option<(ClusterId, Opened)>>,
     calls: Arc<Semaphore>,
@@ -89,7 +90,7 @@ impl Program {
             uuid,
             process: runtime.random_uuid(),
             directory,
-            copies: Copies::default(),
+            running: Running::default(),
             open: Mutex::new(None),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             serves: AtomicBool::new(is_replica),
@@ -136,6 +137,10 @@ impl Program {
     }
 
     async fn serve(&self, call: Call) -> Outcome {
+        if let Request::Progress(call) = call.request {
+            return Ok(self.running.progress(call));
+        }
+        let told = self.running.begin(call.id);
         if let Request::OpenSeed(_) | Request::ReadSeed | Request::CloseSeed { .. } = call.request {
             return self.seed(call.request).await;
         }
@@ -171,7 +176,7 @@ impl Program {
                 let called = Called {
                     runtime: &self.runtime,
                     replica: &*replica,
-                    copies: &self.copies,
+                    told,
                     beside: &copies(&self.directory),
                 };
                 called.answer(request).await
@@ -429,6 +434,7 @@ mod tests {
         let call = Call {
             cluster: ClusterId(uuid::Uuid::nil()),
             replica: ReplicaId(1),
+            id: None,
             request: Request::WriteCopy {
                 copy: CopyId(5),
                 offset: 0,

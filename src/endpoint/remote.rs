@@ -48,12 +48,6 @@ const SEED_MAX: Duration = Duration::from_secs(60);
 /// The time limit for hashing a part of a table.
 const HASH_MAX: Duration = Duration::from_secs(60);
 
-/// The interval at which the process is asked how far a copy is.
-const PROGRESS_EVERY: Duration = Duration::from_millis(250);
-
-/// A copy fails if the process answers nothing for this time.
-const COPY_SILENCE_MAX: Duration = Duration::from_secs(20);
-
 /// A replica in another process.
 pub struct Remote {
     calls: Arc<Calls>,
@@ -96,34 +90,11 @@ impl Remote {
     }
 
     async fn ask(&self, request: Request) -> Outcome {
-        self.calls.ask(request).await
+        self.calls.ask(request, &Copied::default()).await
     }
 
     async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
         self.calls.ask_within(limit, request).await
-    }
-
-    /// Waits for work on a copy as long as the process responds, and passes its progress
-    /// on.
-    async fn watch(&self, request: Request, copy: CopyId, told: &Copied) -> Outcome {
-        let watched = async {
-            loop {
-                self.runtime.sleep(PROGRESS_EVERY).await;
-                match self
-                    .ask_within(COPY_SILENCE_MAX, Request::Progress(copy))
-                    .await
-                {
-                    Ok(Answer::Progress(rows, of_rows)) => told.set(rows, of_rows),
-                    Err(fault @ Fault::Unreachable(_)) => return fault,
-                    _ => {}
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            outcome = self.ask(request) => outcome,
-            fault = watched => Err(fault),
-        }
     }
 
     /// Asks what the database is and has.
@@ -216,7 +187,7 @@ impl Remote {
                 offset,
                 bytes,
             };
-            self.ask_within(COPY_SILENCE_MAX, request).await?;
+            self.ask(request).await?;
             offset += length;
         }
         let head = CopyHead {
@@ -242,10 +213,7 @@ impl Remote {
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;
-            let part = match self
-                .ask_within(COPY_SILENCE_MAX, Request::ReadCopy { copy, offset })
-                .await?
-            {
+            let part = match self.ask(Request::ReadCopy { copy, offset }).await? {
                 Answer::Part(part) if !part.is_empty() => part,
                 _ => return Err(Fault::Failed("a copy broke off".to_owned())),
             };
@@ -343,7 +311,7 @@ impl Endpoint for Remote {
 
     async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
         let copy = CopyId(self.runtime.random_u64());
-        let head = match self.watch(Request::CopyOut(copy), copy, &told).await? {
+        let head = match self.calls.ask(Request::CopyOut(copy), &told).await? {
             Answer::Copy(head) => head,
             _ => return unexpected(),
         };
@@ -372,9 +340,7 @@ impl Endpoint for Remote {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
         let _ = self.runtime.disk().remove(&source.path);
-        let head = sent?;
-        let copy = head.copy;
-        match self.watch(Request::CopyIn(head), copy, &told).await? {
+        match self.calls.ask(Request::CopyIn(sent?), &told).await? {
             Answer::Position(position) => Ok(position),
             _ => unexpected(),
         }
@@ -393,8 +359,7 @@ impl Endpoint for Remote {
 
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
         let head = self.send(source).await?;
-        let (copy, request) = (head.copy, Request::KeepDifferences(head, since));
-        match self.watch(request, copy, &Copied::default()).await? {
+        match self.ask(Request::KeepDifferences(head, since)).await? {
             Answer::Kept { rows, added } => {
                 *self.kept.lock() = Some(rows);
                 Ok(added)

@@ -15,10 +15,11 @@ use dashmap::DashMap;
 use futures::future::join_all;
 
 use crate::catalog::{Cluster, Place, Replica};
-use crate::endpoint::answer::{Called, Copies};
+use crate::endpoint::answer::Called;
 use crate::endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use crate::endpoint::message::PATH;
 use crate::endpoint::message::{self, Answer, Call, Order, Outcome, Request};
+use crate::endpoint::running::Running;
 use crate::endpoint::{Apply, Delivery, Endpoint, Fault};
 use crate::log::Log;
 use crate::runtime::{Runtime, TaskSet};
@@ -39,7 +40,7 @@ pub struct Host {
     runtime: Runtime,
     log: Arc<Log>,
     directory: PathBuf,
-    copies: Copies,
+    running: Running,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
     /// Held while a replica is opened, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
@@ -57,7 +58,7 @@ impl Host {
             runtime: runtime.clone(),
             log,
             directory,
-            copies: Copies::default(),
+            running: Running::default(),
             replicas: DashMap::new(),
             opening: tokio::sync::Mutex::new(()),
         });
@@ -130,6 +131,10 @@ impl Host {
     }
 
     async fn serve(&self, call: Call) -> Outcome {
+        if let Request::Progress(call) = call.request {
+            return Ok(self.running.progress(call));
+        }
+        let told = self.running.begin(call.id);
         let replica = self.called(call.cluster, call.replica).await?;
         match call.request {
             Request::Apply(order) => {
@@ -143,7 +148,7 @@ impl Host {
                 let called = Called {
                     runtime: &self.runtime,
                     replica: &*replica,
-                    copies: &self.copies,
+                    told,
                     beside: replica.path(),
                 };
                 called.answer(request).await

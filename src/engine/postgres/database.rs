@@ -14,9 +14,10 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
-use tokio_postgres::{Client, Config, NoTls, RowStream, Statement};
+use tokio_postgres::{Client, Config, RowStream, Statement};
 use uuid::Uuid;
 
+use super::connection::Connection;
 use super::existing::{self, with_modifier};
 use super::session::Session;
 use super::values::receive;
@@ -26,7 +27,7 @@ use crate::engine::existing::Existing;
 use crate::engine::sqlite::StorageError;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::pyql::Translation;
-use crate::runtime::{Runtime, Task};
+use crate::runtime::Runtime;
 use crate::types::settings::{Io, Settings};
 use crate::types::{Row, Type, Value, text};
 
@@ -40,10 +41,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The time limit for an answer of the server, which is longer than the one that the
 /// server itself applies to a statement.
 const ANSWER_MAX: Duration = Duration::from_secs(STATEMENT_LIMIT.as_secs() + 5);
-
-/// The time after which a connection without an answer to keep-alive messages is
-/// lost.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Settings of every connection, so that the form of values does not depend on the
 /// server's. The time zone and `search_path` stay as other programs have them, since
@@ -78,12 +75,6 @@ pub struct PostgresDatabase {
     schema: tokio::sync::Mutex<Option<Session>>,
 }
 
-struct Connection {
-    client: Client,
-    /// Transfers the messages; ends with the connection.
-    _messages: Task<()>,
-}
-
 /// A connection that a request uses.
 struct Lent {
     connection: Connection,
@@ -101,10 +92,6 @@ impl PostgresDatabase {
         })?;
         config.application_name("pyql rest");
         config.connect_timeout(CONNECT_MAX);
-        config.keepalives_idle(SILENCE_MAX / 2);
-        config.keepalives_interval(SILENCE_MAX / 4);
-        config.keepalives_retries(2);
-        config.tcp_user_timeout(SILENCE_MAX);
         let name = config.get_dbname().or(config.get_user());
         let name = name.unwrap_or("postgres").to_owned();
         let database = PostgresDatabase {
@@ -140,29 +127,22 @@ impl PostgresDatabase {
     }
 
     async fn connect(&self) -> Result<Connection> {
-        let connected = self.config.connect(NoTls).await;
-        let (client, connection) = connected.map_err(|error| match error.as_db_error() {
+        let connected = Connection::open(&self.config, &self.runtime).await;
+        let connection = connected.map_err(|error| match error.as_db_error() {
             Some(_) => reported(error),
             None => {
                 tracing::warn!(error = %StorageError::from(error), "cannot connect");
                 Error::unavailable("the database cannot be reached")
             }
         })?;
-        let messages = self.runtime.spawn("postgres-connection", async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "connection to PostgreSQL");
-            }
-        });
+        let client = &connection.client;
         let limit = STATEMENT_LIMIT.as_millis();
         let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
         client.batch_execute(&settings).await.map_err(reported)?;
         // Ends the query of a client that is gone. Version 13 does not have it.
         let check = "SET client_connection_check_interval = '1s'";
         let _ = client.batch_execute(check).await;
-        Ok(Connection {
-            client,
-            _messages: messages,
-        })
+        Ok(connection)
     }
 
     /// Prepares a statement. Another connection is tried if the server has closed

@@ -16,6 +16,7 @@
 
 mod bulk;
 mod change;
+mod connection;
 pub mod copy;
 pub mod database;
 mod edits;

@@ -13,11 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{FutureExt, maybe_done};
-use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, RowStream, Statement};
+use tokio_postgres::{Client, Config, CopyInSink, Row, RowStream, Statement};
 
+use super::connection::{KEEP_ALIVE, Watched};
 use super::values::Parameter;
 use crate::engine::sqlite::StorageError;
-use crate::runtime::{Runtime, Task};
+use crate::runtime::Runtime;
 
 /// The oldest supported version of the server, as in `server_version_num`.
 const VERSION_MIN: i32 = 130_000;
@@ -61,11 +62,9 @@ const CHANGING: [&str; 4] = ["public.", "pyql.unique_", "pyql_rows_", "seed"];
 
 /// A connection with its prepared and queued statements.
 pub struct Session {
-    client: Client,
+    connection: Watched,
     statements: HashMap<String, Statement>,
     queue: Vec<Command>,
-    /// Transfers the messages; ends with the session.
-    _connection: Task<()>,
 }
 
 struct Command {
@@ -77,20 +76,17 @@ impl Session {
     /// Connects for reading.
     pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session, StorageError> {
         let mut config = config.clone();
-        config.application_name("pyql").connect_timeout(CONNECT_MAX);
-        let (client, connection) = config.connect(NoTls).await?;
-        let connection = runtime.spawn("postgres-connection", async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "connection to PostgreSQL");
-            }
-        });
+        config.application_name("pyql");
+        let opened = runtime
+            .timeout(CONNECT_MAX, Watched::open(config, runtime))
+            .await;
         let mut session = Session {
-            client,
+            connection: opened
+                .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
             statements: HashMap::new(),
             queue: Vec::new(),
-            _connection: connection,
         };
-        session.run(SETTINGS).await?;
+        session.run(&format!("{SETTINGS}{KEEP_ALIVE}")).await?;
         let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding')";
         let found = session.fetch(sql, Vec::new()).await?;
@@ -170,12 +166,12 @@ impl Session {
 
     /// Succeeds if the server responds.
     pub async fn ping(&mut self) -> Result<(), StorageError> {
-        Ok(self.client.batch_execute("").await?)
+        self.ask("", |client| client.batch_execute("")).await
     }
 
     /// Whether the connection was lost.
     pub fn is_closed(&self) -> bool {
-        self.client.is_closed()
+        self.connection.client().is_closed()
     }
 
     /// Runs statements without parameters, after the queued ones. They may change
@@ -183,7 +179,7 @@ impl Session {
     pub(super) async fn run(&mut self, sql: &str) -> Result<(), StorageError> {
         self.send().await?;
         self.forget_statements();
-        Ok(self.client.batch_execute(sql).await?)
+        self.ask(sql, |client| client.batch_execute(sql)).await
     }
 
     /// Adds a statement to those that are sent together.
@@ -195,7 +191,7 @@ impl Session {
         let statement = match self.statements.get(sql) {
             Some(statement) => statement.clone(),
             None => {
-                let statement = self.client.prepare(sql).await?;
+                let statement = self.ask(sql, |client| client.prepare(sql)).await?;
                 self.statements.insert(sql.to_owned(), statement.clone());
                 statement
             }
@@ -210,7 +206,7 @@ impl Session {
     /// Runs the queued statements, and returns the rows of each.
     pub(super) async fn send(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
         let commands = std::mem::take(&mut self.queue);
-        let client = &self.client;
+        let client = self.connection.client();
         let sent = commands.iter().map(|command| async move {
             let rows = client.query_raw(&command.statement, &command.parameters);
             rows.await?.try_collect::<Vec<Row>>().await
@@ -218,14 +214,16 @@ impl Session {
         let mut running: Vec<_> = sent.map(|it| maybe_done(it.boxed())).collect();
         // A statement is sent when it is first polled, so the order of the
         // statements is that of the polls.
-        poll_fn(|context| {
+        let answered = poll_fn(|context| {
             let mut done = true;
             for statement in &mut running {
                 done &= statement.poll_unpin(context).is_ready();
             }
             if done { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        });
+        let parameters = commands.iter().flat_map(|command| &command.parameters);
+        let bytes = parameters.map(Parameter::size).sum();
+        self.connection.wait(bytes, answered).await?;
         let results = running.iter_mut().filter_map(|it| {
             let result = Pin::new(it).take_output();
             result.map(|result| result.map_err(StorageError::from))
@@ -248,13 +246,27 @@ impl Session {
     /// further rows while the first ones are used.
     pub(super) async fn stream(&mut self, sql: &str) -> Result<RowStream, StorageError> {
         self.send().await?;
-        Ok(self.client.query_raw(sql, Vec::<Parameter>::new()).await?)
+        self.ask(sql, |client| client.query_raw(sql, Vec::<Parameter>::new()))
+            .await
     }
 
     /// Begins a COPY FROM STDIN after the queued statements.
     pub(super) async fn copy_in(&mut self, sql: &str) -> Result<CopyInSink<Bytes>, StorageError> {
         self.send().await?;
-        Ok(self.client.copy_in(sql).await?)
+        self.ask(sql, |client| client.copy_in(sql)).await
+    }
+
+    /// Sends a statement and waits for its answer.
+    async fn ask<'a, T, F>(
+        &'a self,
+        sql: &str,
+        send: impl FnOnce(&'a Client) -> F,
+    ) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, tokio_postgres::Error>>,
+    {
+        let answer = send(self.connection.client());
+        Ok(self.connection.wait(sql.len(), answer).await??)
     }
 
     /// Discards the queued statements.

@@ -35,6 +35,11 @@ impl Parameter {
         Parameter((number as i64).to_be_bytes().to_vec())
     }
 
+    /// Its size in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn bytes(bytes: Vec<u8>) -> Parameter {
         Parameter(bytes)
     }

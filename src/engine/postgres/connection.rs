@@ -1,0 +1,123 @@
+//! Opens connections to the server, and notices when one has fallen silent.
+//!
+//! TCP's keep-alive messages find a network that drops packets. They do not find a proxy
+//! that accepts bytes and passes none on. So while an answer is late, another connection
+//! asks the server whether it is working on one.
+
+use std::time::Duration;
+
+use tokio_postgres::{Client, Config, NoTls};
+
+use crate::engine::sqlite::StorageError;
+use crate::runtime::{Runtime, Task};
+
+/// The time after which a connection without an answer to keep-alive messages is lost.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The same for the server's end, whose locks are in the way of a new connection.
+pub(super) const KEEP_ALIVE: &str = "
+SET tcp_keepalives_idle = 5;
+SET tcp_keepalives_interval = 2;
+SET tcp_keepalives_count = 3;";
+
+/// The time for a short message to arrive, and the interval at which the server is asked
+/// about a late answer.
+const TRAVEL_MAX: Duration = Duration::from_secs(4);
+
+/// Longer messages have more time: that of a network with so many bytes a second.
+const SLOWEST_NETWORK: f64 = 65_536.0;
+
+/// Identifies a process of the server in `pg_stat_activity`.
+const PROCESS: &str = "pid || ' ' || extract(epoch FROM backend_start)";
+
+pub(super) struct Connection {
+    pub(super) client: Client,
+    /// Transfers the messages; ends with the connection.
+    messages: Task<()>,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        config: &Config,
+        runtime: &Runtime,
+    ) -> Result<Connection, tokio_postgres::Error> {
+        let mut config = config.clone();
+        config.keepalives_idle(SILENCE_MAX / 2);
+        config.keepalives_interval(SILENCE_MAX / 4);
+        config.keepalives_retries(2);
+        config.tcp_user_timeout(SILENCE_MAX);
+        let (client, connection) = config.connect(NoTls).await?;
+        let messages = runtime.spawn("postgres-connection", async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "connection to PostgreSQL");
+            }
+        });
+        Ok(Connection { client, messages })
+    }
+}
+
+/// A connection on which no answer is waited for in vain.
+pub(super) struct Watched {
+    connection: Connection,
+    config: Config,
+    runtime: Runtime,
+    /// Its process on the server, as [`PROCESS`] names it.
+    process: String,
+}
+
+impl Watched {
+    pub(super) async fn open(config: Config, runtime: &Runtime) -> Result<Watched, StorageError> {
+        let connection = Connection::open(&config, runtime).await?;
+        let sql = format!("SELECT {PROCESS} FROM pg_stat_get_activity(pg_backend_pid())");
+        let process = connection.client.query_one(&sql, &[]).await?.try_get(0)?;
+        Ok(Watched {
+            connection,
+            config,
+            runtime: runtime.clone(),
+            process,
+        })
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.connection.client
+    }
+
+    /// Waits for the answer to a request of so many bytes. If it will not come, ends the
+    /// connection.
+    pub(super) async fn wait<T>(
+        &self,
+        bytes: usize,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, StorageError> {
+        let travel = TRAVEL_MAX + Duration::from_secs_f64(bytes as f64 / SLOWEST_NETWORK);
+        let lost = async {
+            loop {
+                self.runtime.sleep(travel).await;
+                let asked = Box::pin(self.end_if_idle(travel));
+                if let Ok(Ok(true)) = self.runtime.timeout(TRAVEL_MAX, asked).await {
+                    return self.connection.messages.abort();
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            () = lost => Err(StorageError::failed("the connection to PostgreSQL is silent")),
+        }
+    }
+
+    /// Ends the server's process if it has had nothing to do for this time. Returns
+    /// whether it is gone.
+    async fn end_if_idle(&self, time: Duration) -> Result<bool, tokio_postgres::Error> {
+        let other = Connection::open(&self.config, &self.runtime).await?;
+        let sql = format!(
+            "SELECT CASE WHEN state LIKE 'idle%' AND now() - state_change > make_interval(secs => $2) \
+             THEN pg_terminate_backend(pid) ELSE false END FROM pg_stat_activity WHERE {PROCESS} = $1"
+        );
+        let found = other
+            .client
+            .query_opt(&sql, &[&self.process, &time.as_secs_f64()])
+            .await?;
+        found.map_or(Ok(true), |row| row.try_get(0))
+    }
+}
