@@ -6,7 +6,7 @@ use super::Dispatch;
 use crate::catalog::schema::Namespace;
 use crate::catalog::{Cluster, EngineKind, Place, Program, Replica};
 use crate::endpoint::Fault;
-use crate::endpoint::line::Line;
+use crate::endpoint::line::{Line, is_address};
 use crate::endpoint::message::{Description, SeedTables};
 use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
@@ -28,8 +28,9 @@ pub struct Applicant {
 
 impl Applicant {
     fn program(&self) -> Program {
+        let address = self.address.trim_start_matches("http://");
         Program {
-            address: self.address.clone(),
+            address: address.trim_end_matches('/').to_owned(),
             // The program tells which it is.
             engine: EngineKind::Postgres,
             token: self.token.clone(),
@@ -96,6 +97,10 @@ impl Dispatch {
     /// data cluster, whatever its tables are.
     pub async fn examine(&self, cluster: &Cluster, applicant: &Applicant) -> Result<Description> {
         let program = applicant.program();
+        if !is_address(&program.address) {
+            let message = "the address of the endpoint is not like host:8081";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
         let found = self.describe(cluster.id, program.clone()).await?;
         if let Some(expected) = applicant.database.filter(|it| *it != found.database) {
             let message = format!(

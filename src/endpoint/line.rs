@@ -14,6 +14,9 @@ use crate::types::id::NodeId;
 /// The time limit for connecting to a program.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
+/// The maximum size of a program's answer. Rows come in parts of about 8 MiB.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
+
 /// The connection to the process that serves a replica.
 pub enum Line {
     /// A node of the group. It has the log.
@@ -76,13 +79,26 @@ async fn post(
         .post(format!("http://{}{PATH}", program.address))
         .header("Authentication", format!("Token {}", program.token))
         .body(bytes);
-    let answer = request.send().await.map_err(|error| reason(&error))?;
+    let mut answer = request.send().await.map_err(|error| reason(&error))?;
     let status = answer.status();
     if !status.is_success() {
         return Err(format!("it answers {status}"));
     }
-    let bytes = answer.bytes().await.map_err(|error| reason(&error))?;
-    Ok(bytes.into())
+    let mut bytes = Vec::new();
+    while let Some(part) = answer.chunk().await.map_err(|error| reason(&error))? {
+        if bytes.len() + part.len() > ANSWER_BYTES_MAX {
+            return Err("its answer is too long".to_owned());
+        }
+        bytes.extend_from_slice(&part);
+    }
+    Ok(bytes)
+}
+
+/// Whether a text is only a host with its port. Anything more would let users choose
+/// what the nodes ask of other servers.
+pub fn is_address(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+    text.chars().all(is_allowed) && reqwest::Url::parse(&format!("http://{text}")).is_ok()
 }
 
 /// The innermost error, which says most.
@@ -92,4 +108,26 @@ fn reason(error: &dyn std::error::Error) -> String {
         innermost = source;
     }
     innermost.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_have_no_path() {
+        for right in ["db1.example:8081", "10.0.0.1:80", "[::1]:8081", "shop_db"] {
+            assert!(is_address(right), "{right}");
+        }
+        for wrong in [
+            "",
+            "host:port",
+            "host:1/stop#",
+            "host?x=",
+            "a@host:1",
+            "host\\x",
+        ] {
+            assert!(!is_address(wrong), "{wrong}");
+        }
+    }
 }
