@@ -336,6 +336,12 @@ pub enum Fault {
     /// Nothing is known of the replica until it can be reached again.
     #[error("it does not answer: {0}")]
     Unreachable(String),
+    /// Another program holds a lock, which this schema change needs, or other work.
+    #[error("{message}")]
+    Locked {
+        message: String,
+        change: Option<(Index, TransactionId)>,
+    },
     /// One transaction has failed several times in a row.
     #[error("transaction {transaction} failed: {message}")]
     Poisoned {

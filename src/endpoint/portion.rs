@@ -44,6 +44,7 @@ impl Suspect {
 pub(super) fn failed(error: StorageError) -> Fault {
     match error {
         StorageError::Tampered(what) => Fault::Tampered(what),
+        StorageError::Locked { message, change } => Fault::Locked { message, change },
         error => Fault::Failed(error.to_string()),
     }
 }

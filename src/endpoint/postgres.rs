@@ -255,7 +255,9 @@ impl Postgres {
                 transaction,
                 message,
             } => state.suspect.failed(index, transaction, message),
-            StorageError::Failed(_) | StorageError::Unreadable(_) => failed(error),
+            StorageError::Locked { .. } | StorageError::Failed(_) | StorageError::Unreadable(_) => {
+                failed(error)
+            }
         }
     }
 

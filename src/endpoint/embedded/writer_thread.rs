@@ -319,7 +319,9 @@ impl WriterThread {
                 Fault::Tampered(what)
             }
             StorageError::Failed(message) => Fault::Failed(message),
-            StorageError::Unreadable(_) => Fault::Failed(error.to_string()),
+            StorageError::Unreadable(_) | StorageError::Locked { .. } => {
+                Fault::Failed(error.to_string())
+            }
             StorageError::Transaction {
                 index,
                 transaction,

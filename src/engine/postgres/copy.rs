@@ -11,6 +11,7 @@ use super::bulk::Bulk;
 use super::change::{drop_table, finish};
 use super::edits;
 use super::fetch::count;
+use super::locks::name_holders;
 use super::position;
 use super::room::make_room;
 use super::rows::key_of;
@@ -78,8 +79,11 @@ impl Writer {
     ) -> Result<(), StorageError> {
         let mut source = Source::open(path)?;
         let old = Arc::clone(self.schema());
-        let done = replace(self.session_to_replace(), &old, &mut source, tell).await;
+        let mut done = replace(self.session_to_replace(), &old, &mut source, tell).await;
         self.settle().await?;
+        if let Err(error) = &mut done {
+            name_holders(&mut self.session, error).await;
+        }
         done
     }
 }

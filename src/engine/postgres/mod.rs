@@ -24,6 +24,7 @@ pub mod existing;
 mod fetch;
 mod groups;
 pub mod hash;
+mod locks;
 mod position;
 mod release;
 pub mod room;
@@ -61,6 +62,10 @@ impl From<tokio_postgres::Error> for StorageError {
         // constraint is violated, another program has changed the tables.
         match code.get(..2) {
             Some("23" | "42") => StorageError::Tampered(message),
+            _ if code == "55P03" => StorageError::Locked {
+                message,
+                change: None,
+            },
             _ => StorageError::Failed(message),
         }
     }

@@ -17,6 +17,7 @@ use super::change;
 use super::edits;
 use super::fetch::{count, load_missing};
 use super::groups::{CHANGES_TOGETHER, groups};
+use super::locks::name_holders;
 use super::position;
 use super::release;
 use super::session::Session;
@@ -38,7 +39,7 @@ pub type Announce<'a> = &'a mut (dyn FnMut(&Change<'_>) + Send);
 
 /// A replica's database, opened for writing.
 pub struct Writer {
-    session: Session,
+    pub(super) session: Session,
     standing: LogPosition,
     schema: Arc<Schema>,
     partial: Partial,
@@ -185,13 +186,14 @@ impl Writer {
             self.settle().await?;
         }
         self.unsettled = true;
-        let done = self.apply_portion(portion, announce).await;
-        match &done {
+        let mut done = self.apply_portion(portion, announce).await;
+        match &mut done {
             Ok(_) => self.unsettled = false,
-            Err(_) => {
+            Err(failure) => {
                 if let Err(error) = self.settle().await {
                     tracing::warn!(%error, "the position after a failed delivery");
                 }
+                name_holders(&mut self.session, failure).await;
             }
         }
         done
@@ -367,6 +369,10 @@ impl Writer {
                 index: entry.index,
                 transaction: id,
                 message,
+            },
+            StorageError::Locked { message, .. } => StorageError::Locked {
+                message,
+                change: Some((entry.index, id)),
             },
             other => other,
         })?;

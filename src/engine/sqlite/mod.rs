@@ -72,6 +72,12 @@ pub enum StorageError {
     Unreadable(String),
     #[error("{0}")]
     Failed(String),
+    /// Another program holds a lock, which this schema change needs, or other work.
+    #[error("{message}")]
+    Locked {
+        message: String,
+        change: Option<(Index, TransactionId)>,
+    },
     /// The database failed while it applied this transaction.
     #[error("transaction {transaction}: {message}")]
     Transaction {

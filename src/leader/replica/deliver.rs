@@ -481,6 +481,8 @@ impl Replicas {
                 self.note_position(member, Position::clone(position));
                 false
             }
+            // The database has already waited.
+            Fault::Locked { .. } => false,
             Fault::Incarnation(_) | Fault::StaleTerm(_) | Fault::Tampered(_) => false,
         }
     }
@@ -491,6 +493,7 @@ impl Replicas {
         request: &Apply,
         fault: Fault,
     ) -> bool {
+        let is_locked = matches!(fault, Fault::Locked { .. });
         match fault {
             Fault::StaleTerm(term) => {
                 tracing::warn!(cluster = %self.cluster, %term, "a later leader delivers");
@@ -505,6 +508,10 @@ impl Replicas {
                 index,
                 transaction,
                 ref message,
+            }
+            | Fault::Locked {
+                change: Some((index, transaction)),
+                ref message,
             } => match self.note_poison(member, index, transaction) {
                 Poison::Everywhere => {
                     let cluster = self.cluster;
@@ -517,7 +524,7 @@ impl Replicas {
                     let voided = self.log.propose(command).await;
                     let voided = voided.is_ok_and(|it| it.answer.refused.is_none());
                     if voided {
-                        self.answer(index, void_outcome(transaction, message));
+                        self.answer(index, void_outcome(transaction, is_locked, message));
                     }
                     voided
                 }
@@ -527,16 +534,16 @@ impl Replicas {
                 }
                 Poison::Here => {
                     // Something in the user's own database is in the way of the
-                    // transaction, and would be again.
+                    // transaction, and would be again. A copy would need the same locks.
                     let replica = self.replica(member.id);
-                    let copy = replica.is_some_and(|it| it.place.is_remote());
+                    let copy = !is_locked && replica.is_some_and(|it| it.place.is_remote());
                     self.failed_for_good(member, fault.to_string(), copy).await
                 }
             },
             Fault::Tampered(_) | Fault::WrongPosition(_) => {
                 self.failed_for_good(member, fault.to_string(), true).await
             }
-            Fault::Failed(_) | Fault::Unreachable(_) => {
+            Fault::Failed(_) | Fault::Unreachable(_) | Fault::Locked { .. } => {
                 self.failed_for_good(member, fault.to_string(), false).await
             }
         }
@@ -598,11 +605,15 @@ fn last_entry(request: &Apply) -> Index {
 }
 
 /// The outcome that a client gets for a transaction that no replica can apply.
-fn void_outcome(id: TransactionId, message: &str) -> Outcome {
+fn void_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
+    let state = match is_locked {
+        true => SqlState::LOCK_NOT_AVAILABLE,
+        false => SqlState::IO_ERROR,
+    };
     Outcome {
         id,
         result: Err(Failure {
-            state: SqlState::IO_ERROR.0,
+            state: state.0,
             message: format!("no replica can apply the transaction: {message}"),
             detail: None,
             table: None,

@@ -62,7 +62,11 @@ impl Replicas {
                     }
                     status.failed_copies
                 });
-                if replica.state == ReplicaState::CatchingUp {
+                let state = self.replica(member.id).map(|it| it.state);
+                if matches!(
+                    state,
+                    Some(ReplicaState::Copying | ReplicaState::CatchingUp)
+                ) {
                     let reason = Some(fault.to_string());
                     self.log_state(member.id, ReplicaState::OutOfSync, None, false, reason)
                         .await;
