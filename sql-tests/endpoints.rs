@@ -10,6 +10,8 @@ mod files;
 mod joining;
 mod large;
 mod mixed;
+mod network;
+mod proxy;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -22,13 +24,14 @@ use crate::cluster::{self, Sandbox};
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{PASSWORD, join_token};
 
-pub(crate) use alone::{databases_alone, scripts_alone};
+pub(crate) use alone::{alone_behind_nodes, databases_alone, scripts_alone};
 pub(crate) use called::databases_join_over_sql;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
 pub(crate) use large::large_tables_arrive;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
+pub(crate) use network::networks_lose_nothing;
 
 /// The time limit for a program to join, and for replicas to be repaired.
 const REACH_MAX: Duration = Duration::from_secs(60);
@@ -119,17 +122,7 @@ impl Place {
 
     /// Starts the program beside a database.
     fn serve(&self, database: &str, name: &str, extra: &[&str]) -> Program {
-        let log = cluster::log_path();
-        let file = std::fs::File::create(&log).expect("a log can be made");
-        let child = Command::new(env!("CARGO_BIN_EXE_pyql"))
-            .args(["rest", "--http", "127.0.0.1:0", "--db", database, "--data"])
-            .arg(self.directory.path().join(name))
-            .args(extra)
-            .stdout(file.try_clone().expect("a file can be shared"))
-            .stderr(file)
-            .spawn()
-            .expect("pyql starts");
-        Program { child, log }
+        Program::start(database, &self.directory.path().join(name), extra)
     }
 
     /// Waits until all replicas of a data cluster are in sync. Returns how long that
@@ -140,7 +133,7 @@ impl Place {
         loop {
             let states = answer(&client, "SELECT state FROM pyql.replicas").await;
             let states: Vec<&str> = states.split(' ').collect();
-            if states.len() > 1 && states.iter().all(|state| *state == "in_sync") {
+            if states.iter().all(|state| *state == "in_sync") {
                 return Ok(began.elapsed());
             }
             if began.elapsed() > REACH_MAX {
@@ -185,6 +178,20 @@ struct Program {
 }
 
 impl Program {
+    fn start(database: &str, data: &Path, extra: &[&str]) -> Program {
+        let log = cluster::log_path();
+        let file = std::fs::File::create(&log).expect("a log can be made");
+        let child = Command::new(env!("CARGO_BIN_EXE_pyql"))
+            .args(["rest", "--http", "127.0.0.1:0", "--db", database, "--data"])
+            .arg(data)
+            .args(extra)
+            .stdout(file.try_clone().expect("a file can be shared"))
+            .stderr(file)
+            .spawn()
+            .expect("pyql starts");
+        Program { child, log }
+    }
+
     /// Waits until the program has printed a text. Returns its messages if it ends.
     async fn says(&mut self, expected: &str) -> Result<(), String> {
         let began = Instant::now();
@@ -265,5 +272,22 @@ async fn check(client: &Client, expected: &[(&str, &str)], wrong: &mut Vec<Strin
         if found != *expected {
             wrong.push(format!("{sql}: {found}, not {expected}"));
         }
+    }
+}
+
+/// Repeats a statement until it has this answer.
+async fn becomes(client: &Client, sql: &str, expected: &str) {
+    let began = Instant::now();
+    loop {
+        let found = answer(client, sql).await;
+        if found == expected {
+            return;
+        }
+        assert!(
+            began.elapsed() < REACH_MAX,
+            "{sql}: {found}, not {expected}\n{}",
+            cluster::logs()
+        );
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }

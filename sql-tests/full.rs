@@ -34,10 +34,10 @@ fn logs(data: &Path) -> u64 {
 }
 
 /// A small file system in memory, which is unmounted on drop.
-struct Mounted(PathBuf);
+pub(crate) struct Mounted(PathBuf);
 
 impl Mounted {
-    fn new(at: &Path) -> Option<Mounted> {
+    pub(crate) fn new(at: &Path) -> Option<Mounted> {
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={SIZE}"), "pyql-test"])
             .arg(at)
@@ -46,7 +46,7 @@ impl Mounted {
         done.then(|| Mounted(at.to_owned()))
     }
 
-    fn grow(&self) {
+    pub(crate) fn grow(&self) {
         let larger = format!("remount,size={}", SIZE * 4);
         let mut grown = Command::new("mount");
         let grown = grown.args(["-o", &larger]).arg(&self.0).status();
@@ -61,7 +61,7 @@ impl Drop for Mounted {
 }
 
 /// Simulates another program that uses all free space.
-fn fill(path: &Path) {
+pub(crate) fn fill(path: &Path) {
     use std::io::Write;
     let mut file = std::fs::File::create(path).expect("a file can be made");
     let block = vec![7; 64 << 10];

@@ -144,6 +144,16 @@ async fn faults_of_a_joined_database_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_networks_around_a_joined_database_lose_nothing() {
+    report(&endpoints::networks_lose_nothing().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_before_a_joined_database_alone() {
+    report(&endpoints::alone_behind_nodes().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interference_in_a_joined_database_is_repaired() {
     report(&endpoints::interference_is_repaired().await);
 }

@@ -21,6 +21,8 @@ const REACH_MAX: Duration = Duration::from_secs(30);
 /// sandbox. The first node leads at the beginning.
 pub(crate) struct Group {
     pub(crate) nodes: Vec<Sandbox>,
+    /// The number of replicas that the data cluster should have.
+    pub(crate) replicas: usize,
     directory: tempfile::TempDir,
 }
 
@@ -46,7 +48,11 @@ impl Group {
             };
             nodes.push(Sandbox::node(&data(number), &[&peer, joins].concat()));
         }
-        let group = Group { nodes, directory };
+        let group = Group {
+            nodes,
+            replicas: count,
+            directory,
+        };
         let admin = group.admin(0).await;
         let users = "CREATE USER demo PASSWORD 'demo1234'";
         admin.batch_execute(users).await.expect("the user is new");
@@ -64,14 +70,14 @@ impl Group {
         login.await.expect("the admin can log in")
     }
 
-    /// Waits until every node has a replica that is in sync.
+    /// Waits until all replicas are in sync.
     pub(crate) async fn is_whole(&self) {
         let deadline = Instant::now() + REACH_MAX;
         let states = "SELECT state FROM pyql.replicas WHERE state = 'in_sync'";
         loop {
             let client = self.nodes[0].client().await;
             let in_sync = client.query(states, &[]).await.map_or(0, |rows| rows.len());
-            if in_sync == self.nodes.len() {
+            if in_sync == self.replicas {
                 return;
             }
             assert!(Instant::now() < deadline, "{in_sync} replicas are in sync");

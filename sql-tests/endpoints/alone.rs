@@ -7,9 +7,10 @@ use serde_json::json;
 use sqllogictest::AsyncDB;
 use tokio_postgres::Client;
 
-use super::{LOOK_EVERY, Place, REACH_MAX, answer, run};
+use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
 use crate::cluster;
-use crate::nodes::PASSWORD;
+use crate::isolation::postgres::Postgres;
+use crate::nodes::{self, Group, PASSWORD, join_token};
 use crate::scripts::{Connection, Protocol, selected};
 
 /// The time in which a database takes over when another one is lost.
@@ -80,6 +81,7 @@ pub(crate) async fn databases_alone() -> Vec<String> {
     let mut wrong = compare(&alone, &embedded).await;
     wrong.extend(on_a_file(&place).await);
     wrong.extend(isolation(&place).await);
+    wrong.extend(look_ups(&place, &alone).await);
     wrong.extend(limit(&alone).await);
     wrong.extend(with_embedded(&place, &alone).await);
     // Another database is filled from the first one, and takes over.
@@ -154,16 +156,61 @@ async fn set_embedded(place: &Place, embedded: bool) {
 
 /// Waits until a data cluster has these replicas.
 pub(super) async fn consists_of(client: &Client, expected: &str) {
-    let began = Instant::now();
-    let replicas = "SELECT engine, state FROM pyql.replicas";
-    loop {
-        let found = answer(client, replicas).await;
-        if found == expected {
-            return;
+    becomes(client, "SELECT engine, state FROM pyql.replicas", expected).await;
+}
+
+/// Clients look up rows of a table that is too large to be fetched whole, by keys and by
+/// an index, while they change them.
+async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
+    let table = "CREATE TABLE wide (id int PRIMARY KEY, part int, v int, filler text); CREATE INDEX ON wide (part);
+        INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
+    run(client, table).await;
+    let one = async |first: i32| {
+        let (client, mut wrong) = (place.client("solo").await, Vec::new());
+        for id in first..first + 15 {
+            let select = |id| format!("SELECT v FROM wide WHERE id = {id}");
+            let update = format!("UPDATE wide SET v = 0 WHERE id = {id}");
+            let (found, missing, before) = (select(id), select(-id), id.to_string());
+            let steps = [
+                (&*found, &*before),
+                (&missing, ""),
+                (&update, ""),
+                (&found, "0"),
+            ];
+            check(&client, &steps, &mut wrong).await;
         }
-        assert!(began.elapsed() < REACH_MAX, "the replicas are {found}");
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+        wrong
+    };
+    let mut wrong = futures::future::join_all([1, 101, 201, 301].map(one))
+        .await
+        .concat();
+    let many = ("SELECT count(*) FROM wide WHERE part = 1", "600");
+    check(client, &[many, ("DROP TABLE wide", "")], &mut wrong).await;
+    wrong
+}
+
+/// A client of a node that does not lead uses a data cluster that lives on one database,
+/// also while the leader is killed.
+pub(crate) async fn alone_behind_nodes() -> Vec<String> {
+    let (mut group, server) = (Group::start(3).await, Postgres::start());
+    let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
+    let joins = [
+        "--cluster-svc",
+        &url,
+        "--cluster",
+        "company",
+        "--join-token",
+        &token,
+        "--no-embedded",
+    ];
+    let database = format!("postgres://test@127.0.0.1:{}/postgres", server.port);
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let _program = Program::start(&database, &directory.path().join("rest"), &joins);
+    consists_of(&group.nodes[0].client().await, "postgres in_sync").await;
+    let mut wrong = nodes::a_follower_serves_like_the_leader(&group).await;
+    group.replicas = 1;
+    wrong.extend(nodes::killed_leaders(&mut group, 1).await);
+    wrong
 }
 
 /// Runs the same statements on both data clusters.

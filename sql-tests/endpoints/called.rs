@@ -24,14 +24,14 @@ const USER: (&str, &str) = ("demo", "demo1234");
 const LOGIN: [&str; 4] = ["--user", USER.0, "--password", USER.1];
 
 /// A program that serves a database without having been told of a data cluster.
-struct Served {
+pub(super) struct Served {
     _program: super::Program,
-    address: String,
+    pub(super) address: String,
     token: String,
 }
 
 impl Served {
-    async fn start(place: &Place, database: &str, name: &str) -> Served {
+    pub(super) async fn start(place: &Place, database: &str, name: &str) -> Served {
         let mut program = place.serve(database, name, &LOGIN);
         let ready = program.says("pyql rest is ready").await;
         ready.expect("the program starts");
@@ -47,7 +47,7 @@ impl Served {
     }
 
     /// The statement that makes the database a replica.
-    fn call(&self, options: &str) -> String {
+    pub(super) fn call(&self, options: &str) -> String {
         let Served { address, token, .. } = self;
         format!("CALL pyql.join('{address}', '{token}'{options})")
     }

@@ -1,6 +1,7 @@
 //! Faults of the program, of its server and of the database, while clients write.
 //! The replica must be repaired, and no acknowledged write be lost or doubled.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,11 +9,14 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, run};
+use super::alone::consists_of;
+use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
+use crate::cluster::http;
+use crate::full::{Mounted, fill};
 use crate::replicas::Told;
 
 /// The tables of the database that founds the data cluster.
-const TABLES: &str = "
+pub(super) const TABLES: &str = "
 CREATE TABLE marks (id bigint PRIMARY KEY);
 CREATE TABLE counters (id int PRIMARY KEY, v bigint);
 CREATE TABLE idle (id int PRIMARY KEY, v text);
@@ -25,6 +29,9 @@ const WRITERS: i64 = 2;
 
 /// The time for which clients write before a fault.
 const BEFORE: Duration = Duration::from_millis(500);
+
+/// The pause of a client between its writes.
+const BETWEEN: Duration = Duration::from_millis(10);
 
 /// The time for which a killed server is away.
 const AWAY: Duration = Duration::from_millis(500);
@@ -46,6 +53,8 @@ struct Written {
     /// The number of increments whose outcome is unknown.
     unknown: i64,
     longest: Duration,
+    /// The number of reads that lacked an acknowledged increment.
+    stale: u64,
 }
 
 impl Load {
@@ -94,6 +103,7 @@ async fn write(client: Client, counter: i64, stopped: Arc<AtomicBool>) -> Writte
         counted: 0,
         unknown: 0,
         longest: Duration::ZERO,
+        stale: 0,
     };
     let mut mark = counter << 32;
     while !stopped.load(Ordering::Relaxed) {
@@ -111,6 +121,12 @@ async fn write(client: Client, counter: i64, stopped: Arc<AtomicBool>) -> Writte
             Told::Refused => {}
         }
         written.longest = written.longest.max(began.elapsed());
+        let select = format!("SELECT v FROM counters WHERE id = {counter}");
+        if let Ok(row) = client.query_opt(&select, &[]).await {
+            let seen: Option<i64> = row.map(|row| row.get(0));
+            written.stale += u64::from(seen < Some(written.counted));
+        }
+        tokio::time::sleep(BETWEEN).await;
     }
     written
 }
@@ -132,6 +148,9 @@ impl Written {
         let select = format!("SELECT v FROM counters WHERE id = {}", self.counter);
         let row = client.query_one(&select, &[]).await.expect("it runs");
         let counted: i64 = row.get(0);
+        if self.stale > 0 {
+            wrong.push(format!("{} reads lacked acknowledged writes", self.stale));
+        }
         if counted < self.counted || counted > self.counted + self.unknown {
             let (sure, unknown) = (self.counted, self.unknown);
             wrong.push(format!(
@@ -152,7 +171,7 @@ async fn found(place: &Place, cluster: &str) -> Program {
 }
 
 /// Waits for the repair while clients write, ends them, and compares all rows.
-async fn repaired(place: &Place, cluster: &str, load: Load) -> Vec<String> {
+pub(super) async fn repaired(place: &Place, cluster: &str, load: Load) -> Vec<String> {
     let mut wrong = Vec::new();
     match place.is_in_sync(cluster).await {
         Ok(after) => println!("{cluster}: in sync {after:?} later"),
@@ -181,9 +200,13 @@ pub(super) async fn leaves(place: &Place, cluster: &str) {
 /// Programs and their server are killed or stopped.
 pub(crate) async fn faults_lose_nothing() -> Vec<String> {
     let mut place = Place::start().await;
-    let (mut wrong, stopped, _program) =
-        tokio::join!(killed(&place), stopped(&place), found(&place, "crashed"));
-    wrong.extend(stopped);
+    let (mut wrong, stopped, full, _program) = tokio::join!(
+        killed(&place),
+        stopped(&place),
+        full(&place),
+        found(&place, "crashed")
+    );
+    wrong.extend([stopped, full].concat());
     for (round, signal) in [(0, "-QUIT"), (1, "-KILL")] {
         let load = Load::start(&place, "crashed", round).await;
         let server = place.server.get_mut().expect("it was started");
@@ -220,15 +243,19 @@ async fn stopped(place: &Place) -> Vec<String> {
 /// Another program changes tables in the database, or keeps one locked.
 pub(crate) async fn interference_is_repaired() -> Vec<String> {
     let place = Place::start().await;
-    let edit = "UPDATE idle SET v = 'changed' WHERE id = 77";
+    // Without the trigger, only hashes find it.
+    let edit =
+        "SET session_replication_role = replica; UPDATE idle SET v = 'changed' WHERE id = 77";
     let constrain = "ALTER TABLE marks ADD CHECK (id < 0) NOT VALID";
-    let (edited, dropped, constrained, locked) = tokio::join!(
+    let (older, restored, edited, dropped, constrained, locked) = tokio::join!(
+        older_of_two(&place),
+        restored(&place),
         changed(&place, "edited", edit),
         changed(&place, "dropped", "DROP TABLE idle"),
         changed(&place, "constrained", constrain),
         locked(&place),
     );
-    [edited, dropped, constrained, locked].concat()
+    [older, restored, edited, dropped, constrained, locked].concat()
 }
 
 async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
@@ -237,6 +264,106 @@ async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
     run(&place.database(cluster).await, change).await;
     leaves(place, cluster).await;
     repaired(place, cluster, load).await
+}
+
+/// Rows are deleted in the database that would win a tie.
+async fn older_of_two(place: &Place) -> Vec<String> {
+    let _older = found(place, "older").await;
+    place.create("younger", "").await;
+    let _younger = place.join_as("younger", "older", &["--no-embedded"]).await;
+    let (client, database) = (place.client("older").await, place.database("older").await);
+    consists_of(&client, "postgres in_sync postgres in_sync").await;
+    let id = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
+    run(&database, "DELETE FROM idle WHERE id > 497").await;
+    let (count, mut wrong) = ("SELECT count(*) FROM idle", Vec::new());
+    check(&client, &[(count, "500")], &mut wrong).await;
+    becomes(&database, count, "500").await;
+    becomes(&client, "SELECT count(*) FROM pyql.differences", "3").await;
+    let metrics = http()
+        .get(format!("{}/metrics", place.node.url()))
+        .send()
+        .await;
+    let metrics = metrics
+        .expect("the node answers")
+        .text()
+        .await
+        .expect("it is text");
+    if !metrics.contains(&format!("pyql_replica_failures_total{{replica=\"{id}\"}}")) {
+        wrong.push(format!("replica {id} is not named in {metrics}"));
+    }
+    wrong
+}
+
+/// A dump is restored into the only replica, which gets the later writes from the log.
+async fn restored(place: &Place) -> Vec<String> {
+    let _program = found(place, "restored").await;
+    let client = place.client("restored").await;
+    run(&client, "CALL pyql.set_embedded(false)").await;
+    consists_of(&client, "postgres in_sync").await;
+    let dump = place.directory.path().join("restored.sql");
+    let tool = |name: &str, flags: &[&str]| {
+        let mut command = Command::new(name);
+        command.args(flags).arg("--file").arg(&dump);
+        command.arg(format!(
+            "postgres://test@127.0.0.1:{}/restored",
+            place.port()
+        ));
+        tokio::task::spawn_blocking(move || command.output().expect("it starts").status.success())
+    };
+    assert!(tool("pg_dump", &["--clean"]).await.expect("it ends"));
+    let load = Load::start(place, "restored", 0).await;
+    // It may lose a deadlock with the program.
+    let (flags, began) = (
+        ["--single-transaction", "--set=ON_ERROR_STOP=1"],
+        Instant::now(),
+    );
+    while !tool("psql", &flags).await.expect("it ends") {
+        assert!(began.elapsed() < REACH_MAX, "the dump can be restored");
+    }
+    let write = "UPDATE idle SET v = 'later' WHERE id = 1 RETURNING v";
+    becomes(&client, write, "later").await;
+    repaired(place, "restored", load).await
+}
+
+/// The disk with the tables of a database is full for a while. This needs the right to
+/// mount one.
+async fn full(place: &Place) -> Vec<String> {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let Some(disk) = Mounted::new(directory.path()) else {
+        println!("LEFT OUT: no file system can be mounted for a full disk");
+        return Vec::new();
+    };
+    let (server, space) = (
+        place.database("postgres").await,
+        directory.path().join("space"),
+    );
+    let space = space.display();
+    run(
+        &server,
+        &format!("COPY (SELECT WHERE false) TO PROGRAM 'mkdir {space}'"),
+    )
+    .await;
+    run(
+        &server,
+        &format!("CREATE TABLESPACE small LOCATION '{space}'"),
+    )
+    .await;
+    run(&server, "CREATE DATABASE filled TABLESPACE small").await;
+    run(&place.database("filled").await, TABLES).await;
+    let program = place.join("filled", &FOUNDS).await.expect("it can join");
+    place.is_in_sync("filled").await.expect("it is filled");
+    let load = Load::start(place, "filled", 0).await;
+    fill(&directory.path().join("filling"));
+    let more = "INSERT INTO idle SELECT i, 'more' FROM generate_series(1000, 1500) AS i";
+    run(&place.client("filled").await, more).await;
+    leaves(place, "filled").await;
+    disk.grow();
+    let wrong = repaired(place, "filled", load).await;
+    drop(program);
+    run(&server, "DROP DATABASE filled (FORCE)").await;
+    run(&server, "DROP TABLESPACE small").await;
+    run(&server, "CHECKPOINT").await;
+    wrong
 }
 
 /// An idle transaction has read a table that the data cluster changes.
@@ -250,6 +377,10 @@ async fn locked(place: &Place) -> Vec<String> {
     run(&client, "ALTER TABLE idle ADD COLUMN w int DEFAULT 3").await;
     let took = began.elapsed();
     println!("locked: the change of the table took {took:?}");
+    let process = answer(&database, "SELECT pg_backend_pid()").await;
+    let named =
+        format!("SELECT count(*) FROM pyql.replicas WHERE reason LIKE '%process {process} %'");
+    becomes(&client, &named, "1").await;
     run(&database, "COMMIT").await;
     let mut wrong = repaired(place, "locked", load).await;
     if took > PAUSE_MAX {

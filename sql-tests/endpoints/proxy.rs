@@ -1,0 +1,74 @@
+//! A TCP proxy that behaves like a bad network.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+#[derive(Default)]
+pub(super) struct Proxy {
+    pub(super) port: u16,
+    /// While it is set, all connections end.
+    pub(super) is_cut: AtomicBool,
+    /// The time for which requests are held back, in milliseconds.
+    pub(super) delay: AtomicU64,
+    /// So many answers to deliveries of rows are dropped, with their connections.
+    pub(super) losses: AtomicU64,
+    /// When it grows, the open connections stay open and pass nothing on.
+    pub(super) silences: AtomicU64,
+}
+
+impl Proxy {
+    /// Passes connections on to a port until the test ends.
+    pub(super) async fn to(target: u16) -> Arc<Proxy> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let port = listener.local_addr().expect("it is bound").port();
+        let proxy = Arc::new(Proxy {
+            port,
+            ..Proxy::default()
+        });
+        let serving = proxy.clone();
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(serving.clone().pass(client, target));
+            }
+        });
+        proxy
+    }
+
+    async fn pass(self: Arc<Self>, mut client: TcpStream, target: u16) -> std::io::Result<()> {
+        let silences = self.silences.load(SeqCst);
+        let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
+        client.set_nodelay(true).and(server.set_nodelay(true))?;
+        let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let mut has_rows = false;
+        loop {
+            let (is_request, length) = tokio::select! {
+                read = client.read(&mut up) => (true, read?),
+                read = server.read(&mut down) => (false, read?),
+            };
+            if self.silences.load(SeqCst) != silences {
+                return std::future::pending().await;
+            }
+            if length == 0 || self.is_cut.load(SeqCst) {
+                return Ok(());
+            }
+            if is_request {
+                has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
+                tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
+                server.write_all(&up[..length]).await?;
+                continue;
+            }
+            let lose = || {
+                self.losses
+                    .fetch_update(SeqCst, SeqCst, |it| it.checked_sub(1))
+            };
+            if std::mem::take(&mut has_rows) && lose().is_ok() {
+                return Ok(());
+            }
+            client.write_all(&down[..length]).await?;
+        }
+    }
+}
