@@ -154,7 +154,7 @@ impl Dispatch {
     }
 
     async fn describe(&self, cluster: ClusterId, program: Program) -> Result<Description> {
-        let remote = self.to_program(program.clone(), (cluster, NO_REPLICA))?;
+        let remote = self.to_program(program.clone(), None, (cluster, NO_REPLICA))?;
         let described = remote.describe().await;
         described.map_err(|fault| cannot_join(&program, &fault))
     }
@@ -169,7 +169,11 @@ impl Dispatch {
         names: Option<Vec<String>>,
     ) -> Result<Option<(Seed, SeedTables)>> {
         let program = applicant.program();
-        let remote = self.to_program(program.clone(), (cluster.id, NO_REPLICA))?;
+        let remote = self.to_program(
+            program.clone(),
+            Some(found.database),
+            (cluster.id, NO_REPLICA),
+        )?;
         let open = async |names: Vec<String>| {
             let opened = remote.open_seed(names).await;
             opened.map_err(|fault| cannot_join(&program, &fault))
@@ -196,10 +200,11 @@ impl Dispatch {
     pub(super) fn to_program(
         &self,
         program: Program,
+        database: Option<uuid::Uuid>,
         id: (ClusterId, ReplicaId),
     ) -> Result<Remote> {
         let engine = program.engine;
-        let line = Line::to_program(program);
+        let line = Line::to_program(program, database);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         Ok(self.remote(line, engine, id))
     }

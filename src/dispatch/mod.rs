@@ -322,7 +322,11 @@ impl Dispatch {
             }
             (Place::Remote(program), _) => {
                 let id = (cluster.id, replica.id);
-                Ok(Arc::new(self.to_program(program.clone(), id)?))
+                Ok(Arc::new(self.to_program(
+                    program.clone(),
+                    Some(replica.endpoint),
+                    id,
+                )?))
             }
         }
     }

@@ -79,6 +79,7 @@ impl Calls {
         message::encode(&Call {
             cluster: self.cluster,
             replica: self.replica,
+            database: self.line.database(),
             request,
             id,
         })

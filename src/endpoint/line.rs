@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use uuid::Uuid;
 
 use super::Fault;
 use super::message::PATH;
@@ -28,21 +29,32 @@ pub enum Line {
     Program {
         client: reqwest::Client,
         program: ArcSwap<Program>,
+        database: Option<Uuid>,
     },
 }
 
 impl Line {
-    pub fn to_program(program: Program) -> Result<Line, Fault> {
+    /// With `database`, the program refuses all calls if it serves another one.
+    pub fn to_program(program: Program, database: Option<Uuid>) -> Result<Line, Fault> {
         Ok(Line::Program {
             client: joining::client(CONNECT_MAX)
                 .map_err(|error| Fault::Failed(error.to_string()))?,
             program: ArcSwap::from_pointee(program),
+            database,
         })
     }
 
     /// Whether the process reads the entries of the log itself.
     pub fn has_log(&self) -> bool {
         matches!(self, Line::Node { .. })
+    }
+
+    /// The uuid of the database that the program must serve.
+    pub(super) fn database(&self) -> Option<Uuid> {
+        match self {
+            Line::Node { .. } => None,
+            Line::Program { database, .. } => *database,
+        }
     }
 
     /// Sends a call and returns the answer.
@@ -52,7 +64,9 @@ impl Line {
                 let answer = peers.call(*node, PATH, bytes).await;
                 answer.map_err(|error| Fault::Unreachable(error.to_string()))
             }
-            Line::Program { client, program } => {
+            Line::Program {
+                client, program, ..
+            } => {
                 let program = program.load_full();
                 let answer = post(client, &program, bytes).await;
                 answer

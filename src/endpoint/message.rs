@@ -37,6 +37,9 @@ pub const PART_BYTES: usize = 1 << 20;
 pub struct Call {
     pub cluster: ClusterId,
     pub replica: ReplicaId,
+    /// The uuid of the database that a program must serve, if it is known.
+    #[serde(default)]
+    pub database: Option<uuid::Uuid>,
     pub request: Request,
     /// Set if the leader may ask for its [`Request::Progress`].
     #[serde(default)]

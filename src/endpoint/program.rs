@@ -137,6 +137,10 @@ impl Program {
     }
 
     async fn serve(&self, call: Call) -> Outcome {
+        if call.database.is_some_and(|expected| expected != self.uuid) {
+            let reason = "the program at its address serves another database";
+            return Err(Fault::Unreachable(reason.to_owned()));
+        }
         if let Request::Progress(call) = call.request {
             return Ok(self.running.progress(call));
         }
@@ -435,6 +439,7 @@ mod tests {
             cluster: ClusterId(uuid::Uuid::nil()),
             replica: ReplicaId(1),
             id: None,
+            database: None,
             request: Request::WriteCopy {
                 copy: CopyId(5),
                 offset: 0,

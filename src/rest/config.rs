@@ -16,8 +16,8 @@ use crate::engine::sqlite::database::SqliteDatabase;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::Runtime;
 
-/// The file in the data directory that remembers the uuid of a SQLite file, in case
-/// that is deleted, with its path.
+/// The file in the data directory that remembers the uuid of the database, in case
+/// that is deleted, with its place.
 const DATABASE_FILE: &str = "database";
 
 pub struct Config {
@@ -74,13 +74,25 @@ impl Config {
         keep(runtime, &self.data.join(DATABASE_FILE), content.as_bytes())
     }
 
-    /// The absolute path of a SQLite file.
+    /// Where the database is, without any password.
     fn path(&self) -> Option<String> {
-        let Place::Sqlite(path) = &self.place else {
-            return None;
-        };
-        let path = std::path::absolute(path).ok()?;
-        Some(path.to_string_lossy().into_owned())
+        match &self.place {
+            Place::Sqlite(path) => Some(
+                std::path::absolute(path)
+                    .ok()?
+                    .to_string_lossy()
+                    .into_owned(),
+            ),
+            Place::Postgres(url) => {
+                let server: postgres::Config = url.parse().ok()?;
+                let name = server.get_dbname().or(server.get_user())?;
+                Some(format!(
+                    "{:?} {:?} {name}",
+                    server.get_hosts(),
+                    server.get_ports()
+                ))
+            }
+        }
     }
 }
 
