@@ -3,6 +3,7 @@
 //!
 //! Rows are compared between clients of the data cluster and the database itself.
 
+mod again;
 mod alone;
 mod called;
 mod faults;
@@ -24,6 +25,7 @@ use crate::cluster::{self, Sandbox};
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{PASSWORD, join_token};
 
+pub(crate) use again::databases_join_again;
 pub(crate) use alone::{alone_behind_nodes, databases_alone, scripts_alone};
 pub(crate) use called::databases_join_over_sql;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};

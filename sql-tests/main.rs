@@ -124,6 +124,12 @@ async fn databases_join_data_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn databases_join_again() {
+    let wrong = endpoints::databases_join_again().await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_join_over_sql() {
     report(&endpoints::databases_join_over_sql().await);
 }

@@ -29,6 +29,8 @@ INSERT INTO orders (customer, item, qty)
 INSERT INTO lines SELECT i % 10, 'b' || i, NULL FROM generate_series(1, 100) AS i;
 INSERT INTO loose SELECT i % 5, 'twice' FROM generate_series(1, 50) AS i;
 SELECT nextval('tickets'), nextval('tickets');
+CREATE ROLE keeper; ALTER TABLE customers OWNER TO keeper;
+CREATE ROLE reader; GRANT SELECT ON lines TO reader; GRANT SELECT (name) ON customers TO reader;
 COMMENT ON TABLE customers IS 'buyers';
 DELETE FROM customers WHERE id = 1500;";
 
@@ -73,14 +75,27 @@ const SHOPPING: &[(&str, &str)] = &[
 /// Statements of the database's owner after the tables have left the data cluster,
 /// with their answers.
 const LEFT: &[(&str, &str)] = &[
+    ("SELECT nextval('tickets')", "10"),
+    (
+        "SELECT pg_get_serial_sequence('customers', 'id')",
+        "public.customers_id_seq",
+    ),
+    (
+        "SELECT tableowner FROM pg_tables WHERE schemaname = 'public' AND tablename = 'customers'",
+        "keeper",
+    ),
+    (
+        "SET ROLE reader; SELECT min(b), min(name) FROM lines, customers; RESET ROLE",
+        "b1 n1",
+    ),
     ("SELECT obj_description('customers'::regclass)", "buyers"),
     (
         "INSERT INTO customers (name) VALUES ('own') RETURNING id, balance, since, key IS NULL",
-        "1502 0.00 2020-02-29 f",
+        "1505 0.00 2020-02-29 f",
     ),
     (
-        "INSERT INTO orders (customer) VALUES (1502) RETURNING *",
-        "7605 1502 pen's NULL t",
+        "INSERT INTO orders (customer) VALUES (1505) RETURNING *",
+        "7620 1505 pen's NULL t",
     ),
     ("INSERT INTO orders (customer) VALUES (99999)", "23503"),
     (

@@ -188,6 +188,9 @@ pub struct Counter {
     pub is_called: bool,
 }
 
+/// The positions of sequences.
+pub type Counters = BTreeMap<ObjectId, Counter>;
+
 impl Counter {
     /// The position of a sequence from which no value was taken yet.
     pub fn before_first(sequence: &schema::Sequence) -> Counter {

@@ -167,9 +167,10 @@ impl Rest {
         let joined = async {
             if let Some(joining) = &mut joining {
                 joining.address.clone_from(&reached);
-                program.join(joining, &runtime).await?;
-                let (cluster, service) = (&joining.cluster, &joining.service);
-                print(&format!("It joined data cluster {cluster} at {service}.\n"));
+                if program.join(joining, &runtime).await? {
+                    let (cluster, service) = (&joining.cluster, &joining.service);
+                    print(&format!("It joined data cluster {cluster} at {service}.\n"));
+                }
             }
             std::future::pending().await
         };

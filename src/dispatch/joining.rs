@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::Dispatch;
 use crate::catalog::schema::Namespace;
-use crate::catalog::{Cluster, EngineKind, Place, Program, Replica};
-use crate::endpoint::Fault;
+use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::line::{Line, is_address};
 use crate::endpoint::message::{Description, SeedTables};
 use crate::endpoint::remote::Remote;
+use crate::endpoint::{Endpoint, Fault};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
 use crate::types::Row;
@@ -53,7 +53,7 @@ impl Seed {
 
     /// Unlocks the tables. If `taken`, the data cluster has them now, and they are
     /// moved out of the way.
-    pub async fn close(self, taken: bool) -> Result<()> {
+    pub async fn close(&self, taken: bool) -> Result<()> {
         let closed = self.remote.close_seed(taken).await;
         closed.map_err(|fault| cannot_join(&self.program, &fault))
     }
@@ -82,7 +82,6 @@ impl Dispatch {
         program.engine = found.engine;
         if known_replica(cluster, found.database).is_none() && !applicant.replace {
             refuse_clash(cluster, found)?;
-            refuse_rows_of_another(cluster, found)?;
         }
         self.agree(Command::AddReplica {
             cluster: cluster.id,
@@ -159,9 +158,27 @@ impl Dispatch {
         described.map_err(|fault| cannot_join(&program, &fault))
     }
 
-    /// Opens the tables with these names, which the database of a program brings to a
-    /// data cluster. Without names, these are all that the data cluster does not have;
-    /// returns `None` if there are none.
+    /// Leaves the tables that a database has of an unknown data cluster to its owner.
+    /// Fails with 42P07 unless they may be replaced.
+    pub async fn release_from(&self, other: ClusterId, applicant: &Applicant) -> Result<()> {
+        if !applicant.replace {
+            return Err(rows_of_another());
+        }
+        let remote =
+            self.to_program(applicant.program(), applicant.database, (other, NO_REPLICA))?;
+        remote.release(Counters::new()).await;
+        match remote.describe().await {
+            Ok(found) if found.cluster.is_none() => Ok(()),
+            _ => Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "the tables of another data cluster were not released; see the program's log",
+            )),
+        }
+    }
+
+    /// Opens the tables with these names, or all, which the database of a program brings
+    /// to a data cluster. Those that the data cluster has are left out; returns `None` if
+    /// none remain.
     pub async fn open_seed(
         &self,
         cluster: &Cluster,
@@ -175,23 +192,20 @@ impl Dispatch {
             (cluster.id, NO_REPLICA),
         )?;
         let open = async |names: Vec<String>| {
-            let opened = remote.open_seed(names).await;
+            let opened = remote.open_seed(names, cluster.schema.clone()).await;
             opened.map_err(|fault| cannot_join(&program, &fault))
         };
-        let is_chosen = names.is_some();
         let mut tables = open(names.unwrap_or_default()).await?;
-        if !is_chosen {
-            let all = tables.copies.iter().map(|(name, _)| name.clone());
-            let (known, new): (Vec<_>, Vec<_>) =
-                all.partition(|name| has_table(cluster, name, found.engine));
-            if new.is_empty() {
-                // If this fails, they are unlocked when nobody has read them for a while.
-                let _ = remote.close_seed(false).await;
-                return Ok(None);
-            }
-            if !known.is_empty() {
-                tables = open(new).await?;
-            }
+        let all = tables.copies.iter().map(|(name, _)| name.clone());
+        let (known, new): (Vec<_>, Vec<_>) =
+            all.partition(|name| has_table(cluster, name, found.engine));
+        if new.is_empty() {
+            // If this fails, they are unlocked when nobody has read them for a while.
+            let _ = remote.close_seed(false).await;
+            return Ok(None);
+        }
+        if !known.is_empty() {
+            tables = open(new).await?;
         }
         Ok(Some((Seed { remote, program }, tables)))
     }
@@ -286,14 +300,10 @@ pub fn refuse_clash(cluster: &Cluster, found: &Description) -> Result<()> {
     Err(Error::new(SqlState::DUPLICATE_TABLE, message))
 }
 
-/// Refuses a database with the rows of another data cluster.
-fn refuse_rows_of_another(cluster: &Cluster, found: &Description) -> Result<()> {
-    match found.cluster {
-        Some(known) if known != cluster.id => Err(Error::new(
-            SqlState::DUPLICATE_TABLE,
-            "the database has the rows of another data cluster; with the option replace they are \
-             replaced",
-        )),
-        _ => Ok(()),
-    }
+fn rows_of_another() -> Error {
+    Error::new(
+        SqlState::DUPLICATE_TABLE,
+        "the database has the rows of another data cluster; with the option replace it leaves that \
+         one, and the tables are its own again",
+    )
 }

@@ -29,7 +29,7 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
     Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
 };
-use crate::catalog::EngineKind;
+use crate::catalog::{Counters, EngineKind};
 use crate::engine::recent::Recent;
 use crate::engine::sqlite::background::Background;
 use crate::engine::sqlite::checkpoint::Checkpointer;
@@ -537,7 +537,7 @@ impl Endpoint for Embedded {
     }
 
     /// Leaves the tables of a user's file to its owner.
-    async fn release(&self) {
+    async fn release(&self, _: Counters) {
         if self.user_copies.is_some()
             && let Err(fault) = self.ask(Job::Release).await
         {

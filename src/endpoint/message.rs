@@ -15,6 +15,7 @@ use super::{
     Applied, Apply, Delivery, Fault, Grant, HashRequest, Level, Position, SnapshotId, Stamp,
     TableHash,
 };
+use crate::catalog::Counters;
 use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
 use crate::log::command::{Batch, SchemaEntry};
@@ -59,13 +60,14 @@ pub enum Request {
     Deliver(Order, Vec<Content>),
     /// Stores a part of a large transaction before the delivery that needs it.
     StorePiece(PieceOf),
-    /// Ends the replica: its tables belong to the database's owner again.
-    Release,
+    /// Ends the replica: its tables belong to the database's owner again. Their
+    /// sequences continue at these positions.
+    Release(Counters),
     /// Describes the database, also if it is no replica yet.
     Describe,
     /// Reads the tables with these names, or all, for a data cluster to which the
-    /// database brings them.
-    OpenSeed(Vec<String>),
+    /// database brings them, and which has this schema.
+    OpenSeed(Vec<String>, Arc<Schema>),
     ReadSeed,
     /// Ends the reading. If `taken`, the data cluster has the tables now.
     CloseSeed {
@@ -271,6 +273,9 @@ pub struct Description {
 pub struct SeedTables {
     /// What a data cluster cannot have, each with a reason and advice.
     pub refusals: Vec<String>,
+    /// What the data cluster ignores or does in another way.
+    #[serde(default)]
+    pub notes: Vec<String>,
     /// Statements to run before the rows are copied.
     pub before: Vec<String>,
     /// For each table its name, and the statement that copies its rows.

@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::catalog::schema::Schema;
-use crate::catalog::{EngineKind, Program};
+use crate::catalog::{Counters, EngineKind, Program};
 use crate::error::{Error, Result};
 use crate::log::command::{Batch, SchemaEntry};
 use crate::plan::context::Context;
@@ -128,8 +128,9 @@ pub trait Endpoint: Send + Sync {
     }
 
     /// Ends a replica that was removed from the data cluster and leaves its tables to
-    /// the owner of the database. Nodes remove their own replicas themselves.
-    async fn release(&self) {}
+    /// the owner of the database, with the positions of the sequences as far as they are
+    /// known. Nodes remove their own replicas themselves.
+    async fn release(&self, _: Counters) {}
 
     /// Uses another address of the process that serves it.
     fn moved_to(&self, _: &Program) {}

@@ -25,7 +25,7 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Position, Stamp,
     Subject, TableHash,
 };
-use crate::catalog::EngineKind;
+use crate::catalog::{Counters, EngineKind};
 use crate::engine::postgres::Config;
 use crate::engine::postgres::session::Session;
 use crate::engine::postgres::snapshot::{Snapshot, Waiting};
@@ -476,11 +476,11 @@ impl Endpoint for Postgres {
     }
 
     /// Leaves the tables to the owner of the database.
-    async fn release(&self) {
+    async fn release(&self, counters: Counters) {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         let released = match self.writer(state).await {
-            Ok(writer) => writer.release().await.map_err(failed),
+            Ok(writer) => writer.release(&counters).await.map_err(failed),
             Err(fault) => Err(fault),
         };
         if let Err(fault) = released {

@@ -23,6 +23,7 @@ use super::message::{
 use super::running::Running;
 use super::user_database::{Opened, Seed, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
+use crate::catalog::Counters;
 use crate::engine::existing::Table;
 use crate::engine::sqlite::{StorageError, copy};
 use crate::error::{Error, Result as ErrorResult, SqlState};
@@ -104,6 +105,14 @@ impl Program {
         self.serves.load(Ordering::Relaxed)
     }
 
+    /// Whether the database has the rows of a data cluster.
+    pub async fn has_joined(&self) -> bool {
+        matches!(
+            self.database.describe(&self.runtime).await,
+            Ok((Some(_), _))
+        )
+    }
+
     /// Notes that a data cluster has the database, or will soon.
     pub fn expect_leader(&self) {
         self.serves.store(true, Ordering::Relaxed);
@@ -145,7 +154,8 @@ impl Program {
             return Ok(self.running.progress(call));
         }
         let told = self.running.begin(call.id);
-        if let Request::OpenSeed(_) | Request::ReadSeed | Request::CloseSeed { .. } = call.request {
+        if let Request::OpenSeed(..) | Request::ReadSeed | Request::CloseSeed { .. } = call.request
+        {
             return self.seed(call.request).await;
         }
         if let Request::Describe = call.request {
@@ -153,8 +163,8 @@ impl Program {
         }
         let Opened { replica, reads } = self.replica(call.cluster).await?;
         match call.request {
-            Request::Release => {
-                self.end(&*replica).await;
+            Request::Release(counters) => {
+                self.end(&*replica, counters).await;
                 Ok(Answer::Done)
             }
             request @ (Request::Fetch(_) | Request::FetchMore(_) | Request::CloseFetch(_)) => {
@@ -205,7 +215,7 @@ impl Program {
         };
         let replica = self.replica(cluster_id).await;
         let opened = replica.map_err(|fault| failed(fault.to_string()))?;
-        self.end(&*opened.replica).await;
+        self.end(&*opened.replica, Counters::new()).await;
         match cluster().await {
             Ok(None) => Ok(()),
             Ok(Some(_)) => Err(failed("see the messages before".to_owned())),
@@ -213,8 +223,8 @@ impl Program {
         }
     }
 
-    async fn end(&self, replica: &dyn Endpoint) {
-        replica.release().await;
+    async fn end(&self, replica: &dyn Endpoint, counters: Counters) {
+        replica.release(counters).await;
         self.close().await;
         self.serves.store(false, Ordering::Relaxed);
     }
@@ -239,17 +249,22 @@ impl Program {
         let closed = || Fault::Failed("the tables are not open".to_owned());
         let now = self.runtime.now();
         match request {
-            Request::OpenSeed(names) => {
+            Request::OpenSeed(names, known) => {
                 drop(seed);
                 let opened = self.database.open_seed(&names, &self.runtime).await;
-                let (seed, existing) = opened.map_err(failed)?;
+                let (seed, mut existing) = opened.map_err(failed)?;
+                existing.leave_out_sequences_of(&known);
+                for note in &existing.notes {
+                    tracing::warn!("{note}");
+                }
                 let [before, after] = existing.ddl_around_rows();
-                let refusals = existing.refusals();
+                let refusals = existing.refusals_beside(&known);
                 *open = Some((seed, now));
                 let copies = existing.tables.iter();
                 let copies = copies.map(|it| (it.name.clone(), copy_statement(it)));
                 Ok(Answer::SeedOpened(SeedTables {
                     refusals: refusals.iter().map(ToString::to_string).collect(),
+                    notes: existing.notes.clone(),
                     before,
                     copies: copies.collect(),
                     after,

@@ -22,7 +22,8 @@ use super::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
     Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
 };
-use crate::catalog::{EngineKind, Program};
+use crate::catalog::schema::Schema;
+use crate::catalog::{Counters, EngineKind, Program};
 use crate::engine::sqlite::dialect::{Overlaid, render};
 use crate::error::Result;
 use crate::limits::NodeLimits;
@@ -38,9 +39,6 @@ const SHORT_MAX: Duration = Duration::from_secs(2);
 
 /// The time limit for describing a database, which may have to be opened first.
 const DESCRIBE_MAX: Duration = Duration::from_secs(15);
-
-/// The time limit for a program to leave its tables to their owner.
-const RELEASE_MAX: Duration = Duration::from_secs(10);
 
 /// The time limit for locking tables and for reading some of their rows.
 const SEED_MAX: Duration = Duration::from_secs(60);
@@ -106,8 +104,15 @@ impl Remote {
     }
 
     /// Opens the tables that the database brings to a data cluster.
-    pub async fn open_seed(&self, names: Vec<String>) -> Result<SeedTables, Fault> {
-        match self.ask_within(SEED_MAX, Request::OpenSeed(names)).await? {
+    pub async fn open_seed(
+        &self,
+        names: Vec<String>,
+        schema: Arc<Schema>,
+    ) -> Result<SeedTables, Fault> {
+        match self
+            .ask_within(SEED_MAX, Request::OpenSeed(names, schema))
+            .await?
+        {
             Answer::SeedOpened(tables) => Ok(tables),
             _ => unexpected(),
         }
@@ -408,11 +413,11 @@ impl Endpoint for Remote {
 
     /// Leaves the tables to the owner of the program's database. The replicas of
     /// nodes are removed by their nodes.
-    async fn release(&self) {
+    async fn release(&self, counters: Counters) {
         if self.calls.line.has_log() {
             return;
         }
-        if let Err(fault) = self.ask_within(RELEASE_MAX, Request::Release).await {
+        if let Err(fault) = self.ask(Request::Release(counters)).await {
             tracing::warn!(%fault, "a removed replica was not told");
         }
     }

@@ -105,11 +105,6 @@ impl UserDatabase for Config {
         names: &[String],
         runtime: &Runtime,
     ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
-        if let (Some(_), _) = postgres::describe(self, runtime).await? {
-            return Err(StorageError::failed(
-                "the database is still a replica: remove it from its data cluster, or use --release",
-            ));
-        }
         let (seed, existing) = postgres::seed::Seed::open(self, runtime, names).await?;
         Ok((Box::new(seed), existing))
     }

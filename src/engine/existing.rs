@@ -10,7 +10,7 @@ mod ddl;
 
 use std::fmt;
 
-use crate::catalog::schema::Action;
+use crate::catalog::schema::{Action, Schema};
 use crate::types::Type;
 use crate::types::name::quote;
 pub use catalog::unknown_type;
@@ -178,6 +178,14 @@ impl Existing {
             let of = object.rsplit_once(" of table ").map(|(_, table)| table);
             let table = object.strip_prefix("table ").or(of);
             table.is_none_or(|table| names.iter().any(|name| name == table))
+        });
+    }
+
+    /// Leaves out the sequences that no table uses and that a data cluster has already.
+    pub fn leave_out_sequences_of(&mut self, known: &Schema) {
+        self.sequences.retain(|sequence| {
+            let is_used = self.tables.iter().any(|table| sequence.is_used_by(table));
+            is_used || known.sequences.values().all(|it| it.name != sequence.name)
         });
     }
 

@@ -71,6 +71,9 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
                 let status = answer.status();
                 let text = answer.text().await.unwrap_or_default();
                 let reason = reason(&text).unwrap_or_else(|| format!("{status} {}", text.trim()));
+                if status == reqwest::StatusCode::UNAUTHORIZED {
+                    return Err(failed(SqlState::INVALID_PASSWORD, &reason));
+                }
                 if status.is_client_error() || status == reqwest::StatusCode::NOT_IMPLEMENTED {
                     return Err(failed(SqlState::INVALID_PARAMETER_VALUE, &reason));
                 }

@@ -138,8 +138,8 @@ impl Program {
     }
 
     /// Joins a data cluster, or tells it the address of this program. Waits until a
-    /// node answers.
-    pub async fn join(&self, joining: &Joining, runtime: &Runtime) -> Result<()> {
+    /// node answers. Returns `false` if only the address could not be told.
+    pub async fn join(&self, joining: &Joining, runtime: &Runtime) -> Result<bool> {
         replica::join(&self.served, joining, runtime).await
     }
 

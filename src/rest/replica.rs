@@ -15,7 +15,7 @@ use serde_json::json;
 use super::local::Local;
 use super::served::Served;
 use crate::endpoint::message::PATH;
-use crate::error::Result;
+use crate::error::{Result, SqlState};
 use crate::frontend::http::error::Failure;
 use crate::peer::joining::{self, Login};
 use crate::runtime::Runtime;
@@ -73,16 +73,13 @@ async fn call(
 }
 
 /// Joins a data cluster, or tells it the address of this program. Waits until a
-/// node answers.
-pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) -> Result<()> {
+/// node answers. Returns `false` if only the address could not be told.
+pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) -> Result<bool> {
     served.replica.expect_leader();
     let tables = match &joining.tables {
-        Brought::None => Vec::new(),
-        Brought::Some(names) => names.clone(),
-        Brought::All => {
-            let schema = served.schema().await?;
-            schema.tables.values().map(|it| it.name.clone()).collect()
-        }
+        Brought::None => json!([]),
+        Brought::Some(names) => json!(names),
+        Brought::All => json!("ALL"),
     };
     let body = json!({
         "name": joining.address.replace(['.', ':'], "-"),
@@ -90,7 +87,6 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
         "token": served.access.token(),
         "database": {"name": served.name, "uuid": served.uuid.to_string()},
         "tables": tables,
-        "consistency": tables,
         "replace": joining.replace,
         "embedded": joining.embedded,
     });
@@ -102,5 +98,14 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
         answer_max: ANSWER_MAX,
         attempts_max: JOIN_MAX,
     };
-    joining::ask(&request, runtime).await.map(drop)
+    match joining::ask(&request, runtime).await {
+        // The token may have expired since. The nodes still call the address they know.
+        Err(error)
+            if error.state() == SqlState::INVALID_PASSWORD && served.replica.has_joined().await =>
+        {
+            tracing::warn!(%error, "the replica is served, but a new address needs a new token");
+            Ok(false)
+        }
+        asked => asked.map(|_| true),
+    }
 }

@@ -22,8 +22,14 @@ use crate::types::name::public;
 
 impl Session {
     /// Creates the tables and copies their rows, in one transaction. Fails with
-    /// 0A000 if the data cluster cannot have some of them.
-    pub async fn take_over(&mut self, tables: &SeedTables, seed: &Seed) -> Result<()> {
+    /// 0A000 if the data cluster cannot have some of them. If the database `is_replica`
+    /// already, its tables are closed before the commit, which it must apply.
+    pub async fn take_over(
+        &mut self,
+        tables: &SeedTables,
+        seed: &Seed,
+        is_replica: bool,
+    ) -> Result<()> {
         if !tables.refusals.is_empty() {
             let message = "the tables have what a data cluster cannot have";
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
@@ -44,6 +50,9 @@ impl Session {
             let name = quote_literal(&public(sequence));
             let set = format!("SELECT pg_catalog.setval({name}, {last}, {called})");
             self.run_allowed(&set, |_| is_new).await?;
+        }
+        if is_replica {
+            seed.close(true).await?;
         }
         self.run_allowed("COMMIT", |_| true).await
     }

@@ -28,25 +28,34 @@ pub struct Joining {
 }
 
 /// Adds the database to the data cluster, or tells the nodes the new address of its
-/// program.
+/// program. Returns what the data cluster ignores of the tables.
 pub async fn join(
     dispatch: &Arc<Dispatch>,
     user: &Arc<User>,
     cluster: &Cluster,
     mut joining: Joining,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let mut found = dispatch.examine(cluster, &joining.applicant).await?;
-    let mut replicas = cluster.replicas.values();
-    let is_known = replicas.any(|replica| replica.endpoint == found.database);
-    let brings_tables = match &joining.tables {
-        Some(names) => !names.is_empty(),
-        None => !found.tables.is_empty(),
-    };
-    if brings_tables && !is_known {
-        if !joining.applicant.replace {
+    let is_known = is_replica(cluster, &found);
+    if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
+        dispatch.release_from(other, &joining.applicant).await?;
+        found = dispatch.examine(cluster, &joining.applicant).await?;
+    }
+    if is_known || found.cluster.is_some() {
+        // A program repeats its request at each start. Only named tables that are not
+        // the replica's are new.
+        joining
+            .tables
+            .get_or_insert_default()
+            .retain(|name| found.tables.contains(name));
+    }
+    let brought = joining.tables.as_ref().unwrap_or(&found.tables);
+    let mut notes = Vec::new();
+    if !brought.is_empty() {
+        if !joining.applicant.replace && !is_known {
             refuse_clash(cluster, &found)?;
         }
-        take_over(dispatch, user, cluster, &joining, &found).await?;
+        notes = take_over(dispatch, user, cluster, &joining, &found).await?;
         // What is left of the tables was moved out of the way.
         joining.applicant.replace = true;
         // Copying them may have taken hours.
@@ -54,10 +63,17 @@ pub async fn join(
     }
     let applicant = &joining.applicant;
     dispatch.add_program(cluster, applicant, &found).await?;
-    match joining.embedded {
-        Some(embedded) => dispatch.set_embedded(cluster, embedded).await,
-        None => Ok(()),
+    if let Some(embedded) = joining.embedded {
+        dispatch.set_embedded(cluster, embedded).await?;
     }
+    Ok(notes)
+}
+
+fn is_replica(cluster: &Cluster, found: &Description) -> bool {
+    cluster
+        .replicas
+        .values()
+        .any(|replica| replica.endpoint == found.database)
 }
 
 /// Copies the tables of a database that joins into the data cluster.
@@ -67,7 +83,7 @@ async fn take_over(
     cluster: &Cluster,
     joining: &Joining,
     found: &Description,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let startup = [
         ("application_name".to_owned(), "join".to_owned()),
         ("statement_timeout".to_owned(), "0".to_owned()),
@@ -76,11 +92,12 @@ async fn take_over(
     let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;
     let (from, names) = ((&joining.applicant, found), joining.tables.clone());
     let Some((seed, tables)) = dispatch.open_seed(cluster, from, names).await? else {
-        return Ok(());
+        return Ok(Vec::new());
     };
+    let is_replica = is_replica(cluster, found);
     let canceller = session.canceller();
     let taken = {
-        let mut taking = pin!(session.take_over(&tables, &seed));
+        let mut taking = pin!(session.take_over(&tables, &seed, is_replica));
         tokio::select! {
             biased;
             taken = &mut taking => taken,
@@ -91,10 +108,10 @@ async fn take_over(
         }
     };
     session.close().await;
-    if let Err(error) = seed.close(taken.is_ok()).await {
+    if let Err(error) = seed.close(taken.is_ok() && !is_replica).await {
         // If the data cluster has the tables, the old ones are moved when the
         // database is filled.
         tracing::warn!(%error, "the tables of a database that joins");
     }
-    taken
+    taken.map(|()| tables.notes)
 }

@@ -41,7 +41,9 @@ impl Session {
                     embedded: boolean(embedded),
                     cancel: self.token(),
                 };
-                join(&self.dispatch, &self.user, &cluster, joining).await?;
+                for note in join(&self.dispatch, &self.user, &cluster, joining).await? {
+                    self.notice(note);
+                }
             }
             (Procedure::Remove, [Value::Uuid(endpoint)]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);

@@ -65,10 +65,15 @@ impl Existing {
     /// what the engine found, and the statements of [`Existing::ddl`] that a data
     /// cluster does not accept.
     pub fn refusals(&self) -> Vec<Refusal> {
+        self.refusals_beside(&Arc::new(Schema::empty()))
+    }
+
+    /// Like [`Existing::refusals`], for a data cluster that has this schema.
+    pub fn refusals_beside(&self, known: &Arc<Schema>) -> Vec<Refusal> {
         let mut refusals = self.unsupported.clone();
         refusals.extend(self.long_names());
-        refusals.extend(self.without_parent());
-        let mut schema = Arc::new(Schema::empty());
+        refusals.extend(self.without_parent(known));
+        let mut schema = known.clone();
         for step in self.steps() {
             match applied(&schema, &step.sql) {
                 Ok(changed) => schema = changed,
@@ -106,12 +111,13 @@ impl Existing {
         exists(name) && refused_parents.next().is_none()
     }
 
-    /// Refuses foreign keys whose parent is not one of the tables.
-    fn without_parent(&self) -> impl Iterator<Item = Refusal> {
+    /// Refuses foreign keys whose parent is neither one of the tables nor known.
+    fn without_parent(&self, known: &Schema) -> impl Iterator<Item = Refusal> {
         let is_missing = |name: &str| {
             // SQLite ignores the case of names.
             let mut tables = self.tables.iter();
             !tables.any(|table| table.name.eq_ignore_ascii_case(name))
+                && known.table_named(Namespace::Public, name).is_none()
         };
         let constraints = self
             .tables

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::edits;
 use super::failed;
+use super::privileges;
 use super::room::{has_dependents, make_room};
 use super::rows::{Pages, insert};
 use super::schema::{
@@ -67,7 +68,8 @@ async fn create(
     finish(session, schema, table).await
 }
 
-/// Adds the primary key, the indexes and the trigger to a table that may have rows.
+/// Adds the primary key, the indexes, the trigger and earlier privileges to a table that
+/// may have rows.
 pub(super) async fn finish(
     session: &mut Session,
     schema: &Arc<Schema>,
@@ -80,7 +82,11 @@ pub(super) async fn finish(
     for index in &table.indexes {
         add_index(session, schema, table, index).await?;
     }
-    session.run(&edits::create_trigger(table)).await
+    let (trigger, privileges) = (
+        edits::create_trigger(table),
+        privileges::restore(&table.name),
+    );
+    session.run(&format!("{trigger}; {privileges}")).await
 }
 
 async fn add_index(
@@ -278,6 +284,7 @@ impl Step<'_> {
             }
             insert(self.session, &new, REBUILT, &rows).await?;
         }
+        privileges::save(self.session, &old.name).await?;
         drop_table(self.session, &old).await?;
         let name = quote(&new.name);
         self.session

@@ -13,6 +13,7 @@ use super::edits;
 use super::fetch::count;
 use super::locks::name_holders;
 use super::position;
+use super::privileges;
 use super::room::make_room;
 use super::rows::key_of;
 use super::schema::{all_names, create_table, names};
@@ -97,6 +98,13 @@ async fn replace(
     session.run("BEGIN").await?;
     session.exclude_snapshots().await?;
     for table in old.tables.values() {
+        if source
+            .schema
+            .table(table.id)
+            .is_some_and(|it| it.name == table.name)
+        {
+            privileges::save(session, &table.name).await?;
+        }
         drop_table(session, table).await?;
     }
     copy_tables(session, source, tell).await?;

@@ -33,7 +33,7 @@ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p')
         AND e.objid = c.oid AND e.deptype = 'e')
 ORDER BY c.relname, a.attnum";
 
-/// Sequences, with the columns that own them.
+/// The sequences that the user may read, with the columns that own them.
 const SEQUENCES: &str = "
 SELECT c.relname::text, s.seqtypid::int8, s.seqstart, s.seqincrement, s.seqmin, s.seqmax,
     s.seqcycle, t.relname::text, a.attname::text, coalesce(d.deptype = 'i', false)
@@ -46,6 +46,7 @@ LEFT JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
 WHERE c.relnamespace = 'public'::regnamespace
     AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass
         AND e.objid = c.oid AND e.deptype = 'e')
+    AND has_sequence_privilege(s.seqrelid, 'SELECT')
 ORDER BY c.relname";
 
 /// Constraints, except exclusions, with their columns and those of the parent.

@@ -26,6 +26,7 @@ mod groups;
 pub mod hash;
 mod locks;
 mod position;
+mod privileges;
 mod release;
 pub mod room;
 mod rows;

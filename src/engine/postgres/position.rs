@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::edits;
+use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
 use crate::catalog::schema::Schema;
@@ -42,6 +43,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     session.run("BEGIN").await?;
     session.run(CREATE).await?;
     session.run(edits::CREATE).await?;
+    session.run(privileges::CREATE).await?;
     let position = format!(
         "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
     );

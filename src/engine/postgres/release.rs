@@ -11,8 +11,10 @@ use std::sync::Arc;
 
 use super::change::drop_entries;
 use super::edits;
+use super::privileges;
 use super::schema::{create_index, names};
 use super::session::Session;
+use crate::catalog::Counters;
 use crate::catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::constant_context;
@@ -27,6 +29,7 @@ use crate::types::name::{public, quote};
 pub(super) async fn release(
     session: &mut Session,
     schema: &Arc<Schema>,
+    counters: &Counters,
 ) -> Result<(), StorageError> {
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
@@ -39,7 +42,7 @@ pub(super) async fn release(
             session.run(&drop).await?;
         }
     }
-    for statement in completion(schema) {
+    for statement in completion(schema, counters) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
         if let Err(error) = session.run(&tried).await {
             // Its owner may have an object with the same name.
@@ -49,17 +52,18 @@ pub(super) async fn release(
     }
     session.run(edits::DROP).await?;
     session
-        .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes; COMMIT")
+        .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
         .await
 }
 
 /// The statements that add what the tables of a replica lack.
-fn completion(schema: &Arc<Schema>) -> Vec<String> {
+fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
     let sequences = schema.sequences.values().filter(|it| !it.hidden);
     for sequence in sequences.clone() {
-        let is_used = !columns_of(sequence, schema, &context).is_empty();
+        let is_used = counters.contains_key(&sequence.id)
+            || !columns_of(sequence, schema, &context).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
             let (name, ty) = (public(&sequence.name), &sequence.ty);
             // The one from which the tables came may still be there.
@@ -80,6 +84,19 @@ fn completion(schema: &Arc<Schema>) -> Vec<String> {
         }
     }
     for sequence in sequences {
+        let name = public(&sequence.name);
+        statements.push(privileges::restore(&sequence.name));
+        if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
+            && let Some(table) = schema.table(table)
+        {
+            let (column, table) = (names(table, &[column]), public(&table.name));
+            statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
+        }
+        if let Some(counter) = counters.get(&sequence.id) {
+            let (name, last, called) =
+                (quote_literal(&name), counter.last_value, counter.is_called);
+            statements.push(format!("SELECT setval({name}, {last}, {called})"));
+        }
         statements.extend(position(sequence, schema, &context));
     }
     statements.extend(schema.comments.iter().filter_map(|(target, text)| {
@@ -187,15 +204,23 @@ fn columns_of(sequence: &Sequence, schema: &Schema, context: &Context) -> Vec<(S
         .collect()
 }
 
-/// Lets a sequence continue after the values in its columns.
+/// Lets a sequence continue after the values in its columns, unless it is further.
 fn position(sequence: &Sequence, schema: &Schema, context: &Context) -> Option<String> {
-    let last = if sequence.increment > 0 { "max" } else { "min" };
+    let (last, beyond) = if sequence.increment > 0 {
+        ("max", ">=")
+    } else {
+        ("min", "<=")
+    };
     let columns = columns_of(sequence, schema, context).into_iter();
     let found = columns.map(|(table, column)| format!("SELECT {last}({column}) AS n FROM {table}"));
     let found = found.collect::<Vec<_>>().join(" UNION ALL ");
     (!found.is_empty()).then(|| {
-        let name = quote_literal(&public(&sequence.name));
-        format!("SELECT setval({name}, {last}(n)) FROM ({found}) AS found")
+        let sequence = public(&sequence.name);
+        let name = quote_literal(&sequence);
+        format!(
+            "SELECT setval({name}, {last}(n)) FROM ({found}) AS found, {sequence} \
+             WHERE n {beyond} last_value"
+        )
     })
 }
 

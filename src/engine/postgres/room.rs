@@ -7,6 +7,7 @@
 use tokio_postgres::Config;
 
 use super::position;
+use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
 use crate::engine::sqlite::StorageError;
@@ -100,12 +101,13 @@ async fn free_names(session: &mut Session, table: i64) -> Result<(), StorageErro
 }
 
 /// The data cluster whose rows a database has, and the tables of other programs
-/// in the schema `public`.
+/// in the schema `public`. Fails if it cannot be a replica.
 pub async fn describe(
     config: &Config,
     runtime: &Runtime,
 ) -> Result<(Option<ClusterId>, Vec<String>), StorageError> {
     let mut session = Session::connect(config, runtime).await?;
+    privileges::check(&mut session).await?;
     let sql = "SELECT to_regclass('pyql.position') IS NOT NULL";
     let found = session.fetch(sql, Vec::new()).await?;
     let is_replica = found.first().map(|row| row.try_get(0)).transpose()?;

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use tokio_postgres::Config;
 
 use super::existing::read_snapshot;
+use super::privileges;
 use super::room::make_room;
 use super::rows::{FIRST_ROWS, fitting};
 use super::schema::joined;
@@ -107,7 +108,9 @@ impl Seed {
 
     /// Moves the tables out of the way and ends the transaction.
     pub async fn finish(mut self) -> Result<(), StorageError> {
+        self.session.run(privileges::CREATE).await?;
         for name in &self.names {
+            privileges::save(&mut self.session, name).await?;
             make_room(&mut self.session, name).await?;
         }
         self.session.run("COMMIT").await

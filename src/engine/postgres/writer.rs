@@ -22,6 +22,7 @@ use super::position;
 use super::release;
 use super::session::Session;
 use super::write::write;
+use crate::catalog::Counters;
 use crate::catalog::schema::Schema;
 use crate::engine::recent::{Recent, Touched};
 use crate::engine::sqlite::StorageError;
@@ -124,9 +125,9 @@ impl Writer {
     }
 
     /// Ends the replica. Its tables stay, and are those of other programs now.
-    pub async fn release(&mut self) -> Result<(), StorageError> {
+    pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
         let schema = Arc::clone(&self.schema);
-        release::release(self.session_to_replace(), &schema).await
+        release::release(self.session_to_replace(), &schema, counters).await
     }
 
     /// Whether the connection was lost. Then another writer must be opened.

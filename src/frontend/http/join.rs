@@ -154,7 +154,10 @@ async fn join(
             database: Some(uuid::Uuid::parse_str(&uuid).map_err(wrong)?),
             replace: matches!(body.get("replace"), Some(Json::Bool(true))),
         },
-        tables: Some(table_names(body.get("tables"))?),
+        tables: match body.get("tables") {
+            Some(Json::Text(all)) if all == "ALL" => None,
+            tables => Some(table_names(tables)?),
+        },
         embedded: embedded(&body)?,
         cancel: CancellationToken::new(),
     };

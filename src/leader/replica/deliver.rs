@@ -61,10 +61,14 @@ impl Replicas {
         let mut applied = self.log.applied();
         let mut appended = self.log.appended();
         let stopped = self.stopped().clone();
+        let mut last = None;
         while !stopped.is_cancelled() {
             let busy = self.step(&member).await;
+            // The data cluster may have been dropped.
+            last = self.definition().or(last);
             if self.replica(member.id).is_none() {
-                return self.removed(&member).await;
+                let counters = last.map(|it| it.counters.clone()).unwrap_or_default();
+                return self.removed(&member, counters).await;
             }
             if busy {
                 continue;

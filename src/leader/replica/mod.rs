@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog::{Cluster, Replica, ReplicaState, Settled};
+use crate::catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
 use crate::endpoint::shared_index::SharedIndex;
 use crate::endpoint::{Endpoint, Position, Queries, Stamp};
 use crate::log::Log;
@@ -407,10 +407,10 @@ impl Replicas {
 
     /// Forgets a replica that is no longer in the catalog. If that is because the
     /// data cluster was dropped, all waiting requests end.
-    async fn removed(self: &Arc<Self>, member: &Member) {
+    async fn removed(self: &Arc<Self>, member: &Member, counters: Counters) {
         if self.definition().is_none() {
             self.abandon();
-            return member.endpoint.release().await;
+            return member.endpoint.release(counters).await;
         }
         self.members.rcu(|members| {
             let mut members = BTreeMap::clone(members);
@@ -420,7 +420,7 @@ impl Replicas {
         self.with_tally(|tally| tally.forget(member.id));
         // Writes no longer wait for it.
         self.decide_votes();
-        member.endpoint.release().await;
+        member.endpoint.release(counters).await;
     }
 
     /// Ends all waiting requests, because the data cluster was dropped.

@@ -21,6 +21,18 @@ SELECT 'table ' || c.relname, 'it is unlogged and would lose its rows in a crash
 FROM pg_class c
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relpersistence = 'u'
 UNION ALL
+SELECT 'table ' || c.relname, 'it belongs to ' || c.relowner::regrole || ', and only its owner can replace it',
+    format('Join as that user, or GRANT %s TO %I.', c.relowner::regrole, current_user)
+FROM pg_class c
+WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND NOT pg_has_role(c.relowner, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass
+        AND e.objid = c.oid AND e.deptype = 'e')
+UNION ALL
+SELECT 'publication ' || p.pubname || ' of table ' || c.relname, 'it would go on to publish the old table',
+    'Remove the table from it, and add it again after the join.'
+FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid
+WHERE c.relnamespace = 'public'::regnamespace
+UNION ALL
 SELECT 'foreign table ' || c.relname, 'its rows are in another database',
     'Drop it, or copy its rows into an ordinary table.'
 FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'f'
@@ -101,7 +113,7 @@ FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN (
 UNION ALL
 SELECT 'the tables of schema ' || n.nspname || ' are ignored: only those of public are read'
 FROM pg_namespace n
-WHERE n.nspname NOT IN ('public', 'pg_catalog', 'information_schema', 'pyql')
+WHERE n.nspname NOT IN ('public', 'pg_catalog', 'information_schema', 'pyql', 'pyql_kept')
     AND n.nspname !~ '^pg_(toast|temp)'
     AND EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = n.oid AND c.relkind IN ('r', 'p'))
 UNION ALL
@@ -109,6 +121,12 @@ SELECT 'table ' || c.relname || ' is ignored: it belongs to an extension'
 FROM pg_class c JOIN pg_depend e ON e.objid = c.oid
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p')
     AND e.classid = 'pg_class'::regclass AND e.deptype = 'e'
+UNION ALL
+SELECT 'the collation ' || l.collname || ' of column ' || a.attname || ' of table ' || c.relname
+    || ' is ignored: texts are sorted by their bytes'
+FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_collation l ON l.oid = a.attcollation
+WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND NOT a.attisdropped
+    AND l.collname NOT IN ('default', 'C', 'POSIX')
 UNION ALL
 SELECT 'texts are sorted by their bytes in a data cluster; this database sorts them by '
     || d.datcollate

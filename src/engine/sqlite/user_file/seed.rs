@@ -69,6 +69,10 @@ impl Seed {
             if sender.blocking_send(last).is_err() || finished.blocking_recv().is_err() {
                 return Ok(());
             }
+            // A replica makes room itself when it receives the tables.
+            if load_cluster(&connection)?.is_some() {
+                return Ok(());
+            }
             for table in &tables {
                 make_room(&connection, &table.name)?;
             }
@@ -104,12 +108,12 @@ fn lock(path: &Path, names: &[String]) -> Result<(Connection, Existing), Storage
     let connection = open(path)?;
     connection.busy_timeout(LOCK_MAX)?;
     // Views that cannot be read must not prevent that a table is renamed.
-    connection.execute_batch("PRAGMA writable_schema = ON; BEGIN IMMEDIATE")?;
-    if load_cluster(&connection)?.is_some() {
-        return Err(StorageError::failed(
-            "the file is still a replica: remove it from its data cluster, or use --release",
-        ));
-    }
+    connection.execute_batch("PRAGMA writable_schema = ON")?;
+    // Only pyql writes to a replica, and it must be able to go on.
+    connection.execute_batch(match load_cluster(&connection)? {
+        Some(_) => "BEGIN",
+        None => "BEGIN IMMEDIATE",
+    })?;
     let mut found = existing::read(&connection, "main")?;
     if !names.is_empty() {
         let is_known = |name: &&String| found.tables.iter().any(|table| table.name == **name);

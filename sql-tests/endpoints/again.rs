@@ -1,0 +1,102 @@
+//! Databases that join again, in other circumstances than at first.
+
+use super::{Place, becomes, check, run};
+
+const TABLES: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2);
+    CREATE TABLE u (id int PRIMARY KEY, t int REFERENCES t (id)); INSERT INTO u VALUES (5, 2)";
+
+const BOTH: [(&str, &str); 1] = [("SELECT u.id FROM u JOIN t ON t.id = u.t", "5")];
+
+pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
+    let (place, mut wrong) = (Place::start().await, Vec::new());
+    place.create("server", TABLES).await;
+    place.create_file("file", TABLES);
+    let server = format!("postgres://test@127.0.0.1:{}/server", place.port());
+    let file = format!("sqlite:{}", place.file("file").display());
+    let successor = Place::start().await;
+    for (url, name) in [(&server, "server"), (&file, "file")] {
+        let join = async |place: &Place, flag| {
+            let program = place
+                .join_at(url, name, name, &["--action=init", flag])
+                .await?;
+            place.is_in_sync(name).await.map(|_| program)
+        };
+        join(&place, "--tables=t").await?;
+        // Its foreign key has followed the old table.
+        let again =
+            "DROP TABLE u; CREATE TABLE u (id int PRIMARY KEY, t int); INSERT INTO u VALUES (5, 2)";
+        match name {
+            "server" => run(&place.database(name).await, again).await,
+            _ => drop(place.create_file(name, again)),
+        }
+        join(&place, "--tables=t,u").await?;
+        check(&place.client(name).await, &BOTH, &mut wrong).await;
+        // The nodes are lost, and the database has the last copy of the rows.
+        let report = join(&successor, "--tables=ALL")
+            .await
+            .err()
+            .unwrap_or_default();
+        if !report.contains("rows of another data cluster") {
+            wrong.push(format!("{name} joins other nodes: {report}"));
+        }
+        join(&successor, "--replace").await?;
+        check(&successor.client(name).await, &BOTH, &mut wrong).await;
+    }
+    wrong.extend(replaces(&place).await?);
+    wrong.extend(made_again(&place).await?);
+    Ok(wrong)
+}
+
+/// Of two tables, one has a name of the data cluster's. The other refers to it.
+async fn replaces(place: &Place) -> Result<Vec<String>, String> {
+    run(&place.client("pyql").await, "CREATE DATABASE clash").await;
+    let (client, mut wrong) = (place.client("clash").await, Vec::new());
+    run(
+        &client,
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (2)",
+    )
+    .await;
+    let database = place.create("clash", TABLES).await;
+    let user = "CREATE USER weak; GRANT ALL ON DATABASE clash TO weak; GRANT ALL ON t, u TO weak";
+    let weak = format!("postgres://weak@127.0.0.1:{}/clash", place.port());
+    let flags = ["--action=init", "--replace"];
+    let create = "GRANT CREATE ON SCHEMA public TO weak";
+    for (grant, advice) in [(user, create), (create, "GRANT test TO weak")] {
+        run(&database, grant).await;
+        let report = place.join_at(&weak, "clash", "clash", &flags).await.err();
+        if !report.as_ref().is_some_and(|it| it.contains(advice)) {
+            wrong.push(format!("no advice to {advice}: {report:?}"));
+        }
+    }
+    let _program = place.join("clash", &flags).await?;
+    check(&client, &BOTH, &mut wrong).await;
+    wrong.extend(place.differences("clash", &["t", "u"]).await);
+    Ok(wrong)
+}
+
+/// The database is dropped and made again. Later the token is no longer valid.
+async fn made_again(place: &Place) -> Result<Vec<String>, String> {
+    run(
+        &place.database("postgres").await,
+        "DROP DATABASE clash (FORCE)",
+    )
+    .await;
+    let database = place.create("clash", "").await;
+    let program = place.join("clash", &[]).await?;
+    becomes(&database, BOTH[0].0, BOTH[0].1).await;
+    let (count, mut wrong) = ("SELECT count(*) FROM pyql.replicas", Vec::new());
+    check(&place.client("clash").await, &[(count, "2")], &mut wrong).await;
+    drop(program);
+    let url = format!("postgres://test@127.0.0.1:{}/clash", place.port());
+    let flags = [
+        "--cluster-svc",
+        &place.node.url(),
+        "--cluster=clash",
+        "--join-token=expired",
+    ];
+    place
+        .serve(&url, "clash", &flags)
+        .says("the replica is served")
+        .await?;
+    Ok(wrong)
+}
