@@ -176,8 +176,9 @@ impl<'a> Search<'a> {
         let follows = !self.cluster.replicas.leads();
         if lost || follows || self.cluster.runtime.now() >= self.deadline {
             let error = self.cluster.replicas.unavailable(refused);
-            // If the data cluster is lost, the hint says why and what to do.
-            return Err(match self.reason.take().filter(|_| !lost) {
+            // If the data cluster is lost or stalled, the error says why.
+            let is_explained = lost || self.cluster.replicas.stall_reason().is_some();
+            return Err(match self.reason.take().filter(|_| !is_explained) {
                 Some(reason) => error.detail(reason).into(),
                 None => error.into(),
             });

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Dispatch;
 use super::run::{Call, RunResult};
-use crate::catalog::{Cluster, Replica};
+use crate::catalog::{Cluster, Replica, ReplicaState};
 use crate::endpoint::RowStream;
 use crate::error::Result;
 use crate::leader::cluster::DataCluster;
@@ -146,6 +146,7 @@ impl Dispatch {
             address: self.catalog().address_of(replica).to_owned(),
             reason: match status.lost {
                 true => cluster.replicas.advice(),
+                false if replica.state == ReplicaState::InSync => cluster.replicas.stall_reason(),
                 false => replica.reason.clone(),
             },
         }

@@ -197,13 +197,18 @@ impl Replicas {
     /// Returns the error of a read or write that no replica can serve.
     pub fn unavailable(&self, message: &str) -> Error {
         let mut error = Error::unavailable(message);
-        if let Some(reason) = self.stall_reason.lock().clone() {
+        if let Some(reason) = self.stall_reason() {
             error = error.detail(format!("The last replica in sync fails: {reason}."));
         }
         match self.advice.lock().clone() {
             Some(advice) => error.hint(advice),
             None => error,
         }
+    }
+
+    /// Why the last replica in sync fails, if it does.
+    pub fn stall_reason(&self) -> Option<String> {
+        self.stall_reason.lock().clone()
     }
 
     /// Returns what an operator can do if the data cluster is lost.
