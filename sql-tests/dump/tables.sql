@@ -25,3 +25,4 @@ INSERT INTO rich (code, amount, ratio, factor, made, key, day, "Mixed Case") VAL
 INSERT INTO ident (t) VALUES ('x'),('y'); SELECT nextval('free_seq');
 INSERT INTO two VALUES (1,'b','2020-02-29'),(2,'a',NULL); INSERT INTO nokey VALUES (1,'a'),(1,'a'),(NULL,NULL);
 INSERT INTO "Odd ""Name" VALUES (1, 'ÄÖ€');
+CREATE TABLE gaps (a int, b int, c int); ALTER TABLE gaps DROP b, ADD d int; INSERT INTO gaps VALUES (1, 3, 4);

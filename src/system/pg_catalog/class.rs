@@ -147,12 +147,16 @@ const ATTRIBUTE_COLUMNS: &[&str] = &[
     "attstattarget",
     "attcacheoff",
     "attndims",
+    "attisdropped",
 ];
 
 pub(crate) fn attributes(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view) {
+        let mut next = 1;
         for column in shown.columns() {
+            rows.extend((next..column.id.0).map(|number| dropped(shown.oid(), number)));
+            next = column.id.0 + 1;
             let identity = column.identity.as_ref().map(|identity| identity.always);
             let mut row = attribute(shown.oid(), &column.name, &column.ty, column.id.0);
             row[9] = Value::Bool(column.not_null);
@@ -205,7 +209,18 @@ fn attribute(relation: u32, name: &str, ty: &Type, number: u16) -> Row {
         Value::Int(-1),
         Value::Int(-1),
         Value::Int(matches!(ty, Type::Array(_)).into()),
+        Value::Bool(false),
     ]
+}
+
+/// The row for the number of a dropped or hidden column. pg_dump accepts no gaps.
+fn dropped(relation: u32, number: u16) -> Row {
+    let name = format!("........pg.dropped.{number}........");
+    let mut row = attribute(relation, &name, &Type::Int4, number);
+    row[2] = oid(0);
+    row[14] = Value::Int(0);
+    row[17] = Value::Bool(true);
+    row
 }
 
 /// The oid of a column default, which has no id here. It is computed from the
