@@ -247,15 +247,25 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
     let edit =
         "SET session_replication_role = replica; UPDATE idle SET v = 'changed' WHERE id = 77";
     let constrain = "ALTER TABLE marks ADD CHECK (id < 0) NOT VALID";
-    let (older, restored, edited, dropped, constrained, locked) = tokio::join!(
+    let (retyped, older, restored, edited, dropped, constrained, locked) = tokio::join!(
+        changed(&place, "retyped", "ALTER TABLE counters ALTER v TYPE text"),
         older_of_two(&place),
         restored(&place),
         changed(&place, "edited", edit),
-        changed(&place, "dropped", "DROP TABLE idle"),
+        changed(&place, "dropped", "DROP SCHEMA public CASCADE"),
         changed(&place, "constrained", constrain),
         locked(&place),
     );
-    [older, restored, edited, dropped, constrained, locked].concat()
+    [
+        retyped,
+        older,
+        restored,
+        edited,
+        dropped,
+        constrained,
+        locked,
+    ]
+    .concat()
 }
 
 async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
@@ -322,7 +332,21 @@ async fn restored(place: &Place) -> Vec<String> {
     }
     let write = "UPDATE idle SET v = 'later' WHERE id = 1 RETURNING v";
     becomes(&client, write, "later").await;
-    repaired(place, "restored", load).await
+    let mut wrong = repaired(place, "restored", load).await;
+    // A write that the only replica refuses must not stop the others.
+    run(
+        &place.database("restored").await,
+        "ALTER TABLE idle ADD CHECK (id > 0)",
+    )
+    .await;
+    check(
+        &client,
+        &[("INSERT INTO idle VALUES (0, '')", "58030")],
+        &mut wrong,
+    )
+    .await;
+    becomes(&client, write, "later").await;
+    wrong
 }
 
 /// The disk with the tables of a database is full for a while. This needs the right to

@@ -246,7 +246,7 @@ async fn receives(place: &Place) -> Vec<String> {
     let client = place.client("library").await;
     run(&client, LIBRARY).await;
     let own = "CREATE TABLE authors (a int); INSERT INTO authors VALUES (1);
-        CREATE TABLE own (b int); INSERT INTO own VALUES (5)";
+        CREATE TABLE own (b int); INSERT INTO own VALUES (5); CREATE TYPE keyless AS ENUM ('a')";
     let database = place.create("library", own).await;
     let report = place.join("library", &[]).await.err().unwrap_or_default();
     let mut wrong = Vec::new();

@@ -160,6 +160,8 @@ impl Postgres {
 
     fn begin_incarnation(&self, state: &mut State) {
         self.gate.begin_incarnation(Index(0));
+        // Their prepared statements may be for other tables.
+        self.readers.idle.lock().clear();
         state.reached = None;
         state.term = Term(0);
         state.suspect = Suspect::default();

@@ -95,7 +95,9 @@ async fn replace(
     source: &mut Source,
     tell: &(dyn Fn(u64) + Sync),
 ) -> Result<(), StorageError> {
-    session.run("BEGIN").await?;
+    session
+        .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
+        .await?;
     session.exclude_snapshots().await?;
     for table in old.tables.values() {
         if source

@@ -257,7 +257,7 @@ fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
         .map(|it| format!("{} IS NULL", quote(&column(it).name)));
     let conditions: Vec<String> = conditions.chain(nulls).collect();
     let rows = format!(
-        "SELECT {selected} FROM {from} WHERE {} LIMIT $1::int8",
+        "SELECT {selected} FROM {from} AS t WHERE {} LIMIT $1::int8",
         conditions.join(" AND ")
     );
     if types.is_empty() {

@@ -59,10 +59,11 @@ impl From<tokio_postgres::Error> for StorageError {
         let detail = found.detail().map(|it| format!(": {it}"));
         let (code, detail) = (found.code().code(), detail.unwrap_or_default());
         let message = format!("{}{detail} (SQLSTATE {code})", found.message());
-        // Every write was checked before. If a table or column is missing, or a
-        // constraint is violated, another program has changed the tables.
+        // Every write was checked before. If a table or column is missing or has
+        // another type, or a constraint is violated, another program has
+        // changed the tables.
         match code.get(..2) {
-            Some("23" | "42") => StorageError::Tampered(message),
+            Some("0A" | "23" | "3F" | "42") => StorageError::Tampered(message),
             _ if code == "55P03" => StorageError::Locked {
                 message,
                 change: None,

@@ -21,11 +21,15 @@ pub const KEPT: &str = "pyql_kept";
 /// Moves or renames the object with this name, if there is one. It must not be
 /// one of pyql's.
 pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), StorageError> {
-    let sql = "SELECT relkind::text, oid::int8, EXISTS ( \
-               SELECT FROM pg_class AS kept JOIN pg_namespace AS n ON n.oid = kept.relnamespace \
-               WHERE n.nspname = 'pyql_kept' AND kept.relname = $1::text) \
-               FROM pg_class \
-               WHERE relnamespace = 'public'::regnamespace AND relname = $1::text";
+    // Each table has a type of its name, so other types are in the way, too.
+    let sql = "WITH named AS ( \
+               SELECT relkind::text AS kind, oid, relnamespace AS schema FROM pg_class \
+               WHERE relname = $1::text UNION ALL \
+               SELECT 'c', oid, typnamespace FROM pg_type \
+               WHERE typname = $1::text AND typrelid = 0 AND typarray <> 0) \
+               SELECT kind, oid::int8, \
+               EXISTS (SELECT FROM named WHERE schema = to_regnamespace('pyql_kept')) \
+               FROM named WHERE schema = 'public'::regnamespace";
     let named = Parameter::bytes(name.as_bytes().to_vec());
     let rows = session.fetch(sql, vec![named]).await?;
     let Some(row) = rows.first() else {

@@ -6,7 +6,6 @@ use std::error::Error as StdError;
 use bytes::BytesMut;
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type as ServerType, to_sql_checked};
 
-use super::failed;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::types::{Row, Type, Value, binary};
@@ -86,7 +85,9 @@ pub(super) fn receive(
 ) -> Result<Value, StorageError> {
     let received: Option<Received<'_>> = row.try_get(place)?;
     match received {
-        Some(Received(bytes)) => binary::receive(bytes, ty).map_err(failed),
+        Some(Received(bytes)) => binary::receive(bytes, ty).map_err(|error| {
+            StorageError::Tampered(format!("a column does not have the type {ty}: {error}"))
+        }),
         None => Ok(Value::Null),
     }
 }

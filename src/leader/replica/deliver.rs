@@ -9,16 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::repair::Poison;
+use super::void::Poison;
 use super::{Member, Replicas};
 use crate::catalog::{Replica, ReplicaState};
 use crate::endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
-use crate::error::SqlState;
 use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
-use crate::log::command::Command;
 use crate::runtime::Instant;
-use crate::types::id::{Index, TransactionId};
-use crate::types::write::{Failure, Outcome};
+use crate::types::id::Index;
 
 /// The interval at which an idle replica gets a delivery without entries, which
 /// renews its lease.
@@ -517,21 +514,7 @@ impl Replicas {
                 change: Some((index, transaction)),
                 ref message,
             } => match self.note_poison(member, index, transaction) {
-                Poison::Everywhere => {
-                    let cluster = self.cluster;
-                    let command = Command::Void {
-                        cluster,
-                        index,
-                        transaction,
-                    };
-                    tracing::error!(%cluster, %index, %transaction, message, "voided");
-                    let voided = self.log.propose(command).await;
-                    let voided = voided.is_ok_and(|it| it.answer.refused.is_none());
-                    if voided {
-                        self.answer(index, void_outcome(transaction, is_locked, message));
-                    }
-                    voided
-                }
+                Poison::Everywhere => self.void(index, transaction, is_locked, message).await,
                 Poison::Unknown => {
                     self.runtime.sleep(TICK).await;
                     true
@@ -544,9 +527,11 @@ impl Replicas {
                     self.failed_for_good(member, fault.to_string(), copy).await
                 }
             },
-            Fault::Tampered(_) | Fault::WrongPosition(_) => {
+            Fault::Tampered(ref message) => {
+                self.void_if_refused_again(member, request, message).await;
                 self.failed_for_good(member, fault.to_string(), true).await
             }
+            Fault::WrongPosition(_) => self.failed_for_good(member, fault.to_string(), true).await,
             Fault::Failed(_) | Fault::Unreachable(_) | Fault::Locked { .. } => {
                 self.failed_for_good(member, fault.to_string(), false).await
             }
@@ -606,25 +591,6 @@ impl Replicas {
 fn last_entry(request: &Apply) -> Index {
     let last = request.entries.last();
     last.map_or(request.upto, |entry| entry.index)
-}
-
-/// The outcome that a client gets for a transaction that no replica can apply.
-fn void_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
-    let state = match is_locked {
-        true => SqlState::LOCK_NOT_AVAILABLE,
-        false => SqlState::IO_ERROR,
-    };
-    Outcome {
-        id,
-        result: Err(Failure {
-            state: state.0,
-            message: format!("no replica can apply the transaction: {message}"),
-            detail: None,
-            table: None,
-            column: None,
-            constraint: None,
-        }),
-    }
 }
 
 const SILENT: &str = "it was silent for too long";

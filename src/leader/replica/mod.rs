@@ -18,6 +18,7 @@ mod progress;
 pub mod repair;
 pub mod tally;
 mod verify;
+mod void;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -133,6 +134,8 @@ pub struct Status {
     pub copying_after: Option<Index>,
     /// A transaction that it cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
+    /// The applied index at which it last refused a delivery, and how often.
+    pub refusals: (Index, u32),
     /// Whether it has applied entries that the log does not contain.
     pub ahead: bool,
     /// Whether it is the last replica in sync and lacks entries that were deleted

@@ -13,7 +13,7 @@ use super::progress::Phase;
 use super::{Member, Replicas, RowCheck};
 use crate::catalog::{Replica, ReplicaState};
 use crate::endpoint::{Fault, Position};
-use crate::types::id::{Index, TransactionId};
+use crate::types::id::Index;
 
 /// The pause after a failed repair.
 const REPAIR_RETRY: Duration = Duration::from_millis(500);
@@ -130,7 +130,7 @@ impl Replicas {
     }
 
     /// Whether another replica is in sync.
-    fn has_source(&self, member: &Member) -> bool {
+    pub(super) fn has_source(&self, member: &Member) -> bool {
         let definition = self.definition();
         definition.is_some_and(|it| it.in_sync().any(|replica| replica.id != member.id))
     }
@@ -359,36 +359,4 @@ impl Replicas {
         });
         direct.or_else(|| self.with_tally(|tally| tally.compare(member.id, &in_sync)))
     }
-
-    /// Records that a transaction keeps failing on a replica, and returns
-    /// whether it also fails on the others.
-    pub(super) fn note_poison(&self, member: &Member, index: Index, id: TransactionId) -> Poison {
-        member.update(|status| status.poisoned = Some((index, id)));
-        let definition = self.definition();
-        let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
-        let others: Vec<_> = in_sync
-            .filter_map(|replica| self.member(replica.id))
-            .collect();
-        if others.iter().any(|other| other.applied() >= index) {
-            return Poison::Here;
-        }
-        let everywhere = others
-            .iter()
-            .all(|other| other.status().poisoned == Some((index, id)));
-        if everywhere {
-            Poison::Everywhere
-        } else {
-            Poison::Unknown
-        }
-    }
-}
-
-/// On which replicas a transaction cannot be applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Poison {
-    Everywhere,
-    /// Only on this one: another replica has applied it.
-    Here,
-    /// Not known yet: the other replicas have not finished it.
-    Unknown,
 }

@@ -292,7 +292,7 @@ impl Definer<'_> {
             ));
         };
         let column = column.clone();
-        self.not_reserved(to)?;
+        self.check_column_name(to)?;
         if table.column_named(&to.text).is_some() {
             return Err(Error::new(
                 SqlState::DUPLICATE_COLUMN,

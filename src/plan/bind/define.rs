@@ -294,6 +294,20 @@ impl<'a> Definer<'a> {
         Ok(name)
     }
 
+    pub(super) fn check_column_name(&self, name: &Name) -> Result<()> {
+        self.not_reserved(name)?;
+        self.not_system_column(&name.text)
+    }
+
+    /// Refuses the names of system columns, which a PostgreSQL replica could not create.
+    pub(super) fn not_system_column(&self, name: &str) -> Result<()> {
+        if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) {
+            let message = format!("column name \"{name}\" conflicts with a system column name");
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+        Ok(())
+    }
+
     pub(super) fn not_reserved(&self, name: &Name) -> Result<()> {
         if name.text.starts_with(RESERVED_PREFIX) {
             return Err(self

@@ -92,7 +92,7 @@ impl Definer<'_> {
         definition: &ColumnDefinition,
     ) -> Result<()> {
         let name = &definition.name;
-        self.not_reserved(name)?;
+        self.check_column_name(name)?;
         if draft.table.column_named(&name.text).is_some() {
             return Err(Error::new(
                 SqlState::DUPLICATE_COLUMN,
@@ -485,6 +485,7 @@ impl Definer<'_> {
                     format!("column \"{column}\" specified more than once"),
                 ));
             }
+            self.not_system_column(&column)?;
             if !output.ty.is_storable() {
                 return Err(Error::unsupported(format!(
                     "a column of type {}",

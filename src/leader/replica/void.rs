@@ -1,0 +1,133 @@
+//! Voids transactions that no replica can apply, so that they do not stop all later
+//! ones. Their clients get an error.
+
+use super::{Member, Replicas};
+use crate::endpoint::{Apply, DeliveryContent};
+use crate::error::SqlState;
+use crate::log::command::Command;
+use crate::types::id::{Index, TransactionId};
+use crate::types::write::{Failure, Outcome};
+
+/// The number of times that the last replica refuses an entry before it is voided.
+const REFUSALS_MAX: u32 = 4;
+
+impl Replicas {
+    /// Returns `false` if the log refuses. `is_locked`: another program's lock is the reason.
+    pub(super) async fn void(
+        &self,
+        index: Index,
+        transaction: TransactionId,
+        is_locked: bool,
+        message: &str,
+    ) -> bool {
+        let cluster = self.cluster;
+        tracing::error!(%cluster, %index, %transaction, message, "voided");
+        let voided = self
+            .log
+            .propose(Command::Void {
+                cluster,
+                index,
+                transaction,
+            })
+            .await;
+        let voided = voided.is_ok_and(|it| it.answer.refused.is_none());
+        if voided {
+            self.answer(index, void_outcome(transaction, is_locked, message));
+        }
+        voided
+    }
+
+    /// Voids a delivery that the last replica keeps refusing because its tables were
+    /// changed. There is nothing from which to repair these.
+    pub(super) async fn void_if_refused_again(
+        &self,
+        member: &Member,
+        request: &Apply,
+        message: &str,
+    ) {
+        let applied = member.applied();
+        let refusals = member.update(|status| {
+            let (at, count) = status.refusals;
+            status.refusals = (applied, if at == applied { count + 1 } else { 1 });
+            status.refusals.1
+        });
+        // A restored database gets entries again that clients may have been told of.
+        let acknowledged = self
+            .leadership
+            .opening()
+            .unwrap_or_default()
+            .max(self.stable());
+        let is_new = request
+            .entries
+            .iter()
+            .all(|it| it.index > acknowledged.max(applied));
+        if refusals < REFUSALS_MAX || !is_new || self.has_source(member) {
+            return;
+        }
+        // Later ones first, since they may depend on earlier ones.
+        for entry in request.entries.iter().rev() {
+            let ids = match &entry.content {
+                DeliveryContent::Batch(batch) | DeliveryContent::Pieced(batch, _) => {
+                    batch.transactions.iter().map(|it| it.id).collect()
+                }
+                DeliveryContent::Schema(change) | DeliveryContent::PiecedSchema(change, _) => {
+                    vec![change.id]
+                }
+            };
+            for id in ids.into_iter().filter(|id| !entry.skip.contains(id)) {
+                self.void(entry.index, id, false, message).await;
+            }
+        }
+    }
+
+    /// Records that a transaction keeps failing on a replica, and returns
+    /// whether it also fails on the others.
+    pub(super) fn note_poison(&self, member: &Member, index: Index, id: TransactionId) -> Poison {
+        member.update(|status| status.poisoned = Some((index, id)));
+        let definition = self.definition();
+        let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
+        let others: Vec<_> = in_sync
+            .filter_map(|replica| self.member(replica.id))
+            .collect();
+        if others.iter().any(|other| other.applied() >= index) {
+            return Poison::Here;
+        }
+        let everywhere = others
+            .iter()
+            .all(|other| other.status().poisoned == Some((index, id)));
+        if everywhere {
+            Poison::Everywhere
+        } else {
+            Poison::Unknown
+        }
+    }
+}
+
+/// On which replicas a transaction cannot be applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Poison {
+    Everywhere,
+    /// Only on this one: another replica has applied it.
+    Here,
+    /// Not known yet: the other replicas have not finished it.
+    Unknown,
+}
+
+/// The outcome that a client gets for a transaction that no replica can apply.
+fn void_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
+    let state = match is_locked {
+        true => SqlState::LOCK_NOT_AVAILABLE,
+        false => SqlState::IO_ERROR,
+    };
+    Outcome {
+        id,
+        result: Err(Failure {
+            state: state.0,
+            message: format!("no replica can apply the transaction: {message}"),
+            detail: None,
+            table: None,
+            column: None,
+            constraint: None,
+        }),
+    }
+}
