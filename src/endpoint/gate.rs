@@ -22,9 +22,13 @@ use crate::engine::sqlite::writer::Change;
 use crate::runtime::Runtime;
 use crate::types::id::{Incarnation, Index, SchemaVersion, TableId};
 
-/// The maximum time that a read waits for the applied or the stable index.
-/// After that, another replica is asked.
+/// The maximum time that a read waits for the applied index. After that, another
+/// replica is asked.
 const READ_WAIT: Duration = Duration::from_secs(1);
+
+/// The same for the stable index. A slow replica may lag by two deliveries before it is
+/// taken out, and a read that began again would wait for later ones.
+const STABLE_WAIT: Duration = Duration::from_secs(4);
 
 /// The state that readers share with the writer's thread.
 pub(super) struct Gate {
@@ -312,7 +316,7 @@ impl Gate {
         }
         let mut stable = self.stable.subscribe();
         let reached = stable.wait_for(|stable| *stable >= wanted);
-        match self.runtime.timeout(READ_WAIT, reached).await {
+        match self.runtime.timeout(STABLE_WAIT, reached).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ReadFailure::CannotServe("others lack what it would show")),
         }

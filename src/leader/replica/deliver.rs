@@ -324,21 +324,24 @@ impl Replicas {
         request: &Apply,
     ) -> Result<Applied, Fault> {
         let began = self.runtime.now();
+        let applied = tokio::select! {
+            biased;
+            applied = member.endpoint.apply(request.clone()) => applied,
+            fault = self.watch_delivery(member, request, began) => return Err(fault),
+        };
+        if !request.entries.is_empty() {
+            let took = self.runtime.now().since(began);
+            self.metrics.applied(member.id.0, took);
+        }
+        applied
+    }
+
+    /// Renews the lease while a delivery is applied. Completes if the replica does not
+    /// respond or is too slow.
+    async fn watch_delivery(&self, member: &Member, request: &Apply, began: Instant) -> Fault {
         let mut heard = began;
-        let apply = member.endpoint.apply(request.clone());
-        tokio::pin!(apply);
         loop {
-            tokio::select! {
-                biased;
-                applied = &mut apply => {
-                    if !request.entries.is_empty() {
-                        let took = self.runtime.now().since(began);
-                        self.metrics.applied(member.id.0, took);
-                    }
-                    return applied;
-                }
-                () = self.runtime.sleep(TICK) => {}
-            }
+            self.runtime.sleep(TICK).await;
             let alive = self
                 .runtime
                 .timeout(SILENT_MAX, member.endpoint.alive())
@@ -349,11 +352,11 @@ impl Replicas {
             } else if now.since(heard) >= SILENT_TOGETHER_MAX
                 || self.keeps_waiting(member, last_entry(request))
             {
-                return Err(Fault::Failed(SILENT.to_owned()));
+                return Fault::Failed(SILENT.to_owned());
             }
             self.renew_lease(member).await;
             if self.is_too_slow(member, last_entry(request), began) {
-                return Err(Fault::Failed(SLOW.to_owned()));
+                return Fault::Failed(SLOW.to_owned());
             }
         }
     }
