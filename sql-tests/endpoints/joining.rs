@@ -200,8 +200,14 @@ async fn founds(place: &Place) -> Vec<String> {
 
 /// When its data cluster is dropped, the tables of a database are its owner's
 /// again, and can found another one.
-async fn founds_again(place: &Place, database: &Client, program: Program) -> Vec<String> {
+async fn founds_again(place: &Place, database: &Client, mut program: Program) -> Vec<String> {
+    run(database, "BEGIN; SELECT FROM customers LIMIT 1").await;
     run(&place.client("pyql").await, "DROP DATABASE shop").await;
+    program
+        .says("not released yet")
+        .await
+        .expect("it waits for the reader");
+    run(database, "COMMIT").await;
     let began = Instant::now();
     while answer(database, "SELECT to_regclass('pyql.position')").await != "NULL" {
         assert!(began.elapsed() < REACH_MAX, "the database is released");

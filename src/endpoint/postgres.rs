@@ -46,6 +46,10 @@ const DURABLE_PERIOD: Duration = Duration::from_millis(500);
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(5);
 
+/// The number of tries to release tables that other programs have locked. Each waits for
+/// two seconds.
+const RELEASE_TRIES: u32 = 15;
+
 /// An endpoint for a replica in a PostgreSQL database.
 pub struct Postgres {
     runtime: Runtime,
@@ -481,12 +485,17 @@ impl Endpoint for Postgres {
     async fn release(&self, counters: Counters) {
         let mut state = self.state.lock().await;
         let state = &mut *state;
-        let released = match self.writer(state).await {
-            Ok(writer) => writer.release(&counters).await.map_err(failed),
-            Err(fault) => Err(fault),
-        };
-        if let Err(fault) = released {
-            tracing::warn!(%fault, "the database still has what belongs to a replica");
+        for attempt in 1..=RELEASE_TRIES {
+            let released = match self.writer(state).await {
+                Ok(writer) => writer.release(&counters).await.map_err(failed),
+                Err(fault) => Err(fault),
+            };
+            let Err(fault) = released else { break };
+            if attempt == RELEASE_TRIES || !matches!(fault, Fault::Locked { .. }) {
+                tracing::error!(%fault, "the tables are still those of a replica; use --release");
+                break;
+            }
+            tracing::warn!(%fault, "the tables are not released yet");
         }
         state.writer = None;
         self.begin_incarnation(state);

@@ -33,6 +33,9 @@ pub(super) async fn release(
 ) -> Result<(), StorageError> {
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
+    session.exclude_snapshots().await?;
+    // This locks all tables, so that no later step fails for that reason.
+    session.run(edits::DROP).await?;
     for table in schema.tables.values() {
         drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
@@ -50,7 +53,6 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
-    session.run(edits::DROP).await?;
     session
         .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
         .await

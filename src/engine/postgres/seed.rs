@@ -23,7 +23,7 @@ use crate::runtime::Runtime;
 use crate::types::Row;
 use crate::types::name::{public, quote};
 
-/// The time limit for programs that write to the tables to finish.
+/// The time limit for programs that use the tables to finish.
 const LOCK_MAX: &str = "10s";
 
 /// An open transaction that reads tables.
@@ -58,11 +58,7 @@ impl Seed {
             true => all_tables(config, runtime).await?,
             false => names.to_vec(),
         };
-        if !locked.is_empty() {
-            let tables = joined(locked.iter().map(|name| public(name)));
-            let lock = format!("LOCK TABLE {tables} IN SHARE ROW EXCLUSIVE MODE");
-            session.run(&lock).await?;
-        }
+        lock(&mut session, &locked, "SHARE ROW EXCLUSIVE").await?;
         let mut found = read_snapshot(&mut session).await?;
         match names.is_empty() {
             true => found.tables.retain(|table| locked.contains(&table.name)),
@@ -82,6 +78,8 @@ impl Seed {
     pub async fn next(&mut self) -> Result<Option<(String, Vec<Row>)>, StorageError> {
         loop {
             let Some(table) = self.left.front() else {
+                // If a reader kept them from being moved, they could be written to again.
+                lock(&mut self.session, &self.names, "ACCESS EXCLUSIVE").await?;
                 return Ok(None);
             };
             if !self.reading {
@@ -114,6 +112,22 @@ impl Seed {
             make_room(&mut self.session, name).await?;
         }
         self.session.run("COMMIT").await
+    }
+}
+
+async fn lock(session: &mut Session, tables: &[String], mode: &str) -> Result<(), StorageError> {
+    if tables.is_empty() {
+        return Ok(());
+    }
+    let tables = joined(tables.iter().map(|name| public(name)));
+    match session
+        .run(&format!("LOCK TABLE {tables} IN {mode} MODE"))
+        .await
+    {
+        Err(StorageError::Locked { .. }) => Err(StorageError::failed(format!(
+            "another session has used its tables for {LOCK_MAX}: end that transaction first"
+        ))),
+        locked => locked,
     }
 }
 

@@ -127,7 +127,12 @@ impl Writer {
     /// Ends the replica. Its tables stay, and are those of other programs now.
     pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
         let schema = Arc::clone(&self.schema);
-        release::release(self.session_to_replace(), &schema, counters).await
+        let mut done = release::release(self.session_to_replace(), &schema, counters).await;
+        if let Err(error) = &mut done {
+            self.settle().await?;
+            name_holders(&mut self.session, error).await;
+        }
+        done
     }
 
     /// Whether the connection was lost. Then another writer must be opened.
