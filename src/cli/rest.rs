@@ -63,6 +63,7 @@ struct Cluster {
         long,
         env = "PYQL_CLUSTER_JOIN_TOKEN",
         value_name = "TOKEN",
+        requires = "cluster_svc",
         hide_env_values = true
     )]
     join_token: Option<String>,

@@ -82,7 +82,7 @@ impl Program {
         made.map_err(|error| failed("use", &directory, &error))?;
         let storage = |error: StorageError| Error::unavailable(error.to_string());
         copy::remove_leftovers(&copies(&directory)).map_err(storage)?;
-        // Only pyql can write to the tables of such a replica, even if no node calls.
+        // Only pyql can write to the tables of a replica, even if no node calls.
         let replica = database.replica_schema(runtime).await;
         let is_replica = replica.map_err(storage)?.is_some();
         Ok(Arc::new(Program {

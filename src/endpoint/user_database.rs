@@ -13,6 +13,7 @@ use super::{Endpoint, Fault};
 use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::Existing;
+use crate::engine::postgres::session::Session;
 use crate::engine::postgres::{self, Config};
 use crate::engine::sqlite::{StorageError, user_file};
 use crate::runtime::{FileLock, Runtime};
@@ -37,14 +38,11 @@ pub trait UserDatabase: Send + Sync {
     /// programs. Changes nothing.
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError>;
 
-    /// The schema of the replica and its data cluster, if only pyql can read the
-    /// tables.
+    /// The schema of the replica and its data cluster; `None` if it is no replica.
     async fn replica_schema(
         &self,
-        _runtime: &Runtime,
-    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        Ok(None)
-    }
+        runtime: &Runtime,
+    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError>;
 
     /// Locks the tables with these names, or all if there are no names, and
     /// describes them.
@@ -98,6 +96,13 @@ impl UserDatabase for Config {
 
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
         postgres::describe(self, runtime).await
+    }
+
+    async fn replica_schema(
+        &self,
+        runtime: &Runtime,
+    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
+        postgres::room::replica(&mut Session::connect(self, runtime).await?).await
     }
 
     async fn open_seed(

@@ -176,7 +176,10 @@ impl Existing {
         self.unsupported.retain(|refusal| {
             let object = &refusal.object;
             let of = object.rsplit_once(" of table ").map(|(_, table)| table);
-            let table = object.strip_prefix("table ").or(of);
+            let table = object
+                .trim_start_matches("foreign ")
+                .strip_prefix("table ")
+                .or(of);
             table.is_none_or(|table| names.iter().any(|name| name == table))
         });
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::Program;
+use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
 use crate::endpoint::{Fault, Level, Read, ReadError, RowStream};
 use crate::engine::sqlite::StorageError;
@@ -18,9 +19,12 @@ use crate::plan::statement::Statement;
 use crate::types::Type;
 
 impl Program {
-    /// The schema of the replica; `None` if other programs can read the tables, or
-    /// if the database is no replica.
+    /// The schema of the replica; `None` if the database is no replica.
     pub async fn schema(&self) -> Result<Option<Arc<Schema>>> {
+        if self.database.engine() != EngineKind::Sqlite && !self.is_replica() {
+            // Asking a server takes a connection.
+            return Ok(None);
+        }
         let found = self.database.replica_schema(&self.runtime).await;
         let found = found.map_err(|error: StorageError| unavailable(&error))?;
         Ok(found.map(|(_, schema)| schema))
@@ -29,6 +33,9 @@ impl Program {
     /// Runs a query, and returns its rows with their types. `None` if other programs
     /// can read the tables.
     pub async fn select(&self, statement: &Translation) -> Result<Option<(Vec<Type>, RowStream)>> {
+        if self.database.engine() != EngineKind::Sqlite {
+            return Ok(None);
+        }
         let found = self.database.replica_schema(&self.runtime).await;
         let found = found.map_err(|error: StorageError| unavailable(&error))?;
         let Some((cluster, schema)) = found else {

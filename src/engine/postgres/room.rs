@@ -4,12 +4,15 @@
 //! programs may create some later. They are moved to the schema `pyql_kept`, so
 //! that nothing is lost and no schema change fails.
 
+use std::sync::Arc;
+
 use tokio_postgres::Config;
 
 use super::position;
 use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
+use crate::catalog::schema::Schema;
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
 use crate::types::id::ClusterId;
@@ -104,6 +107,22 @@ async fn free_names(session: &mut Session, table: i64) -> Result<(), StorageErro
     Ok(())
 }
 
+/// The data cluster whose rows a database has, and its schema there; `None` if it is no
+/// replica.
+pub async fn replica(
+    session: &mut Session,
+) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
+    let sql = "SELECT FROM pg_class WHERE relname = 'position' \
+               AND relnamespace = to_regnamespace('pyql')";
+    if session.fetch(sql, Vec::new()).await?.is_empty() {
+        return Ok(None);
+    }
+    match position::load_cluster(session).await? {
+        Some(cluster) => Ok(Some((cluster, position::load_schema(session).await?))),
+        None => Ok(None),
+    }
+}
+
 /// The data cluster whose rows a database has, and the tables of other programs
 /// in the schema `public`. Fails if it cannot be a replica.
 pub async fn describe(
@@ -112,15 +131,9 @@ pub async fn describe(
 ) -> Result<(Option<ClusterId>, Vec<String>), StorageError> {
     let mut session = Session::connect(config, runtime).await?;
     privileges::check(&mut session).await?;
-    let sql = "SELECT to_regclass('pyql.position') IS NOT NULL";
-    let found = session.fetch(sql, Vec::new()).await?;
-    let is_replica = found.first().map(|row| row.try_get(0)).transpose()?;
-    let (mut cluster, mut own) = (None, Vec::new());
-    if is_replica == Some(true) {
-        cluster = position::load_cluster(&mut session).await?;
-        let schema = position::load_schema(&mut session).await?;
-        own.extend(schema.tables.values().map(|table| table.name.clone()));
-    }
+    let (cluster, schema) = replica(&mut session).await?.unzip();
+    let own = schema.iter().flat_map(|schema| schema.tables.values());
+    let own: Vec<String> = own.map(|table| table.name.clone()).collect();
     let sql = "SELECT relname::text FROM pg_class \
                WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'p', 'f', 'v', 'm') \
                ORDER BY relname";
