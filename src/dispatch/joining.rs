@@ -1,8 +1,11 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Dispatch;
+use super::arrival::Arrival;
 use crate::catalog::schema::Namespace;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::line::{Line, is_address};
@@ -42,12 +45,18 @@ impl Applicant {
 pub struct Seed {
     remote: Remote,
     program: Program,
+    arrival: Arc<Arrival>,
 }
 
 impl Seed {
     /// Reads the next rows, with the name of their table. `None` after the last.
     pub async fn rows(&self) -> Result<Option<(String, Vec<Row>)>> {
         let read = self.remote.read_seed().await;
+        if let Ok(Some((_, rows))) = &read {
+            self.arrival
+                .rows
+                .fetch_add(rows.len() as u64, Ordering::Relaxed);
+        }
         read.map_err(|fault| cannot_join(&self.program, &fault))
     }
 
@@ -207,7 +216,26 @@ impl Dispatch {
         if !known.is_empty() {
             tables = open(new).await?;
         }
-        Ok(Some((Seed { remote, program }, tables)))
+        let arrival = Arc::new(Arrival {
+            cluster: cluster.id,
+            endpoint: found.database,
+            engine: found.engine,
+            address: program.address.clone(),
+            began: self.runtime.now(),
+            rows: AtomicU64::new(0),
+        });
+        self.arrivals
+            .retain(|_, arrival| arrival.strong_count() > 0);
+        self.arrivals
+            .insert(found.database, Arc::downgrade(&arrival));
+        Ok(Some((
+            Seed {
+                remote,
+                program,
+                arrival,
+            },
+            tables,
+        )))
     }
 
     /// The endpoint of a replica that a program serves.

@@ -12,6 +12,7 @@
 //! What outlasts a statement is in [`crate::leader`].
 
 pub mod admin;
+mod arrival;
 mod compact;
 pub mod evaluate;
 mod explain;
@@ -28,7 +29,7 @@ mod repair;
 mod run;
 pub mod serving;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -94,6 +95,8 @@ pub struct Dispatch {
     opening: tokio::sync::Mutex<()>,
     /// Held while a node is admitted, so that each gets an id of its own.
     admitting: tokio::sync::Mutex<()>,
+    /// The databases that are bringing tables, by their uuids.
+    arrivals: DashMap<uuid::Uuid, Weak<arrival::Arrival>>,
     system: Arc<System>,
     presences: Arc<presence::Presences>,
     ids: Arc<TransactionIds>,
@@ -159,6 +162,7 @@ impl Dispatch {
             opening: tokio::sync::Mutex::new(()),
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
+            arrivals: DashMap::new(),
             presences: Arc::default(),
             ids: parts.ids.clone(),
             space: parts.space.clone(),

@@ -102,9 +102,12 @@ impl Dispatch {
         let Ok(definition) = cluster.definition() else {
             return Vec::new();
         };
+        let arrivals = self.arrivals.iter().filter_map(|it| it.upgrade());
+        let arrivals = arrivals.filter(|it| it.cluster == cluster.id);
         let replicas = definition.replicas.values();
         replicas
             .map(|replica| self.replica_view(cluster, &definition, replica))
+            .chain(arrivals.map(|it| it.view(&definition.name, self.runtime.now())))
             .collect()
     }
 
@@ -125,7 +128,7 @@ impl Dispatch {
         let pace = progress.map(|progress| progress.pace(self.runtime.now()));
         let pace = pace.unwrap_or_default();
         ReplicaView {
-            id: replica.id,
+            id: Some(replica.id),
             cluster: definition.name.clone(),
             endpoint: replica.endpoint,
             engine: replica.engine.name(),

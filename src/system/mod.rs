@@ -200,9 +200,10 @@ pub struct NodeView {
 }
 
 /// One replica as `pyql.replicas` shows it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ReplicaView {
-    pub id: ReplicaId,
+    /// `None` while a database brings its tables.
+    pub id: Option<ReplicaId>,
     /// The name of its data cluster.
     pub cluster: String,
     pub endpoint: uuid::Uuid,

@@ -167,7 +167,7 @@ fn access(view: &CatalogView, cluster: &Cluster) -> Vec<Value> {
 fn replicas(view: &CatalogView) -> Vec<Row> {
     let row = |replica: &super::ReplicaView| {
         vec![
-            int(replica.id.0),
+            replica.id.map_or(Value::Null, |id| int(id.0)),
             Value::Uuid(*replica.endpoint.as_bytes()),
             Value::text(replica.engine),
             Value::text(replica.state),
