@@ -145,6 +145,11 @@ impl Sandbox {
         (self.pg, Login::demo())
     }
 
+    /// Sends a signal, such as `-STOP`.
+    pub(crate) fn signal(&self, signal: &str) {
+        send_signal(&self.child, signal);
+    }
+
     pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.http)
     }
@@ -262,4 +267,11 @@ fn ports(child: &mut Child) -> (u16, u16) {
         }
     }
     (pg.expect("found"), http.expect("found"))
+}
+
+pub(crate) fn send_signal(child: &Child, signal: &str) {
+    let sent = Command::new("kill")
+        .args([signal, &child.id().to_string()])
+        .status();
+    assert!(sent.is_ok_and(|status| status.success()));
 }

@@ -212,9 +212,7 @@ impl Program {
 
     /// Sends a signal, such as `-STOP`.
     fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status();
-        assert!(sent.is_ok_and(|status| status.success()));
+        cluster::send_signal(&self.child, signal);
     }
 }
 

@@ -468,5 +468,6 @@ async fn clients_of_a_node_that_does_not_lead() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_is_lost_with_a_leader() {
     let mut group = Group::start(3).await;
-    report(&nodes::killed_leaders(&mut group, 3).await);
+    report(&nodes::killed_leaders(&mut group, 2).await);
+    report(&nodes::stopped_leader(&group).await);
 }

@@ -450,3 +450,28 @@ async fn leader(group: &Group) -> usize {
     }
     panic!("no node leads");
 }
+
+/// While the leader is stopped, the others elect one and keep it: a session on it lasts.
+pub(crate) async fn stopped_leader(group: &Group) -> Vec<String> {
+    let stopped = leader(group).await;
+    group.nodes[stopped].signal("-STOP");
+    let other = &group.nodes[(stopped + 1) % group.nodes.len()];
+    let (write, began) = ("UPDATE stocks SET qty = qty + 1", Instant::now());
+    let client = loop {
+        if let Ok(client) = other.client_as("demo", "demo1234", "company").await
+            && client.batch_execute(write).await.is_ok()
+        {
+            break client;
+        }
+        assert!(began.elapsed() < REACH_MAX, "writes resume");
+    };
+    println!(
+        "a stopped leader: writes resumed after {:?}",
+        began.elapsed()
+    );
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let mut wrong = Differences::default();
+    wrong.check("a later write", &values(&client, write).await, "");
+    group.nodes[stopped].signal("-CONT");
+    wrong.0
+}

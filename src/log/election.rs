@@ -143,6 +143,10 @@ async fn should_elect(hearing: &Hearing, answers: Answers) -> bool {
         answer.ok().flatten()
     });
     let answers = join_all(asked).await;
+    // While this node waited for a silent one, another one may have been elected.
+    if hearing.pulse() != Pulse::HearsNone {
+        return false;
+    }
     let is_stuck = hearing.silence() >= STUCK_MAX;
     if answers.contains(&Some(Pulse::Leads)) && !is_stuck {
         return false;
