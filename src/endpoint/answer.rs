@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
 use super::{Copied, CopySource, Endpoint, Fault};
-use crate::engine::sqlite::copy::copy_path;
+use crate::engine::sqlite::copy::{copy_path, remove_leftovers};
 use crate::runtime::Runtime;
 
 /// A replica that the leader calls.
@@ -61,8 +61,14 @@ impl Called<'_> {
                 offset,
                 bytes,
             } => {
-                let path = self.path(copy);
-                let write = move || disk.write_part(&path, offset, &bytes);
+                let (path, beside) = (self.path(copy), self.beside.to_owned());
+                let write = move || {
+                    if offset == 0 {
+                        // Copies that broke off would fill the disk.
+                        remove_leftovers(&beside).map_err(std::io::Error::other)?;
+                    }
+                    disk.write_part(&path, offset, &bytes)
+                };
                 let written = self.runtime.blocking(write).await;
                 written.map(|()| Answer::Done).map_err(failed)
             }

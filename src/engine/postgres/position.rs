@@ -40,6 +40,13 @@ CREATE TABLE IF NOT EXISTS pyql.outcomes (
 
 /// Creates the tables in a new database, and checks those of an existing one.
 pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), StorageError> {
+    // A dump creates the keys after the rows.
+    let sql = "SELECT FROM pg_class WHERE oid = to_regclass('pyql.position') AND NOT relhasindex";
+    if !session.fetch(sql, Vec::new()).await?.is_empty() {
+        return Err(StorageError::failed(
+            "a dump is being restored: pyql.position has no key yet",
+        ));
+    }
     session.run("BEGIN").await?;
     session.run(CREATE).await?;
     session.run(edits::CREATE).await?;

@@ -157,9 +157,14 @@ impl Replicas {
         if let Some(position) = member.status().position {
             return Ok(position);
         }
+        // A distant database has more time if no other replica could take its place.
+        let limit = match member.endpoint.queries() == Queries::Run || self.has_source(member) {
+            true => SILENT_MAX,
+            false => SILENT_TOGETHER_MAX,
+        };
         let asked = self
             .runtime
-            .timeout(SILENT_MAX, member.endpoint.position())
+            .timeout(limit, member.endpoint.position())
             .await;
         let silent = |_| Fault::Unreachable("it is silent".to_owned());
         let position = asked.map_err(silent)??;

@@ -60,6 +60,7 @@ impl Replicas {
 
 fn needs_after(member: &Member, replica: &Replica, reach: Reach) -> Option<Index> {
     let status = member.status();
+    let away = status.last_reported.unwrap_or(Index(0)).max(reach.away());
     match replica.state {
         ReplicaState::InSync => {
             let position = status.position?;
@@ -67,8 +68,8 @@ fn needs_after(member: &Member, replica: &Replica, reach: Reach) -> Option<Index
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
             let stands = status.position.map(|position| position.durable);
-            Some(status.copying_after.or(stands).unwrap_or(Index(0)))
+            Some(status.copying_after.or(stands).unwrap_or(away))
         }
-        _ => Some(status.last_reported.unwrap_or(Index(0)).max(reach.away())),
+        _ => Some(away),
     }
 }

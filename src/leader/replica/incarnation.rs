@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use super::tally::{Voter, minority};
 use super::{Member, Replicas};
-use crate::endpoint::Position;
+use crate::endpoint::{Position, Queries};
 use crate::error::Error;
 use crate::types::id::Index;
 
@@ -169,6 +169,11 @@ impl Replicas {
             true => format!(
                 "Its last replica has applied entries that the log does not have. Stop pyql and put \
                  back the log that belongs to {place}, or drop the database (DROP DATABASE {name})."
+            ),
+            false if member.endpoint.queries() == Queries::FetchRows => format!(
+                "Its last replica is older than the log, which begins behind entry {needed}. Stop the \
+                 program at {place} and restore a backup that has applied that entry, or drop the \
+                 database (DROP DATABASE {name}) and let the old tables found it again."
             ),
             false => format!(
                 "The files of its replicas are lost, and the log begins only behind entry {needed}. \
