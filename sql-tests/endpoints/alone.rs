@@ -168,7 +168,9 @@ async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
     let one = async |first: i32| {
         let (client, mut wrong) = (place.client("solo").await, Vec::new());
         for id in first..first + 15 {
-            let select = |id| format!("SELECT v FROM wide WHERE id = {id}");
+            // With more than a column, the query runs on a fetched row.
+            let value = if id % 2 == 0 { "v" } else { "v + 0" };
+            let select = |id| format!("SELECT {value} FROM wide WHERE id = {id}");
             let update = format!("UPDATE wide SET v = 0 WHERE id = {id}");
             let (found, missing, before) = (select(id), select(-id), id.to_string());
             let steps = [
@@ -185,7 +187,16 @@ async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
         .await
         .concat();
     let many = ("SELECT count(*) FROM wide WHERE part = 1", "600");
-    check(client, &[many, ("DROP TABLE wide", "")], &mut wrong).await;
+    check(
+        client,
+        &[
+            many,
+            ("SELECT v FROM wide WHERE id = 4294967297", ""),
+            ("DROP TABLE wide", ""),
+        ],
+        &mut wrong,
+    )
+    .await;
     wrong
 }
 

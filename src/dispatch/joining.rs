@@ -8,7 +8,7 @@ use super::Dispatch;
 use super::arrival::Arrival;
 use crate::catalog::schema::Namespace;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use crate::endpoint::line::{Line, is_address};
+use crate::endpoint::line::{Line, ProgramLine, is_address};
 use crate::endpoint::message::{Description, SeedTables};
 use crate::endpoint::remote::Remote;
 use crate::endpoint::{Endpoint, Fault};
@@ -246,7 +246,7 @@ impl Dispatch {
         id: (ClusterId, ReplicaId),
     ) -> Result<Remote> {
         let engine = program.engine;
-        let line = Line::to_program(program, database);
+        let line = ProgramLine::new(program, database, self.limits()).map(Line::Program);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         Ok(self.remote(line, engine, id))
     }

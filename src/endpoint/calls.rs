@@ -53,6 +53,18 @@ impl Calls {
         asked.map_err(|_| Fault::Unreachable(format!("{} is silent", self.line.place())))?
     }
 
+    /// Sends a short request that changes nothing. `None` unless it succeeds soon.
+    pub(super) async fn exchange(&self, request: Request) -> Option<Answer> {
+        let exchanged = self.line.exchange(self.encode(request, None).ok()?);
+        let answer = self
+            .runtime
+            .timeout(TRAVEL_MAX, exchanged)
+            .await
+            .ok()?
+            .ok()?;
+        message::decode::<Outcome>(&answer).ok()?.ok()
+    }
+
     /// Completes when a call or its answer must have been lost. Their bytes may need the
     /// time `transfer`.
     async fn watch(&self, id: CallId, transfer: Duration, told: &Copied) -> Fault {

@@ -30,7 +30,7 @@ use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
 use super::{Fault, Level, Read, ReadError, Rows, SnapshotId};
 use crate::catalog::schema::Schema;
 use crate::engine::sqlite::read::{
-    Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads, cancelled,
+    Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads,
 };
 use crate::engine::sqlite::row_cache::RowCache;
 use crate::engine::sqlite::writer::Change;
@@ -69,7 +69,7 @@ pub(super) struct Fetching {
     /// The limits of all files of fetched rows.
     limits: Arc<Limits>,
     /// Lets rows wait until the other replicas have them.
-    gate: Gate,
+    pub(super) gate: Gate,
     /// Locked while a cache is created.
     current: tokio::sync::Mutex<Option<Arc<Cache>>>,
     snapshots: Mutex<HashMap<SnapshotId, Held>>,
@@ -192,39 +192,31 @@ impl Fetching {
             snapshot: None,
             cancel: request.cancel,
         };
-        let cancel = read.cancel.clone();
-        let answered = async {
-            if let Some(id) = request.snapshot {
-                let held = self.held(id)?;
-                read.snapshot = Some(held.id);
-                let keep = keep(&held.cache, held.schema);
-                return self
-                    .run(keep, &held.cache, read, (request.level, held.index))
-                    .await;
-            }
-            let need = Need {
-                incarnation: request.incarnation,
-                level: request.level,
-                schema: request.schema,
-                rows: Some(stored_rows(&read)),
-                read: Some(&read),
-                limits: &read.context.limits,
-            };
-            let filled = self.bring_up(&need).await?;
-            read.snapshot = filled.pinned.as_ref().map(|pinned| pinned.id);
-            self.run(
-                filled.admit,
-                &filled.cache,
-                read,
-                (request.level, filled.index),
-            )
-            .await
-        };
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => Err(cancelled().into()),
-            rows = answered => rows,
+        if let Some(id) = request.snapshot {
+            let held = self.held(id)?;
+            read.snapshot = Some(held.id);
+            let keep = keep(&held.cache, held.schema);
+            return self
+                .run(keep, &held.cache, read, (request.level, held.index))
+                .await;
         }
+        let need = Need {
+            incarnation: request.incarnation,
+            level: request.level,
+            schema: request.schema,
+            rows: Some(stored_rows(&read)),
+            read: Some(&read),
+            limits: &read.context.limits,
+        };
+        let filled = self.bring_up(&need).await?;
+        read.snapshot = filled.pinned.as_ref().map(|pinned| pinned.id);
+        self.run(
+            filled.admit,
+            &filled.cache,
+            read,
+            (request.level, filled.index),
+        )
+        .await
     }
 
     fn held(&self, id: SnapshotId) -> Result<Held, ReadError> {

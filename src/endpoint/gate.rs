@@ -310,7 +310,11 @@ impl Gate {
         index: Index,
         tables: &[TableId],
     ) -> Result<(), ReadFailure> {
-        let wanted = self.last_change(index, tables);
+        self.wait_for_stable(self.last_change(index, tables)).await
+    }
+
+    /// Waits until all in-sync replicas have applied an entry.
+    pub(super) async fn wait_for_stable(&self, wanted: Index) -> Result<(), ReadFailure> {
         if self.stable.get() >= wanted {
             return Ok(());
         }

@@ -6,6 +6,7 @@
 
 pub mod answer;
 mod calls;
+pub mod channel;
 pub mod directory;
 pub mod embedded;
 mod fetching;
@@ -13,6 +14,7 @@ mod gate;
 mod kept;
 pub mod line;
 pub mod message;
+mod point_reads;
 mod portion;
 pub mod postgres;
 pub mod program;

@@ -156,7 +156,7 @@ impl Program {
         let told = self.running.begin(call.id);
         if let Request::OpenSeed(..) | Request::ReadSeed | Request::CloseSeed { .. } = call.request
         {
-            return self.seed(call.request).await;
+            return Box::pin(self.seed(call.request)).await;
         }
         if let Request::Describe = call.request {
             return self.describe().await;
@@ -193,7 +193,7 @@ impl Program {
                     told,
                     beside: &copies(&self.directory),
                 };
-                called.answer(request).await
+                Box::pin(called.answer(request)).await
             }
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::calls::{Calls, unexpected};
 use super::fetching::Fetching;
@@ -18,6 +19,7 @@ use super::message::{
     Answer, Content, CopyHead, CopyId, Description, Order, OrderedEntry, Outcome, PART_BYTES,
     PieceOf, Request, SeedTables,
 };
+use super::point_reads::PointReads;
 use super::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
     Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
@@ -25,6 +27,7 @@ use super::{
 use crate::catalog::schema::Schema;
 use crate::catalog::{Counters, EngineKind, Program};
 use crate::engine::sqlite::dialect::{Overlaid, render};
+use crate::engine::sqlite::read::cancelled;
 use crate::error::Result;
 use crate::limits::NodeLimits;
 use crate::plan::query::Query;
@@ -53,6 +56,9 @@ pub struct Remote {
     runtime: Runtime,
     /// Runs queries.
     fetching: Fetching,
+    point_reads: PointReads,
+    /// Ends the reads that wait for the process when it is taken out of sync.
+    revoked: Notify,
     /// Where copies from the process are stored until another replica has read them.
     directory: PathBuf,
     /// The copy that was last sent to the process, by its path here.
@@ -78,6 +84,8 @@ impl Remote {
         });
         Remote {
             fetching: Fetching::new(&calls, directory.clone(), limits),
+            point_reads: PointReads::new(&calls),
+            revoked: Notify::new(),
             calls,
             engine,
             runtime: runtime.clone(),
@@ -294,7 +302,23 @@ impl Endpoint for Remote {
     }
 
     async fn read(&self, request: Read) -> Result<Rows, ReadError> {
-        self.fetching.read(request).await
+        let cancel = request.cancel.clone();
+        let answered = async {
+            // The program beside a file would open a snapshot for each request.
+            if self.engine != EngineKind::Sqlite
+                && let Some((rows, changed)) = self.point_reads.read(&request).await
+            {
+                self.fetching.gate.wait_for_stable(changed).await?;
+                return Ok(rows);
+            }
+            Box::pin(self.fetching.read(request)).await
+        };
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => Err(cancelled().into()),
+            rows = answered => rows,
+            () = self.revoked.notified() => Err(ReadError::CannotServe("it is out of sync")),
+        }
     }
 
     async fn open_snapshot(
@@ -385,6 +409,7 @@ impl Endpoint for Remote {
     }
 
     async fn revoke(&self) -> Result<(), Fault> {
+        self.revoked.notify_waiters();
         self.ask_within(SHORT_MAX, Request::Revoke).await.map(drop)
     }
 
@@ -393,10 +418,8 @@ impl Endpoint for Remote {
     }
 
     fn moved_to(&self, to: &Program) {
-        if let Line::Program { program, .. } = &self.calls.line
-            && **program.load() != *to
-        {
-            program.store(Arc::new(to.clone()));
+        if let Line::Program(line) = &self.calls.line {
+            line.move_to(to);
         }
     }
 

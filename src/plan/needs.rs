@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use super::context::Context;
 use super::evaluate::evaluate;
 use super::expression::{Expression, ExpressionKind};
-use super::point::{comparison, equality, is_fixed, own_column};
+use super::point::{self, comparison, equality, is_fixed, own_column};
 use super::query::{Body, From, JoinKind, Query, RelationId, Select};
 use super::visit;
 use crate::catalog::schema::Table;
@@ -47,6 +47,39 @@ pub fn needs(query: &Query, parameters: &[Value], context: &Context) -> Needed {
     };
     needs.query(query);
     needs.found
+}
+
+/// A query that returns columns of the row with a primary key, as they are stored.
+pub struct ByKey<'a> {
+    pub table: &'a Table,
+    pub key: Row,
+    /// The positions of the returned columns.
+    pub columns: Vec<usize>,
+}
+
+/// Returns `None` if the query does more, or its key cannot be searched for.
+pub fn by_key<'a>(query: &'a Query, parameters: &[Value], context: &Context) -> Option<ByKey<'a>> {
+    let read = point::read(query)?;
+    let column = |expression: &Expression| match expression.kind {
+        ExpressionKind::Column { relation, column } if relation == read.relation => Some(column),
+        _ => None,
+    };
+    let columns = read.projection.iter().map(column).collect::<Option<_>>()?;
+    let needs = Needs {
+        parameters,
+        context,
+        found: Needed::default(),
+    };
+    let parts = read.table.key_positions().into_iter().zip(read.key);
+    let key = parts.map(|(place, part)| {
+        let value = may_search(read.table, place, &part.ty).then(|| needs.value(part))?;
+        value.filter(|value| !value.is_null())
+    });
+    Some(ByKey {
+        table: read.table,
+        key: key.collect::<Option<_>>()?,
+        columns,
+    })
 }
 
 struct Needs<'a> {

@@ -108,8 +108,15 @@ impl Program {
         };
         config.remember(uuid, runtime)?;
         let replica = config.replica(uuid, runtime).await?;
-        let served = Arc::new(Served::new(database, name.clone(), uuid, access, replica));
         let tasks = TaskSet::new(runtime);
+        let served = Arc::new(Served::new(
+            database,
+            name.clone(),
+            uuid,
+            access,
+            replica,
+            &tasks,
+        ));
         let answering = Arc::new(Routes(router(served.clone())));
         let shutdown = tasks.token().clone();
         let files = disk.raise_file_limit().unwrap_or(FILES_OF_PROGRAM * 2);

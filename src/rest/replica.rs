@@ -1,6 +1,7 @@
 //! The database as a replica of a data cluster: joins it, and passes the calls of
 //! the leader on.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,13 +9,18 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::header::{CONNECTION, UPGRADE};
+use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use hyper_util::rt::TokioIo;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::local::Local;
 use super::served::Served;
+use crate::endpoint::channel::{Channel, PROTOCOL};
 use crate::endpoint::message::PATH;
+use crate::endpoint::program::Program;
 use crate::error::{Result, SqlState};
 use crate::frontend::http::error::Failure;
 use crate::peer::joining::{self, Login};
@@ -29,6 +35,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The time limit for a node to be reached.
 const JOIN_MAX: Duration = Duration::from_secs(3600);
+
+/// The time after which an unused channel is closed.
+const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The data cluster to join.
 pub struct Joining {
@@ -55,7 +64,41 @@ pub enum Brought {
 }
 
 pub(super) fn routes() -> Router<Arc<Served>> {
-    Router::new().route(PATH, post(call))
+    Router::new().route(PATH, post(call).get(open_channel))
+}
+
+/// Turns the connection into a channel for short calls.
+async fn open_channel(State(served): State<Arc<Served>>, _: Local, request: Request) -> Response {
+    let headers = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
+    if request
+        .headers()
+        .get(UPGRADE)
+        .is_none_or(|it| it != PROTOCOL)
+    {
+        return (StatusCode::UPGRADE_REQUIRED, headers).into_response();
+    }
+    let Ok(place) = served.channels.clone().try_acquire_owned() else {
+        return StatusCode::TOO_MANY_REQUESTS.into_response();
+    };
+    let (replica, stop) = (served.replica.clone(), served.tasks.token().clone());
+    served.tasks.spawn("channel", async move {
+        stop.run_until_cancelled(serve_channel(&replica, request))
+            .await;
+        drop(place);
+    });
+    (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+}
+
+/// Answers calls until the connection ends or is idle.
+async fn serve_channel(replica: &Arc<Program>, request: Request) -> Option<Infallible> {
+    let mut channel = Channel::new(TokioIo::new(hyper::upgrade::on(request).await.ok()?));
+    loop {
+        let exchanged = timeout(CHANNEL_IDLE_MAX, async {
+            let call = channel.receive().await?;
+            channel.send(&replica.receive(&call).await?).await.ok()
+        });
+        exchanged.await.ok()??;
+    }
 }
 
 /// Passes a call of the leader on.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use serde_json::json;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use uuid::Uuid;
 
 use super::access::Access;
@@ -17,6 +17,7 @@ use crate::error::Result;
 use crate::frontend::http::body::with_io;
 use crate::frontend::http::error::Failure;
 use crate::plan::pyql::{self, Change, Json};
+use crate::runtime::TaskSet;
 
 /// How long a description of the tables is used, since other programs may change
 /// them.
@@ -29,6 +30,9 @@ const FAILURE_AGE: Duration = Duration::from_millis(500);
 /// How long a description is used if it lacks a table.
 const SCHEMA_AGE_MISSING: Duration = Duration::from_millis(50);
 
+/// The maximum number of channels. A leader uses few, but may leave some behind.
+const CHANNELS_MAX: usize = 32;
+
 pub(super) struct Served {
     pub(super) database: Arc<dyn Database>,
     /// The name of the database in paths.
@@ -38,6 +42,9 @@ pub(super) struct Served {
     pub(super) transactions: Transactions,
     /// The database as a replica, which it may become.
     pub(super) replica: Arc<Replica>,
+    /// Has one permit for each channel of a leader.
+    pub(super) channels: Arc<Semaphore>,
+    pub(super) tasks: TaskSet,
     /// The last description of the tables. It is locked while a new one is read, so
     /// that concurrent requests wait for the same one.
     schema: Mutex<Option<Known>>,
@@ -56,6 +63,7 @@ impl Served {
         uuid: Uuid,
         access: Access,
         replica: Arc<Replica>,
+        tasks: &TaskSet,
     ) -> Served {
         Served {
             database,
@@ -64,6 +72,8 @@ impl Served {
             access,
             transactions: Transactions::default(),
             replica,
+            channels: Arc::new(Semaphore::new(CHANNELS_MAX)),
+            tasks: tasks.clone(),
             schema: Mutex::default(),
         }
     }

@@ -129,10 +129,10 @@ pub(in crate::frontend) async fn until_shutdown<I, S>(
     (peer, place): (SocketAddr, &Place),
     shutdown: &CancellationToken,
 ) where
-    I: AsyncRead + AsyncWrite + Unpin,
+    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     S: Service<hyper::Request<Incoming>, Response = Response, Error = Infallible>,
 {
-    let mut connection = std::pin::pin!(connection);
+    let mut connection = std::pin::pin!(connection.with_upgrades());
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = place.dropped() => return,

@@ -1,0 +1,38 @@
+//! A connection for short calls to a program, one after the other.
+//!
+//! It begins as an HTTP request with `Upgrade` (RFC 9110, section 7.8), which is
+//! authenticated. After that, each call and each answer is preceded by its length, in four
+//! bytes with the most significant first. For a read by key, an HTTP request and its token
+//! would take longer than the database does.
+
+use std::io;
+
+use bytes::Bytes;
+use futures::{SinkExt, StreamExt};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::codec::{Framed, LengthDelimitedCodec};
+
+/// Its name in the header `Upgrade`.
+pub const PROTOCOL: &str = "pyql-calls/1";
+
+/// A longer message ends the connection.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+pub struct Channel<S>(Framed<S, LengthDelimitedCodec>);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Channel<S> {
+    pub fn new(stream: S) -> Channel<S> {
+        let mut codec = LengthDelimitedCodec::new();
+        codec.set_max_frame_length(MESSAGE_BYTES_MAX);
+        Channel(Framed::new(stream, codec))
+    }
+
+    pub async fn send(&mut self, message: &[u8]) -> io::Result<()> {
+        self.0.send(Bytes::copy_from_slice(message)).await
+    }
+
+    /// Returns `None` if the connection has ended.
+    pub async fn receive(&mut self) -> Option<Vec<u8>> {
+        Some(self.0.next().await?.ok()?.to_vec())
+    }
+}
