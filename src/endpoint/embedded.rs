@@ -13,6 +13,7 @@ pub mod found;
 mod source;
 mod writer_thread;
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,7 +32,7 @@ use super::{
 };
 use crate::catalog::{Counters, EngineKind};
 use crate::engine::recent::Recent;
-use crate::engine::sqlite::background::Background;
+use crate::engine::sqlite::background::{Background, Pace};
 use crate::engine::sqlite::checkpoint::Checkpointer;
 use crate::engine::sqlite::dialect::Overlaid;
 use crate::engine::sqlite::file::beside;
@@ -65,6 +66,9 @@ const WORK_LOOK: Duration = Duration::from_millis(20);
 /// The processor time that shows that the writer is working. A writer that only
 /// polls a lock uses less.
 const COMPUTES_MIN: Duration = Duration::from_millis(5);
+
+/// The share of one thread's time that a copy uses while clients write, at low priority.
+const COPY_SHARE: f64 = 0.5;
 
 /// The disk space that a copy must leave free, above all for the log.
 const COPY_LEAVES: u64 = 48 << 20;
@@ -449,8 +453,15 @@ impl Endpoint for Embedded {
             None => copy::copy_out,
         };
         self.check_disk_space()?;
+        let (gate, before) = (self.gate.clone(), self.applied());
         let copied = self.background.run(move || {
-            let copied = copy_out(&path, &target, &|rows, of_rows| told.set(rows, of_rows));
+            let pace = RefCell::new(Pace::of_share(COPY_SHARE));
+            let copied = copy_out(&path, &target, &|rows, of_rows| {
+                told.set(rows, of_rows);
+                if gate.applied() != before {
+                    pace.borrow_mut().rest();
+                }
+            });
             match copied {
                 Ok((standing, schema)) => Ok(CopySource {
                     index: standing.applied,

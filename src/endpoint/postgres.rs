@@ -372,7 +372,7 @@ impl Endpoint for Postgres {
         let waiting = Waiting::connect(&self.server, &self.runtime).await;
         let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
         let tell = |rows, of_rows| told.set(rows, of_rows);
-        if let Err(error) = snapshot.copy_out(&path, &tell).await {
+        if let Err(error) = snapshot.copy_out(&path, &self.runtime, &tell).await {
             // The incomplete copy is useless.
             let _ = self.runtime.disk().remove(&path);
             return Err(failed(error));

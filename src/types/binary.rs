@@ -29,6 +29,7 @@ const BASE_DIGITS: i64 = 4;
 pub const TRAILING: &str = "incorrect binary data format";
 
 /// Reads a value in binary format; the modifier is not applied.
+#[inline]
 pub fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
     let mut input = bytes;
     let value = receive_from(&mut input, ty)?;
@@ -42,6 +43,7 @@ pub fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
     }
 }
 
+#[inline]
 fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
     Ok(match ty {
         Type::Bool => Value::Bool(take::<1>(input)? != [0]),

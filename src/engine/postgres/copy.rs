@@ -2,10 +2,13 @@
 //! format in which replicas are copied.
 
 use std::path::Path;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures::StreamExt;
+use futures::stream::Fuse;
+use tokio::sync::mpsc;
+use tokio_postgres::RowStream;
 
 use super::bulk::Bulk;
 use super::change::{drop_table, finish};
@@ -15,19 +18,24 @@ use super::locks::name_holders;
 use super::position;
 use super::privileges;
 use super::room::make_room;
-use super::rows::key_of;
-use super::schema::{all_names, create_table, names};
+use super::rows::{key_of, select};
+use super::schema::create_table;
 use super::session::Session;
 use super::snapshot::Snapshot;
 use super::values::{Parameter, receive_row};
 use super::writer::Writer;
-use crate::catalog::schema::Schema;
+use crate::catalog::schema::{Schema, Table};
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::schema::key_columns;
 use crate::engine::sqlite::transfer::{Builder, READ_BYTES, Source};
+use crate::runtime::Runtime;
 use crate::types::id::Index;
 use crate::types::name::public;
-use crate::types::row_bytes;
+use crate::types::{Row, row_bytes};
+
+/// The number of pages that wait for the thread that writes the file.
+const PAGES_AHEAD: usize = 4;
+
+type Page = (Arc<Table>, Vec<Row>);
 
 impl Snapshot {
     /// Writes the replica to the file `target`, which must not exist. Its
@@ -36,38 +44,68 @@ impl Snapshot {
     pub async fn copy_out(
         &mut self,
         target: &Path,
+        runtime: &Runtime,
         tell: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), StorageError> {
-        let (mut rows, mut of_rows) = (0, 0);
-        for table in self.schema.tables.values() {
-            of_rows += count(&mut self.session, &public(&table.name)).await?;
-        }
         let mut builder = Builder::create(target, &self.standing, &self.schema)?;
-        for table in self.schema.tables.values() {
-            let (columns, name) = (all_names(table), public(&table.name));
-            let key = names(table, &key_columns(table));
-            let sql = format!("SELECT {columns} FROM {name} ORDER BY {key}");
-            let mut stream = pin!(self.session.stream(&sql).await?.fuse());
-            while !stream.is_done() {
-                let (mut page, mut bytes) = (Vec::new(), 0);
-                while bytes < READ_BYTES
-                    && let Some(row) = stream.next().await
-                {
-                    let row = receive_row(&row?, table)?;
-                    bytes += row_bytes(&row);
-                    page.push(row);
-                }
-                builder.add(table, &page)?;
-                rows += page.len() as u64;
-                tell(rows, of_rows);
+        let (sender, mut pages) = mpsc::channel::<Page>(PAGES_AHEAD);
+        let built = runtime.blocking(move || {
+            while let Some((table, rows)) = pages.blocking_recv() {
+                builder.add(&table, &rows)?;
             }
-        }
+            Ok::<_, StorageError>(builder)
+        });
+        let (built, sent) = futures::join!(built, self.send_rows(sender, tell));
+        let mut builder = sent.and(built)?;
         let sql = "SELECT log_index, outcomes FROM pyql.outcomes ORDER BY log_index";
         for row in self.session.fetch(sql, Vec::new()).await? {
             builder.add_outcomes(row.try_get(0)?, row.try_get(1)?)?;
         }
         builder.finish()
     }
+
+    /// Sends the rows of all tables in the order of their keys, as long as they are received.
+    async fn send_rows(
+        &mut self,
+        pages: mpsc::Sender<Page>,
+        tell: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<(), StorageError> {
+        let (mut rows, mut of_rows) = (0, 0);
+        for table in self.schema.tables.values() {
+            of_rows += count(&mut self.session, &public(&table.name)).await?;
+        }
+        for table in self.schema.tables.values() {
+            let (sql, parameters) = select(table, None, i64::MAX as u64);
+            let mut stream = pin!(self.session.stream(&sql, parameters).await?.fuse());
+            while !stream.is_done() {
+                let page = self
+                    .session
+                    .wait(next_page(stream.as_mut(), table))
+                    .await??;
+                rows += page.len() as u64;
+                if pages.send((table.clone(), page)).await.is_err() {
+                    return Ok(());
+                }
+                tell(rows, of_rows);
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn next_page(
+    mut stream: Pin<&mut Fuse<RowStream>>,
+    table: &Table,
+) -> Result<Vec<Row>, StorageError> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while bytes < READ_BYTES
+        && let Some(row) = stream.next().await
+    {
+        let row = receive_row(&row?, table)?;
+        bytes += row_bytes(&row);
+        page.push(row);
+    }
+    Ok(page)
 }
 
 impl Writer {

@@ -3,16 +3,22 @@
 //!
 //! Not handled: damaged indexes, which the server itself must find.
 
+use std::pin::pin;
+
+use futures::StreamExt;
+use tokio_postgres::RowStream;
+
 use super::fetch::count;
-use super::rows::Pages;
+use super::rows::{FIRST_ROWS, key_of, select};
 use super::schema::side_table;
 use super::snapshot::Snapshot;
-use super::values::Parameter;
+use super::values::{Parameter, receive_row};
+use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::hash::{Adder, Piece, Sum, outcomes};
 use crate::engine::sqlite::schema::has_side_table;
-use crate::types::Value;
 use crate::types::id::Index;
+use crate::types::{Row, Value};
 
 impl Snapshot {
     /// Hashes a piece. `None` if there is no such table.
@@ -21,12 +27,18 @@ impl Snapshot {
             return Ok(None);
         };
         let mut adder = Adder::new(table, piece.limit, self.standing.applied);
-        let mut pages = Pages::after(table, piece.after.clone());
+        let (mut after, mut limit) = (piece.after.clone(), FIRST_ROWS as u64);
         loop {
-            let rows = pages.next(&mut self.session).await?;
-            if rows.is_empty() || rows.iter().any(|row| adder.add(row)) {
+            let (sql, parameters) = select(table, after.as_ref(), limit);
+            let rows = self.session.stream(&sql, parameters).await?;
+            after = self
+                .session
+                .wait(add(rows, limit, table, &mut adder))
+                .await??;
+            if after.is_none() {
                 break;
             }
+            limit = adder.rows_left();
         }
         let mut entries = None;
         if adder.needs_entries() {
@@ -56,4 +68,26 @@ impl Snapshot {
             .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
         outcomes::add_up(self.standing.applied, limit, stored)
     }
+}
+
+/// Adds the rows of a query with this limit. Returns the last key if the piece needs more
+/// rows and the table may have some.
+async fn add(
+    rows: RowStream,
+    limit: u64,
+    table: &Table,
+    adder: &mut Adder<'_>,
+) -> Result<Option<Row>, StorageError> {
+    let (mut rows, mut count) = (pin!(rows), 0);
+    while let Some(row) = rows.next().await {
+        let row = receive_row(&row?, table)?;
+        count += 1;
+        if adder.add(&row) {
+            break;
+        }
+        if count == limit {
+            return Ok(Some(key_of(table, &row)));
+        }
+    }
+    Ok(None)
 }

@@ -20,8 +20,6 @@ const PAGE_BYTES: usize = 8 << 20;
 /// Reads a table page by page, in the order of its key.
 pub(super) struct Pages<'a> {
     table: &'a Table,
-    /// The qualified name of the table.
-    name: String,
     /// The key of the last row that was read.
     after: Option<Row>,
     limit: usize,
@@ -38,7 +36,6 @@ impl<'a> Pages<'a> {
     pub(super) fn after(table: &'a Table, after: Option<Row>) -> Pages<'a> {
         Pages {
             table,
-            name: public(&table.name),
             after,
             limit: FIRST_ROWS,
             is_at_end: false,
@@ -56,23 +53,7 @@ impl<'a> Pages<'a> {
             return Ok(Vec::new());
         }
         let table = self.table;
-        let key = table.key_positions().into_iter();
-        let key: Vec<_> = key.map(|place| &table.columns[place]).collect();
-        let order = joined(key.iter().map(|column| quote(&column.name)));
-        let mut parameters = vec![Parameter::integer(self.limit as u64)];
-        let mut condition = String::new();
-        if let Some(after) = &self.after {
-            let types = (2..).zip(&key);
-            let marks = types.map(|(n, it)| format!("${n}::{}", it.ty.without_modifier()));
-            condition = format!("WHERE ({order}) > ({})", joined(marks));
-            let values = after.iter().zip(&key);
-            parameters.extend(values.map(|(value, column)| Parameter::value(value, &column.ty)));
-        }
-        let sql = format!(
-            "SELECT {} FROM {} {condition} ORDER BY {order} LIMIT $1::int8",
-            all_names(table),
-            self.name
-        );
+        let (sql, parameters) = select(table, self.after.as_ref(), self.limit as u64);
         let rows = session.fetch(&sql, parameters).await?;
         let rows = rows.iter().map(|row| receive_row(row, table));
         let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
@@ -83,6 +64,28 @@ impl<'a> Pages<'a> {
         self.limit = fitting(self.limit, &rows);
         Ok(rows)
     }
+}
+
+/// The query for at most `limit` rows after the one with a key, and its parameters.
+pub(super) fn select(table: &Table, after: Option<&Row>, limit: u64) -> (String, Vec<Parameter>) {
+    let key = table.key_positions().into_iter();
+    let key: Vec<_> = key.map(|place| &table.columns[place]).collect();
+    let order = joined(key.iter().map(|column| quote(&column.name)));
+    let mut parameters = vec![Parameter::integer(limit)];
+    let mut condition = String::new();
+    if let Some(after) = after {
+        let types = (2..).zip(&key);
+        let marks = types.map(|(n, it)| format!("${n}::{}", it.ty.without_modifier()));
+        condition = format!("WHERE ({order}) > ({})", joined(marks));
+        let values = after.iter().zip(&key);
+        parameters.extend(values.map(|(value, column)| Parameter::value(value, &column.ty)));
+    }
+    let sql = format!(
+        "SELECT {} FROM {} {condition} ORDER BY {order} LIMIT $1::int8",
+        all_names(table),
+        public(&table.name)
+    );
+    (sql, parameters)
 }
 
 /// The size of the next page, after one with this limit.

@@ -60,6 +60,9 @@ SET synchronous_commit = off;";
 /// change may replace. The server adapts all others by itself.
 const CHANGING: [&str; 4] = ["public.", "pyql.unique_", "pyql_rows_", "seed"];
 
+/// About so many bytes may be on their way when the server has sent its last row.
+const SOCKET_BYTES: usize = 1 << 20;
+
 /// A connection with its prepared and queued statements.
 pub struct Session {
     connection: Watched,
@@ -242,12 +245,21 @@ impl Session {
         results.pop().ok_or_else(|| gone("a result"))
     }
 
-    /// Runs a query without parameters after the queued statements. The server sends
+    /// Runs a query after the queued statements. The server sends
     /// further rows while the first ones are used.
-    pub(super) async fn stream(&mut self, sql: &str) -> Result<RowStream, StorageError> {
+    pub(super) async fn stream(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Parameter>,
+    ) -> Result<RowStream, StorageError> {
         self.send().await?;
-        self.ask(sql, |client| client.query_raw(sql, Vec::<Parameter>::new()))
+        self.ask(sql, |client| client.query_raw(sql, parameters))
             .await
+    }
+
+    /// Waits for rows of a stream, unless the connection falls silent.
+    pub(super) async fn wait<T>(&self, rows: impl Future<Output = T>) -> Result<T, StorageError> {
+        self.connection.wait(SOCKET_BYTES, rows).await
     }
 
     /// Begins a COPY FROM STDIN after the queued statements.

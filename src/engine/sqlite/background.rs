@@ -46,7 +46,7 @@ impl Background {
 
 /// Adds pauses between pieces of work, so that it takes only a share of the
 /// time.
-pub(super) struct Pace {
+pub struct Pace {
     /// The length of the pause as a multiple of the time worked.
     rest: f64,
     began: Instant,
@@ -58,7 +58,7 @@ const REST_MAX: Duration = Duration::from_millis(250);
 
 impl Pace {
     /// For work that may use this share of one thread.
-    pub(super) fn of_share(share: f64) -> Pace {
+    pub fn of_share(share: f64) -> Pace {
         Pace {
             rest: (1.0 - share) / share,
             began: Instant::now(),
@@ -66,7 +66,7 @@ impl Pace {
     }
 
     /// Pauses after a piece of work.
-    pub(super) fn rest(&mut self) {
+    pub fn rest(&mut self) {
         let worked = self.began.elapsed();
         std::thread::sleep(worked.mul_f64(self.rest).min(REST_MAX));
         self.began = Instant::now();

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 
-use super::background::Pace;
 use super::file::beside;
 use super::position::{self, LogPosition};
 use super::{StorageError, file, wal_index};
@@ -23,14 +22,11 @@ const STEP_PAGES: i32 = 256;
 /// The number of steps after which the copied pages are synced.
 const SYNC_STEPS: u32 = 8;
 
-/// The share of one thread's time that a copy uses, at low priority.
-const COPY_SHARE: f64 = 0.5;
-
 /// The part of a copy's file name after the name of the original file.
 const COPY_SUFFIX: &str = ".copy-";
 
 /// Writes a copy of the file at its applied index to `target`, which must not
-/// exist. The copy is slow on purpose. Its progress is passed to `tell`: the
+/// exist. Its progress is passed to `tell`, which may pause: the
 /// rows copied and the total number of rows.
 pub fn copy_out(
     path: &Path,
@@ -61,7 +57,6 @@ pub(super) fn copy_from(
     let file = std::fs::File::open(target).map_err(io)?;
     {
         let backup = Backup::new(source, &mut copy)?;
-        let mut pace = Pace::of_share(COPY_SHARE);
         let mut steps = 0_u32;
         loop {
             match backup.step(STEP_PAGES)? {
@@ -79,7 +74,6 @@ pub(super) fn copy_from(
             if steps.is_multiple_of(SYNC_STEPS) {
                 file.sync_data().map_err(io)?;
             }
-            pace.rest();
         }
     }
     source.execute_batch("COMMIT")?;

@@ -87,6 +87,13 @@ impl<'a> Adder<'a> {
         is_full
     }
 
+    /// The number of rows that would complete the piece if they were as large as those
+    /// so far.
+    pub fn rows_left(&self) -> u64 {
+        let fitting = PIECE_BYTES as u64 * self.sum.rows / self.bytes.max(1) as u64;
+        fitting.min(self.limit).saturating_sub(self.sum.rows).max(1)
+    }
+
     /// Whether the rows that were added are the last ones of the table. Then the
     /// numbers of entries in its side tables are part of the hash.
     pub fn needs_entries(&self) -> bool {

@@ -90,7 +90,11 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
             return ToSqlOutput::Borrowed(ValueRef::Text(t.as_bytes()));
         }
         Value::Bytes(b) => return ToSqlOutput::Borrowed(ValueRef::Blob(b)),
-        Value::Numeric(number) => SqlValue::Text(number.to_string()),
+        Value::Numeric(number) => {
+            let mut text = String::with_capacity(24);
+            number.write(&mut text);
+            SqlValue::Text(text)
+        }
         Value::Interval(_) => SqlValue::Text(printed(value, &Type::INTERVAL)),
         Value::Uuid(bytes) => SqlValue::Text(uuid::Uuid::from_bytes(*bytes).to_string()),
         Value::Array(_) | Value::Record(_) => SqlValue::Text(to_hex(value)),
@@ -116,6 +120,7 @@ fn printed(value: &Value, ty: &Type) -> String {
 }
 
 /// Converts a stored value to a value of type `ty`.
+#[inline]
 pub fn decode(stored: ValueRef<'_>, ty: &Type) -> Result<Value> {
     match stored {
         ValueRef::Null => Ok(Value::Null),

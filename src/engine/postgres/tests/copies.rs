@@ -76,7 +76,11 @@ async fn replicas_are_copied_in_both_directions() {
     let copy = directory.path().join("copy.db");
     let told = std::sync::Mutex::new((0, 0));
     let tell = |rows, of_rows| *told.lock().unwrap() = (rows, of_rows);
-    snapshot(&pair).await.copy_out(&copy, &tell).await.unwrap();
+    snapshot(&pair)
+        .await
+        .copy_out(&copy, &crate::runtime::Runtime::real(), &tell)
+        .await
+        .unwrap();
     assert_eq!(*told.lock().unwrap(), (1001, 1001));
     let embedded = EmbeddedWriter::open(&copy, Index(0)).unwrap();
     assert_eq!(embedded.standing(), pair.embedded.standing());
