@@ -379,7 +379,16 @@ async fn write_numbers(port: u16, round: usize, writer: usize) -> Vec<(i64, Outc
         while Instant::now() < end {
             number += 1;
             let insert = format!("INSERT INTO numbers VALUES ({number}, 'round {round}')");
-            let Err(error) = client.batch_execute(&insert).await else {
+            let inserted = async {
+                if writer.is_multiple_of(2) {
+                    return client.batch_execute(&insert).await;
+                }
+                client
+                    .batch_execute(&format!("ROLLBACK; BEGIN; {insert}"))
+                    .await?;
+                client.batch_execute("COMMIT").await
+            };
+            let Err(error) = inserted.await else {
                 written.push((number, Outcome::Acknowledged));
                 continue;
             };
