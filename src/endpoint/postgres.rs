@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, MutexGuard, oneshot};
 
 use super::gate::Gate;
 use super::kept::Kept;
@@ -45,6 +45,9 @@ const DURABLE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The maximum time to wait for a snapshot at an index of the log.
 const PIN_WAIT: Duration = Duration::from_secs(5);
+
+/// The time for which a short call waits for those before it.
+const BUSY_MAX: Duration = Duration::from_secs(2);
 
 /// The number of tries to release tables that other programs have locked. Each waits for
 /// two seconds.
@@ -119,6 +122,12 @@ impl Postgres {
             }),
             pulse: Mutex::new(None),
         }
+    }
+
+    /// Waits for a connection as long as the leader waits for a short call.
+    async fn lock_soon<'a, T>(&self, connection: &'a Mutex<T>) -> Result<MutexGuard<'a, T>, Fault> {
+        let locked = self.runtime.timeout(BUSY_MAX, connection.lock()).await;
+        locked.map_err(|_| Fault::Unreachable("the database is busy".to_owned()))
     }
 
     /// The open writer. Fails if the database has the rows of another data
@@ -311,13 +320,13 @@ async fn take_pins(pins: &mut Vec<Pin>, at: Index) {
 #[async_trait]
 impl Endpoint for Postgres {
     async fn position(&self) -> Result<Position, Fault> {
-        self.check().await?;
-        let mut state = self.state.lock().await;
+        let mut state = self.lock_soon(&self.state).await?;
+        self.check_in(&mut state).await?;
         self.position_in(&mut state).await
     }
 
     async fn alive(&self) -> Result<(), Fault> {
-        let mut pulse = self.pulse.lock().await;
+        let mut pulse = self.lock_soon(&self.pulse).await?;
         let mut session = match pulse.take().filter(|session| !session.is_closed()) {
             Some(session) => session,
             None => {
@@ -474,11 +483,14 @@ impl Endpoint for Postgres {
     }
 
     async fn check(&self) -> Result<(), Fault> {
-        self.check_in(&mut *self.state.lock().await).await
+        self.check_in(&mut *self.lock_soon(&self.state).await?)
+            .await
     }
 
     async fn close(&self) {
-        self.state.lock().await.writer = None;
+        if let Ok(mut state) = self.lock_soon(&self.state).await {
+            state.writer = None;
+        }
     }
 
     /// Leaves the tables to the owner of the database.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::answer::Called;
 use super::directory::failed;
@@ -28,7 +28,7 @@ use crate::engine::existing::Table;
 use crate::engine::sqlite::{StorageError, copy};
 use crate::error::{Error, Result as ErrorResult, SqlState};
 use crate::log::command::PieceList;
-use crate::runtime::{Disk, Instant, Runtime};
+use crate::runtime::{Disk, Instant, Runtime, TaskSet};
 use crate::types::id::{ClusterId, Index};
 use crate::types::name::quote;
 use crate::types::piece::{self, Pieces};
@@ -60,6 +60,7 @@ pub struct Program {
     /// The replica as one of this data cluster.
     open: Mutex<Option<(ClusterId, Opened)>>,
     calls: Arc<Semaphore>,
+    tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
     /// The tables that are being brought to a data cluster, and when they were
@@ -94,6 +95,7 @@ impl Program {
             running: Running::default(),
             open: Mutex::new(None),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
             seed: Mutex::new(None),
         }))
@@ -118,28 +120,33 @@ impl Program {
         self.serves.store(true, Ordering::Relaxed);
     }
 
-    /// Answers a call of the leader. `None` if the bytes are not a valid call. The
-    /// call is carried out even if the future is dropped.
+    /// Answers a call of the leader. `None` if the bytes are not a valid call. Unless
+    /// it only fetches rows, the call is carried out even if the future is dropped: the
+    /// leader waits too briefly for a silent connection to the database to be noticed.
     pub async fn receive(self: &Arc<Self>, bytes: &[u8]) -> Option<Vec<u8>> {
         let call: Call = message::decode(bytes)
             .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
             .ok()?;
         let outcome: Outcome = match self.calls.clone().try_acquire_owned() {
-            Err(_) => Err(Fault::Failed("too many calls wait".to_owned())),
+            Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
+            Ok(_place) if matches!(call.request, Request::Fetch(_)) => self.serve(call).await,
             Ok(place) => {
                 let (program, name) = (self.clone(), "serve the leader");
                 let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
-                let served = async move {
-                    let outcome = program.serve(call).await;
+                let (answer, answered) = oneshot::channel();
+                let served = Box::pin(async move {
+                    let _ = answer.send(program.serve(call).await);
                     drop(place);
-                    outcome
-                };
-                let served = match is_long {
-                    true => self.runtime.spawn_long(name, served),
-                    false => self.runtime.spawn(name, served),
+                });
+                match is_long {
+                    true => {
+                        let long = self.runtime.spawn_long(name, served);
+                        self.tasks.spawn(name, async { drop(long.await) })
+                    }
+                    false => self.tasks.spawn(name, served),
                 };
                 let ended = |_| Fault::Failed("the call was not carried out".to_owned());
-                served.await.map_err(ended).and_then(|outcome| outcome)
+                answered.await.map_err(ended).and_then(|outcome| outcome)
             }
         };
         message::encode(&outcome).ok()

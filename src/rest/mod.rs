@@ -158,7 +158,8 @@ impl Program {
     /// Waits for clients to finish, and ends.
     pub async fn stop(&self) {
         self.tasks.shutdown(DRAIN_MAX).await;
-        self.served.replica.close().await;
+        // A call may wait for a database that does not respond.
+        let _ = tokio::time::timeout(DRAIN_MAX, self.served.replica.close()).await;
     }
 }
 
