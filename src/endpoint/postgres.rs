@@ -152,18 +152,18 @@ impl Postgres {
             Some(open) => open,
             None => {
                 let opened = Writer::open(&self.server, &self.runtime, Index(0)).await;
-                let opened = opened.map_err(|error| Fault::Unreachable(error.to_string()))?;
-                let found = opened.standing();
-                let same = |reached: LogPosition| {
-                    let later = found.applied > reached.applied;
-                    later || (found.applied, found.chain) == (reached.applied, reached.chain)
-                };
-                if !state.reached.is_none_or(same) {
-                    self.begin_incarnation(state);
-                }
-                opened
+                opened.map_err(|error| Fault::Unreachable(error.to_string()))?
             }
         };
+        // An open connection, too, reads its position again after a failure.
+        let found = open.standing();
+        let same = |reached: LogPosition| {
+            let later = found.applied > reached.applied;
+            later || (found.applied, found.chain) == (reached.applied, reached.chain)
+        };
+        if !state.reached.is_none_or(same) {
+            self.begin_incarnation(state);
+        }
         *self.readers.recent.lock() = Some(open.recent().clone());
         self.gate.applied_to(open.standing().applied);
         state.reached = Some(open.standing());
