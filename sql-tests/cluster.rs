@@ -150,6 +150,18 @@ impl Sandbox {
         send_signal(&self.child, signal);
     }
 
+    /// The value of a counter, whose name includes its labels.
+    pub(crate) async fn metric(&self, name: &str) -> Option<u64> {
+        let answer = http().get(format!("{}/metrics", self.url())).send().await;
+        let text = answer
+            .expect("the node answers")
+            .text()
+            .await
+            .expect("it is text");
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+    }
+
     pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.http)
     }

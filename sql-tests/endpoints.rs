@@ -9,11 +9,13 @@ mod called;
 mod faults;
 mod files;
 mod joining;
+mod journey;
 mod large;
 mod mixed;
 mod network;
 mod proxy;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::OnceLock;
@@ -31,6 +33,7 @@ pub(crate) use called::databases_join_over_sql;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
+pub(crate) use journey::the_original_journey;
 pub(crate) use large::large_tables_arrive;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
@@ -47,6 +50,8 @@ struct Place {
     /// Started when it is first needed.
     server: OnceLock<Postgres>,
     token: String,
+    /// For each data cluster its newest replica, and its failures before the last load.
+    failures: parking_lot::Mutex<HashMap<String, (String, u64)>>,
     directory: tempfile::TempDir,
 }
 
@@ -59,6 +64,7 @@ impl Place {
         Place {
             token: join_token(&node).await,
             node,
+            failures: parking_lot::Mutex::default(),
             server: OnceLock::new(),
             directory,
         }
@@ -181,12 +187,19 @@ struct Program {
 
 impl Program {
     fn start(database: &str, data: &Path, extra: &[&str]) -> Program {
+        Program::spawn(|command| {
+            command
+                .args(["--db", database, "--data"])
+                .arg(data)
+                .args(extra)
+        })
+    }
+
+    fn spawn(configure: impl FnOnce(&mut Command) -> &mut Command) -> Program {
         let log = cluster::log_path();
         let file = std::fs::File::create(&log).expect("a log can be made");
-        let child = Command::new(env!("CARGO_BIN_EXE_pyql"))
-            .args(["rest", "--http", "127.0.0.1:0", "--db", database, "--data"])
-            .arg(data)
-            .args(extra)
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pyql"));
+        let child = configure(command.args(["rest", "--http", "127.0.0.1:0"]))
             .stdout(file.try_clone().expect("a file can be shared"))
             .stderr(file)
             .spawn()

@@ -130,6 +130,11 @@ async fn databases_join_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_journey_of_the_original_readme() {
+    endpoints::the_original_journey().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_join_over_sql() {
     report(&endpoints::databases_join_over_sql().await);
 }

@@ -11,7 +11,6 @@ use tokio_postgres::Client;
 
 use super::alone::consists_of;
 use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
-use crate::cluster::http;
 use crate::full::{Mounted, fill};
 use crate::replicas::Told;
 
@@ -71,6 +70,14 @@ impl Load {
             writers.push(tokio::spawn(write(client, counter, stopped.clone())));
         }
         tokio::time::sleep(BEFORE).await;
+        let client = place.client(cluster).await;
+        let id = answer(&client, "SELECT max(id) FROM pyql.replicas").await;
+        let before = failures(place, &id).await;
+        place.is_in_sync(cluster).await.expect("no fault yet");
+        place
+            .failures
+            .lock()
+            .insert(cluster.to_owned(), (id, before));
         Load { stopped, writers }
     }
 
@@ -183,11 +190,12 @@ pub(super) async fn repaired(place: &Place, cluster: &str, load: Load) -> Vec<St
     wrong
 }
 
-/// Waits until a replica is out of sync.
+/// Waits until the node has taken a replica out of sync since the load began. It may
+/// have been repaired already.
 pub(super) async fn leaves(place: &Place, cluster: &str) {
-    let client = place.client(cluster).await;
     let began = Instant::now();
-    while answer(&client, "SELECT state FROM pyql.replicas").await == "in_sync in_sync" {
+    let (id, before) = place.failures.lock()[cluster].clone();
+    while failures(place, &id).await == before {
         assert!(
             began.elapsed() < REACH_MAX,
             "{cluster}: the fault is noticed"
@@ -195,6 +203,12 @@ pub(super) async fn leaves(place: &Place, cluster: &str) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     println!("{cluster}: noticed after {:?}", began.elapsed());
+}
+
+/// How often the replica with this id was taken out of sync.
+async fn failures(place: &Place, id: &str) -> u64 {
+    let name = format!("pyql_replica_failures_total{{replica=\"{id}\"}}");
+    place.node.metric(&name).await.unwrap_or(0)
 }
 
 /// Programs and their server are killed or stopped.
@@ -289,17 +303,8 @@ async fn older_of_two(place: &Place) -> Vec<String> {
     check(&client, &[(count, "500")], &mut wrong).await;
     becomes(&database, count, "500").await;
     becomes(&client, "SELECT count(*) FROM pyql.differences", "3").await;
-    let metrics = http()
-        .get(format!("{}/metrics", place.node.url()))
-        .send()
-        .await;
-    let metrics = metrics
-        .expect("the node answers")
-        .text()
-        .await
-        .expect("it is text");
-    if !metrics.contains(&format!("pyql_replica_failures_total{{replica=\"{id}\"}}")) {
-        wrong.push(format!("replica {id} is not named in {metrics}"));
+    if failures(place, &id).await == 0 {
+        wrong.push(format!("the metrics do not name replica {id}"));
     }
     wrong
 }

@@ -7,20 +7,16 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, NoTls};
 
 use super::{Differences, Group, values};
-use crate::cluster::{Sandbox, http};
+use crate::cluster::Sandbox;
 
 /// The number of writes whose effects must be seen at once on the other node.
 const WRITES: i64 = 200;
 
 /// The number of reads that a node has answered while another one led.
 async fn answered(node: &Sandbox) -> u64 {
-    let answer = http().get(format!("{}/metrics", node.url())).send().await;
-    let text = answer.expect("the node answers").text().await;
-    let text = text.expect("the answer is text");
-    let count = text
-        .lines()
-        .find_map(|line| line.strip_prefix("pyql_follower_reads_total "));
-    count.and_then(|it| it.parse().ok()).expect("it is counted")
+    node.metric("pyql_follower_reads_total")
+        .await
+        .expect("it is counted")
 }
 
 /// Runs statements and returns how many the node has answered itself, and their values.
