@@ -1,13 +1,14 @@
 //! Answers strong reads by primary key with the rows that a database returns.
 //!
 //! Such a read only selects columns, so its row need not be stored for a query to run on
-//! it, and it does not wait while whole tables are fetched. While all requests are under
-//! way, reads wait; the first of them then asks for the others, too.
+//! it, and it does not wait while whole tables are fetched. While a request for its table is
+//! under way, reads wait; the first of them then asks for the others, too.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::calls::Calls;
 use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
@@ -18,15 +19,16 @@ use crate::types::compare::is_equal;
 use crate::types::fetch::{Wanted, Which};
 use crate::types::id::{Incarnation, Index, SchemaVersion, TableId};
 
-/// The number of requests that are under way at once. With more, each carries fewer keys.
-const REQUESTS_MAX: usize = 2;
+/// The number of requests that are under way at once, each for other tables. With two for
+/// one table, each would carry half as many keys and cost as much.
+const REQUESTS_MAX: usize = 4;
 
 /// The maximum number of keys in a request.
 const KEYS_MAX: usize = 64;
 
 pub(super) struct PointReads {
     calls: Arc<Calls>,
-    requests: Semaphore,
+    turns: [Semaphore; REQUESTS_MAX],
     /// At most one for each session, the oldest first.
     waiting: Mutex<Vec<Waiting>>,
 }
@@ -53,7 +55,7 @@ impl PointReads {
     pub(super) fn new(calls: &Arc<Calls>) -> PointReads {
         PointReads {
             calls: calls.clone(),
-            requests: Semaphore::new(REQUESTS_MAX),
+            turns: std::array::from_fn(|_| Semaphore::new(1)),
             waiting: Mutex::default(),
         }
     }
@@ -101,11 +103,13 @@ impl PointReads {
             key: key.clone(),
             answer,
         });
+        // The ids of tables often differ by the same number.
+        let turns = &self.turns[xxh3_64(&target.table.0.to_le_bytes()) as usize % REQUESTS_MAX];
         loop {
             let turn = tokio::select! {
                 biased;
                 answer = &mut answered => return answer.ok(),
-                turn = self.requests.acquire() => turn,
+                turn = turns.acquire() => turn,
             };
             let Some((keys, answers)) = self.take(target, &key) else {
                 // Another read is asking for this one.

@@ -119,7 +119,14 @@ pub(super) async fn look_up(
             }
             _ => return Err(StorageError::failed("no look-up in a known table")),
         };
-        let (rows, parameters) = search_rows(table, places, values, LOOK_UP_ROWS_MAX as u64);
+        let (mut rows, parameters) = search_rows(table, places, values, LOOK_UP_ROWS_MAX as u64);
+        if let [place] = places[..] {
+            // The server has less to set up for this form.
+            let column = &table.columns[place];
+            let (name, list) = (quote(&column.name), array_type(&column.ty));
+            let (columns, from) = (all_names(table), public(&table.name));
+            rows = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
+        }
         let sql = format!(
             "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
              WHERE p.id = 0 AND {} LIMIT $1::int8",
