@@ -68,7 +68,27 @@ async fn replaces(place: &Place) -> Result<Vec<String>, String> {
             wrong.push(format!("no advice to {advice}: {report:?}"));
         }
     }
+    // This row has no parent in the data cluster, which is found when all rows are there.
+    run(
+        &database,
+        "INSERT INTO u VALUES (6, 1); CREATE SEQUENCE tickets",
+    )
+    .await;
+    let report = place.join("clash", &flags).await.err().unwrap_or_default();
+    if !report.contains("violates foreign key") {
+        wrong.push(format!("a row without a parent: {report}"));
+    }
+    let all = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1";
+    check(&client, &[(all, "t t_pkey")], &mut wrong).await;
+    run(&database, "DELETE FROM u WHERE id = 6; INSERT INTO u SELECT generate_series(10, 200); SELECT setval('tickets', 4)").await;
     let _program = place.join("clash", &flags).await?;
+    let next = ("SELECT count(*), nextval('tickets') FROM u", "192 5");
+    check(
+        &client,
+        &[(all, "t t_pkey tickets u u_pkey"), next],
+        &mut wrong,
+    )
+    .await;
     check(&client, &BOTH, &mut wrong).await;
     wrong.extend(place.differences("clash", &["t", "u"]).await);
     Ok(wrong)

@@ -7,7 +7,7 @@ use crate::runtime::Instant;
 use crate::system::ReplicaView;
 use crate::types::id::ClusterId;
 
-pub(super) struct Arrival {
+pub struct Arrival {
     pub(super) cluster: ClusterId,
     pub(super) endpoint: uuid::Uuid,
     pub(super) engine: EngineKind,

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dashmap::Entry;
+
 use super::Dispatch;
 use super::arrival::Arrival;
 use crate::catalog::schema::Namespace;
@@ -185,19 +187,46 @@ impl Dispatch {
         }
     }
 
+    /// Notes that a database brings tables, until the result is dropped. Fails with 57P03 if
+    /// it does so already, since both requests would get some of the rows.
+    pub fn expect_tables(
+        &self,
+        cluster: &Cluster,
+        applicant: &Applicant,
+        found: &Description,
+    ) -> Result<Arc<Arrival>> {
+        let arrival = Arc::new(Arrival {
+            cluster: cluster.id,
+            endpoint: found.database,
+            engine: found.engine,
+            address: applicant.program().address,
+            began: self.runtime.now(),
+            rows: AtomicU64::new(0),
+        });
+        self.arrivals
+            .retain(|_, arrival| arrival.strong_count() > 0);
+        match self.arrivals.entry(found.database) {
+            Entry::Occupied(_) => Err(Error::unavailable("the database is bringing its tables")),
+            Entry::Vacant(free) => {
+                free.insert(Arc::downgrade(&arrival));
+                Ok(arrival)
+            }
+        }
+    }
+
     /// Opens the tables with these names, or all, which the database of a program brings
     /// to a data cluster. Those that the data cluster has are left out; returns `None` if
     /// none remain.
     pub async fn open_seed(
         &self,
         cluster: &Cluster,
-        (applicant, found): (&Applicant, &Description),
+        (applicant, arrival): (&Applicant, Arc<Arrival>),
         names: Option<Vec<String>>,
     ) -> Result<Option<(Seed, SeedTables)>> {
         let program = applicant.program();
         let remote = self.to_program(
             program.clone(),
-            Some(found.database),
+            Some(arrival.endpoint),
             (cluster.id, NO_REPLICA),
         )?;
         let open = async |names: Vec<String>| {
@@ -207,7 +236,7 @@ impl Dispatch {
         let mut tables = open(names.unwrap_or_default()).await?;
         let all = tables.copies.iter().map(|(name, _)| name.clone());
         let (known, new): (Vec<_>, Vec<_>) =
-            all.partition(|name| has_table(cluster, name, found.engine));
+            all.partition(|name| has_table(cluster, name, arrival.engine));
         if new.is_empty() {
             // If this fails, they are unlocked when nobody has read them for a while.
             let _ = remote.close_seed(false).await;
@@ -216,18 +245,6 @@ impl Dispatch {
         if !known.is_empty() {
             tables = open(new).await?;
         }
-        let arrival = Arc::new(Arrival {
-            cluster: cluster.id,
-            endpoint: found.database,
-            engine: found.engine,
-            address: program.address.clone(),
-            began: self.runtime.now(),
-            rows: AtomicU64::new(0),
-        });
-        self.arrivals
-            .retain(|_, arrival| arrival.strong_count() > 0);
-        self.arrivals
-            .insert(found.database, Arc::downgrade(&arrival));
         Ok(Some((
             Seed {
                 remote,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::founding::{Manner, provisional};
 use crate::catalog::{Cluster, User};
 use crate::dispatch::Dispatch;
 use crate::dispatch::joining::{Applicant, refuse_clash};
@@ -41,21 +42,22 @@ pub async fn join(
         dispatch.release_from(other, &joining.applicant).await?;
         found = dispatch.examine(cluster, &joining.applicant).await?;
     }
+    let mut notes = Vec::new();
     if is_known || found.cluster.is_some() {
         // A program repeats its request at each start. Only named tables that are not
         // the replica's are new.
-        joining
-            .tables
-            .get_or_insert_default()
-            .retain(|name| found.tables.contains(name));
+        let named = joining.tables.get_or_insert_default();
+        let others = named.extract_if(.., |name| !found.tables.contains(name));
+        let missing =
+            others.filter(|name| cluster.schema.tables.values().all(|it| it.name != *name));
+        notes.extend(missing.map(|name| format!("table {name} is ignored: the database has none")));
     }
     let brought = joining.tables.as_ref().unwrap_or(&found.tables);
-    let mut notes = Vec::new();
     if !brought.is_empty() {
         if !joining.applicant.replace && !is_known {
             refuse_clash(cluster, &found)?;
         }
-        notes = take_over(dispatch, user, cluster, &joining, &found).await?;
+        notes.extend(take_over(dispatch, user, cluster, &joining, &found).await?);
         // What is left of the tables was moved out of the way.
         joining.applicant.replace = true;
         // Copying them may have taken hours.
@@ -89,15 +91,25 @@ async fn take_over(
         ("statement_timeout".to_owned(), "0".to_owned()),
     ];
     let name = dispatch.catalog().name_for(cluster, user);
-    let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;
-    let (from, names) = ((&joining.applicant, found), joining.tables.clone());
+    let open = || Session::open(dispatch.clone(), user.clone(), &name, &startup);
+    let arrival = dispatch.expect_tables(cluster, &joining.applicant, found)?;
+    let (mut session, prefix) = (open()?, provisional(found.database));
+    // An earlier attempt may have ended with its process.
+    session.drop_provisional(&prefix, &[]).await?;
+    let cluster = &*session.definition()?;
+    let (from, names) = ((&joining.applicant, arrival), joining.tables.clone());
     let Some((seed, tables)) = dispatch.open_seed(cluster, from, names).await? else {
         return Ok(Vec::new());
     };
     let is_replica = is_replica(cluster, found);
     let canceller = session.canceller();
+    let manner = match () {
+        () if is_replica => Manner::FromReplica,
+        () if cluster.schema.tables.is_empty() => Manner::AtOnce,
+        () => Manner::InParts(prefix.clone()),
+    };
     let taken = {
-        let mut taking = pin!(session.take_over(&tables, &seed, is_replica));
+        let mut taking = pin!(session.take_over(&tables, &seed, &manner));
         tokio::select! {
             biased;
             taken = &mut taking => taken,
@@ -112,6 +124,25 @@ async fn take_over(
         // If the data cluster has the tables, the old ones are moved when the
         // database is filled.
         tracing::warn!(%error, "the tables of a database that joins");
+    }
+    if taken.is_err() {
+        let is_new = |name: &&String| {
+            cluster
+                .schema
+                .sequences
+                .values()
+                .all(|it| it.name != **name)
+        };
+        let sequences: Vec<&String> = tables
+            .positions
+            .iter()
+            .map(|it| &it.0)
+            .filter(is_new)
+            .collect();
+        let dropped = async { open()?.drop_provisional(&prefix, &sequences).await };
+        if let Err(error) = dropped.await {
+            tracing::warn!(%error, "the tables of a failed join stay until the next attempt");
+        }
     }
     taken.map(|()| tables.notes)
 }
