@@ -207,6 +207,7 @@ impl Replicas {
                 return false;
             }
         };
+        member.update(|status| status.poisoned = None);
         let mut wait = RETRY_WAIT;
         let began = self.runtime.now();
         for attempt in 1.. {
@@ -368,7 +369,7 @@ impl Replicas {
 
     /// Renews the lease of a replica that is applying a delivery. This is safe
     /// because it has already applied every acknowledged write.
-    async fn renew_lease(&self, member: &Member) {
+    pub(super) async fn renew_lease(&self, member: &Member) {
         let applied = *self.log.applied().borrow();
         let grant = self.grant(member, applied);
         let renewed = self
@@ -521,12 +522,12 @@ impl Replicas {
             | Fault::Locked {
                 change: Some((index, transaction)),
                 ref message,
-            } => match self.note_poison(member, index, transaction) {
-                Poison::Everywhere => self.void(index, transaction, is_locked, message).await,
-                Poison::Unknown => {
-                    self.runtime.sleep(TICK).await;
-                    true
+            } => match self.await_poison(member, index, transaction).await {
+                Poison::Everywhere if self.is_acknowledged(index, is_locked) => {
+                    self.failed_for_good(member, fault.to_string(), false).await
                 }
+                Poison::Everywhere => self.void(index, transaction, is_locked, message).await,
+                Poison::Unknown => true,
                 Poison::Here => {
                     // Something in the user's own database is in the way of the
                     // transaction, and would be again. A copy would need the same locks.

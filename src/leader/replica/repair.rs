@@ -192,6 +192,9 @@ impl Replicas {
             // If another program has changed the source, the copy must not be
             // used.
             let checked = source.endpoint.check().await;
+            if let Err(Fault::Tampered(_)) = checked {
+                source.update(|it| (it.must_copy, it.keep_differences) = (true, true));
+            }
             let went_back = || Fault::Tampered("the source went back".to_owned());
             let there = (chunks.index >= stood).then_some(()).ok_or_else(went_back);
             if let Err(fault) = checked.and(there) {

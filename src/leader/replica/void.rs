@@ -1,6 +1,8 @@
 //! Voids transactions that no replica can apply, so that they do not stop all later
 //! ones. Their clients get an error.
 
+use std::time::Duration;
+
 use super::{Member, Replicas};
 use crate::endpoint::{Apply, DeliveryContent};
 use crate::error::SqlState;
@@ -10,6 +12,9 @@ use crate::types::write::{Failure, Outcome};
 
 /// The number of times that the last replica refuses an entry before it is voided.
 const REFUSALS_MAX: u32 = 4;
+
+/// The interval at which a replica that has failed looks how the others do.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Replicas {
     /// Returns `false` if the log refuses. `is_locked`: another program's lock is the reason.
@@ -51,16 +56,8 @@ impl Replicas {
             status.refusals = (applied, if at == applied { count + 1 } else { 1 });
             status.refusals.1
         });
-        // A restored database gets entries again that clients may have been told of.
-        let acknowledged = self
-            .leadership
-            .opening()
-            .unwrap_or_default()
-            .max(self.stable());
-        let is_new = request
-            .entries
-            .iter()
-            .all(|it| it.index > acknowledged.max(applied));
+        let mut indexes = request.entries.iter().map(|it| it.index);
+        let is_new = indexes.all(|index| index > applied && !self.is_acknowledged(index, true));
         if refusals < REFUSALS_MAX || !is_new || self.has_source(member) {
             return;
         }
@@ -80,10 +77,35 @@ impl Replicas {
         }
     }
 
-    /// Records that a transaction keeps failing on a replica, and returns
-    /// whether it also fails on the others.
-    pub(super) fn note_poison(&self, member: &Member, index: Index, id: TransactionId) -> Poison {
+    /// Whether clients were told of an entry, which a restored database gets again. Of those
+    /// before this leader's opening that is not known: for them, returns `in_doubt`.
+    pub(super) fn is_acknowledged(&self, index: Index, in_doubt: bool) -> bool {
+        index <= self.stable() || in_doubt && Some(index) <= self.leadership.opening()
+    }
+
+    /// Records that a transaction keeps failing on a replica, and waits until the others have
+    /// tried it, failed or left. Another try in the meantime could succeed while it is voided.
+    pub(super) async fn await_poison(
+        &self,
+        member: &Member,
+        index: Index,
+        id: TransactionId,
+    ) -> Poison {
         member.update(|status| status.poisoned = Some((index, id)));
+        let first = self.poison(index, id);
+        while first == Poison::Unknown && !self.stopped().is_cancelled() {
+            self.runtime.sleep(LOOK_EVERY).await;
+            match self.poison(index, id) {
+                Poison::Unknown => self.renew_lease(member).await,
+                Poison::Everywhere => return Poison::Everywhere,
+                // They may have skipped it, because it was voided.
+                Poison::Here => break,
+            }
+        }
+        first
+    }
+
+    fn poison(&self, index: Index, id: TransactionId) -> Poison {
         let definition = self.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let others: Vec<_> = in_sync
@@ -109,7 +131,7 @@ pub(super) enum Poison {
     Everywhere,
     /// Only on this one: another replica has applied it.
     Here,
-    /// Not known yet: the other replicas have not finished it.
+    /// Not known: the replica should try again.
     Unknown,
 }
 
