@@ -23,6 +23,7 @@ const TRAILER: i16 = -1;
 
 /// An unfinished COPY. If it is dropped, no row is added.
 pub(super) struct Bulk<'a> {
+    session: &'a Session,
     types: Vec<&'a Type>,
     sink: Pin<Box<CopyInSink<Bytes>>>,
 }
@@ -32,7 +33,7 @@ impl<'a> Bulk<'a> {
     /// it `is_new` in this transaction, the rows are stored as visible to all, so that the
     /// server need not write them again when they are first read.
     pub(super) async fn begin(
-        session: &mut Session,
+        session: &'a mut Session,
         table: &'a Table,
         name: &str,
         is_new: bool,
@@ -42,6 +43,7 @@ impl<'a> Bulk<'a> {
         let mut sink = Box::pin(session.copy_in(&sql).await?);
         sink.feed(Bytes::from_static(HEADER)).await?;
         Ok(Bulk {
+            session,
             types: table.columns.iter().map(|column| &column.ty).collect(),
             sink,
         })
@@ -56,12 +58,16 @@ impl<'a> Bulk<'a> {
                 binary::send_sized(value, ty, &mut bytes);
             }
         }
-        Ok(self.sink.send(bytes.into()).await?)
+        Ok(self.session.wait(self.sink.send(bytes.into())).await??)
     }
 
     pub(super) async fn finish(mut self) -> Result<(), StorageError> {
         let trailer = Bytes::copy_from_slice(&TRAILER.to_be_bytes());
         self.sink.feed(trailer).await?;
-        Ok(self.sink.as_mut().finish().await.map(drop)?)
+        Ok(self
+            .session
+            .wait(self.sink.as_mut().finish())
+            .await?
+            .map(drop)?)
     }
 }

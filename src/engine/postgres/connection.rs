@@ -27,6 +27,9 @@ const TRAVEL_MAX: Duration = Duration::from_secs(4);
 /// Longer messages have more time: that of a network with so many bytes a second.
 const SLOWEST_NETWORK: f64 = 65_536.0;
 
+/// The time limit for sending or receiving one part of a table.
+const TRANSFER_MAX: Duration = Duration::from_secs(120);
+
 /// Identifies a process of the server in `pg_stat_activity`.
 const PROCESS: &str = "pid || ' ' || extract(epoch FROM backend_start)";
 
@@ -61,8 +64,9 @@ pub(super) struct Watched {
     connection: Connection,
     config: Config,
     runtime: Runtime,
-    /// Its process on the server, as [`PROCESS`] names it.
-    process: String,
+    /// Its process on the server, as [`PROCESS`] names it. `None` if the session has a
+    /// default role that may not see it; then only TCP watches.
+    process: Option<String>,
 }
 
 impl Watched {
@@ -90,10 +94,15 @@ impl Watched {
         answer: impl Future<Output = T>,
     ) -> Result<T, StorageError> {
         let travel = TRAVEL_MAX + Duration::from_secs_f64(bytes as f64 / SLOWEST_NETWORK);
+        if self.process.is_none() {
+            return Ok(answer.await);
+        }
         let lost = async {
+            let began = self.runtime.now();
             loop {
                 self.runtime.sleep(travel).await;
-                let asked = Box::pin(self.end_if_idle(travel));
+                let is_overdue = self.runtime.now().since(began) > travel + TRANSFER_MAX;
+                let asked = Box::pin(self.end_if_idle(travel, is_overdue));
                 if let Ok(Ok(true)) = self.runtime.timeout(TRAVEL_MAX, asked).await {
                     return self.connection.messages.abort();
                 }
@@ -106,17 +115,22 @@ impl Watched {
         }
     }
 
-    /// Ends the server's process if it has had nothing to do for this time. Returns
-    /// whether it is gone.
-    async fn end_if_idle(&self, time: Duration) -> Result<bool, tokio_postgres::Error> {
+    /// Ends the server's process if it has had nothing to do for this time, or if it waits
+    /// for the network although the answer `is_overdue`. Returns whether it is gone.
+    async fn end_if_idle(
+        &self,
+        time: Duration,
+        is_overdue: bool,
+    ) -> Result<bool, tokio_postgres::Error> {
         let other = Connection::open(&self.config, &self.runtime).await?;
         let sql = format!(
             "SELECT CASE WHEN state LIKE 'idle%' AND now() - state_change > make_interval(secs => $2) \
+             OR $3 AND wait_event_type = 'Client' \
              THEN pg_terminate_backend(pid) ELSE false END FROM pg_stat_activity WHERE {PROCESS} = $1"
         );
         let found = other
             .client
-            .query_opt(&sql, &[&self.process, &time.as_secs_f64()])
+            .query_opt(&sql, &[&self.process, &time.as_secs_f64(), &is_overdue])
             .await?;
         found.map_or(Ok(true), |row| row.try_get(0))
     }

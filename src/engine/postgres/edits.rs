@@ -13,9 +13,10 @@ use crate::engine::sqlite::StorageError;
 use crate::types::id::Index;
 use crate::types::name::public;
 
-/// The table has no key, so that editors never wait for each other.
+/// The key is random, so that editors never wait for each other. Without one, marks could
+/// not be deleted in a database that publishes all tables.
 pub(super) const CREATE: &str = r#"
-CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL);
+CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL, id uuid PRIMARY KEY DEFAULT gen_random_uuid());
 CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

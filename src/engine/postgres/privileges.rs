@@ -6,24 +6,46 @@ use super::values::Parameter;
 use crate::engine::sqlite::StorageError;
 use crate::plan::function::string::quote_literal;
 
-/// The statements that wait for a table or sequence of this name.
+/// The privileges that wait for a table or sequence of this name, `OWNER` among them.
 pub(super) const CREATE: &str = "
 CREATE SCHEMA IF NOT EXISTS pyql;
-CREATE TABLE IF NOT EXISTS pyql.privileges (name text PRIMARY KEY, statements text[] NOT NULL)";
+CREATE TABLE IF NOT EXISTS pyql.privileges (
+    id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    name text NOT NULL,
+    privilege text NOT NULL,
+    column_name text,
+    role text NOT NULL,
+    grantable bool NOT NULL
+)";
 
 const SAVE: &str = "
-INSERT INTO pyql.privileges
-SELECT c.relname, format('ALTER TABLE %s OWNER TO %s', c.oid::regclass, c.relowner::regrole) || ARRAY(
-    SELECT format('GRANT %s %s ON %s TO %s %s', g.privilege_type, l.columns, c.oid::regclass,
-        CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END,
-        CASE WHEN g.is_grantable THEN 'WITH GRANT OPTION' END)
-    FROM (SELECT c.relacl, '' UNION ALL SELECT attacl, format('(%I)', attname) FROM pg_attribute
-        WHERE attrelid = c.oid AND NOT attisdropped) AS l (list, columns), aclexplode(l.list) AS g)
-FROM pg_class AS t
-JOIN pg_class AS c ON c.relkind IN ('r', 'S') AND c.oid = ANY (t.oid || ARRAY(SELECT objid FROM pg_depend
-    WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = t.oid))
-WHERE t.relnamespace = 'public'::regnamespace AND t.relname = $1::text
-ON CONFLICT (name) DO UPDATE SET statements = excluded.statements";
+WITH saved AS (
+    SELECT c.oid, c.relname::text AS name, c.relowner, c.relacl FROM pg_class AS t
+    JOIN pg_class AS c ON c.relkind IN ('r', 'S') AND c.oid = ANY (t.oid || ARRAY(SELECT objid FROM pg_depend
+        WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = t.oid))
+    WHERE t.relnamespace = 'public'::regnamespace AND t.relname = $1::text
+), earlier AS (DELETE FROM pyql.privileges WHERE name IN (SELECT name FROM saved))
+INSERT INTO pyql.privileges (name, privilege, column_name, role, grantable)
+SELECT name, 'OWNER', NULL::text, pg_get_userbyid(relowner)::text, false FROM saved
+UNION ALL
+SELECT name, g.privilege_type, l.column_name,
+    CASE g.grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(g.grantee)::text END, g.is_grantable
+FROM saved, LATERAL (SELECT relacl, NULL UNION ALL SELECT attacl, attname::text FROM pg_attribute
+    WHERE attrelid = saved.oid AND NOT attisdropped) AS l (list, column_name), aclexplode(l.list) AS g";
+
+/// Others may be able to write to the stored rows, so each part is quoted or a single word.
+const RESTORE: &str = "
+BEGIN
+    FOR p IN DELETE FROM pyql.privileges WHERE name = wanted AND privilege ~ '^[A-Z]+$' RETURNING * LOOP
+        BEGIN
+            EXECUTE CASE p.privilege WHEN 'OWNER' THEN format('ALTER TABLE public.%I OWNER TO %I', wanted, p.role)
+                ELSE format('GRANT %s %s ON public.%I TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
+                    wanted, p.role, CASE WHEN p.grantable THEN 'WITH GRANT OPTION' END) END;
+        EXCEPTION WHEN syntax_error_or_access_rule_violation OR feature_not_supported THEN
+            RAISE WARNING 'privileges on %: %', wanted, SQLERRM;
+        END;
+    END LOOP;
+END";
 
 /// Stores the privileges on a table and its sequences.
 pub(super) async fn save(session: &mut Session, table: &str) -> Result<(), StorageError> {
@@ -36,11 +58,7 @@ pub(super) async fn save(session: &mut Session, table: &str) -> Result<(), Stora
 /// Those of roles and columns that are gone are left out.
 pub(super) fn restore(name: &str) -> String {
     let block = format!(
-        "DECLARE stored text[]; one text; BEGIN \
-         DELETE FROM pyql.privileges WHERE name = {} RETURNING statements INTO stored; \
-         FOREACH one IN ARRAY coalesce(stored, '{{}}') LOOP BEGIN EXECUTE one; \
-         EXCEPTION WHEN syntax_error_or_access_rule_violation OR feature_not_supported \
-         THEN RAISE WARNING '%: %', one, SQLERRM; END; END LOOP; END",
+        "DECLARE p record; wanted text := {}; {RESTORE}",
         quote_literal(name)
     );
     format!("DO {}", quote_literal(&block))

@@ -257,7 +257,7 @@ impl Session {
             .await
     }
 
-    /// Waits for rows of a stream, unless the connection falls silent.
+    /// Waits for rows to be received or sent, unless the connection falls silent.
     pub(super) async fn wait<T>(&self, rows: impl Future<Output = T>) -> Result<T, StorageError> {
         self.connection.wait(SOCKET_BYTES, rows).await
     }
