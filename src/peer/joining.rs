@@ -109,17 +109,24 @@ pub fn reason(body: &str) -> Option<String> {
     found.into_iter().flatten().next().map(str::to_owned)
 }
 
-/// An HTTP client for connections without certificates.
+/// An HTTP client that has no certificate of its own.
 pub fn client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
+    // Small containers have no root certificates, but need none for http.
+    builder(connect_max)
+        .build()
+        .or_else(|_| plain_client(connect_max))
+}
+
+/// A client for `http://` only. Reading the root certificates takes long.
+pub fn plain_client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
+    builder(connect_max).tls_certs_only([]).build()
+}
+
+fn builder(connect_max: Duration) -> reqwest::ClientBuilder {
     // This fails if another part of the process has chosen a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let builder = || {
-        reqwest::Client::builder()
-            .connect_timeout(connect_max)
-            .redirect(reqwest::redirect::Policy::none())
-            .no_proxy()
-    };
-    // Small containers have no root certificates, but need none for http.
-    let built = builder().build();
-    built.or_else(|_| builder().tls_certs_only([]).build())
+    reqwest::Client::builder()
+        .connect_timeout(connect_max)
+        .redirect(reqwest::redirect::Policy::none())
+        .no_proxy()
 }

@@ -46,7 +46,7 @@ impl ProgramLine {
         limits: &Arc<NodeLimits>,
     ) -> Result<ProgramLine, Fault> {
         Ok(ProgramLine {
-            client: joining::client(CONNECT_MAX)
+            client: joining::plain_client(CONNECT_MAX)
                 .map_err(|error| Fault::Failed(error.to_string()))?,
             program: ArcSwap::from_pointee(program),
             database,
