@@ -212,7 +212,8 @@ fn log_file() -> std::fs::File {
 pub(crate) fn http_builder() -> reqwest::ClientBuilder {
     // This fails if another test of this process has installed it.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder()
+    // Reading the root certificates takes longer than most requests.
+    reqwest::Client::builder().tls_certs_only([])
 }
 
 pub(crate) fn http() -> reqwest::Client {

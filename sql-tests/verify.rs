@@ -71,9 +71,7 @@ fn flip_all(file: &Path, fact: u32) -> usize {
         let Ok(bytes) = std::fs::read(&path) else {
             continue;
         };
-        let places: Vec<usize> = (0..bytes.len().saturating_sub(wanted.len()))
-            .filter(|at| bytes[*at..].starts_with(&wanted))
-            .collect();
+        let places: Vec<usize> = memchr::memmem::find_iter(&bytes, &wanted).collect();
         found += places.len();
         if places.is_empty() {
             continue;
