@@ -155,7 +155,7 @@ fn statements(file: &'static str) -> Vec<(&'static str, String)> {
 /// difference.
 async fn stale(stage: &mut Stage, known: &[Known]) -> Result<Vec<String>, String> {
     let mut stale = Vec::new();
-    for known in known {
+    for known in known.iter().filter(|known| !known.is_mended) {
         if stage.compare(known.statement).await?.is_none() {
             stale.push(format!("known.txt: {} differs no more", known.name));
         }

@@ -14,6 +14,8 @@ pub(super) struct Known {
     contains: Option<&'static str>,
     /// A statement with a different result or error on PostgreSQL.
     pub(super) statement: &'static str,
+    /// Whether only older releases of PostgreSQL differ.
+    pub(super) is_mended: bool,
 }
 
 /// The origin of a case.
@@ -37,6 +39,7 @@ pub(super) fn read() -> Vec<Known> {
                 Some(("refused", text)) => known.refused = Some(text),
                 Some(("contains", text)) => known.contains = Some(text),
                 Some(("shown by", text)) => known.statement = text,
+                Some(("mended by", _)) => known.is_mended = true,
                 _ => {}
             }
         }
