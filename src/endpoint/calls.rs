@@ -35,6 +35,7 @@ impl Calls {
         let id = CallId(self.runtime.random_u64());
         let answer_bytes = match request {
             Request::ReadCopy { .. } | Request::KeepDifferences(..) => PART_BYTES,
+            Request::Fetch(_) | Request::FetchMore(_) => PART_BYTES,
             _ => 0,
         };
         let call = self.encode(request, Some(id))?;
@@ -50,7 +51,18 @@ impl Calls {
     pub(super) async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
         let call = self.encode(request, None)?;
         let asked = self.runtime.timeout(limit, self.send(call)).await;
-        asked.map_err(|_| Fault::Unreachable(format!("{} is silent", self.line.place())))?
+        asked.map_err(|_| self.silent())?
+    }
+
+    /// Like [`Calls::ask_within`], but notices before the limit if the call was lost.
+    pub(super) async fn ask_for_rows(&self, limit: Duration, request: Request) -> Outcome {
+        let told = Copied::default();
+        let asked = self.runtime.timeout(limit, self.ask(request, &told)).await;
+        asked.map_err(|_| self.silent())?
+    }
+
+    fn silent(&self) -> Fault {
+        Fault::Unreachable(format!("{} is silent", self.line.place()))
     }
 
     /// Sends a short request that changes nothing. `None` unless it succeeds soon.

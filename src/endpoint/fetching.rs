@@ -463,7 +463,7 @@ impl Fetching {
     }
 
     async fn fetch(&self, request: Fetch) -> Result<FetchedSnapshot, ReadError> {
-        let asked = self.calls.ask_within(FETCH_MAX, Request::Fetch(request));
+        let asked = self.calls.ask_for_rows(FETCH_MAX, Request::Fetch(request));
         match asked.await.map_err(unanswered)? {
             Answer::Fetched(Fetched::Snapshot(snapshot)) => Ok(snapshot),
             Answer::Fetched(Fetched::Schema(version)) => Err(ReadError::Schema(version)),
@@ -518,7 +518,7 @@ impl Fetching {
                 return Ok(Err(error));
             }
             let Some(id) = more else { break };
-            let next = self.calls.ask_within(FETCH_MAX, Request::FetchMore(id));
+            let next = self.calls.ask_for_rows(FETCH_MAX, Request::FetchMore(id));
             (outdated, found) = match next.await.map_err(unanswered)? {
                 Answer::FetchedMore(next) => {
                     more = more.filter(|_| next.more);
