@@ -65,6 +65,7 @@
 //!   transaction as the rows.
 //! - **chain**: a hash over everything that a replica has applied. It is equal
 //!   on all replicas with the same content.
+//! - **channel**: a connection for short calls of the leader to `pyql rest`.
 //! - **claim**: a lock on a key, held by an open transaction or a running
 //!   write.
 //! - **data cluster**: a named set of tables of which each replica has a full
