@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::line::Line;
 use super::message::{self, Answer, Call, CallId, Outcome, PART_BYTES, Request};
 use super::{Copied, Fault};
+use crate::limits::network::transfer_max;
 use crate::runtime::Runtime;
 use crate::types::id::{ClusterId, ReplicaId};
 
@@ -13,9 +14,6 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
 /// The time for a short call to arrive, and for its answer.
 const TRAVEL_MAX: Duration = Duration::from_secs(2);
-
-/// Longer ones have more time: that of a network with so many bytes a second.
-const SLOWEST_NETWORK: f64 = 65_536.0;
 
 /// A call is given up if the process answers no other one for this time.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -39,8 +37,7 @@ impl Calls {
             _ => 0,
         };
         let call = self.encode(request, Some(id))?;
-        let transfer =
-            Duration::from_secs_f64((call.len() + answer_bytes) as f64 / SLOWEST_NETWORK);
+        let transfer = transfer_max(call.len() + answer_bytes);
         tokio::select! {
             biased;
             outcome = self.send(call) => outcome,

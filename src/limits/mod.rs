@@ -16,6 +16,7 @@
 mod kept;
 pub mod machine;
 pub mod memory;
+pub mod network;
 pub mod scope;
 mod sort;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio_postgres::{Client, Config, NoTls};
 
 use crate::engine::sqlite::StorageError;
+use crate::limits::network::transfer_max;
 use crate::runtime::{Runtime, Task};
 
 /// The time after which a connection without an answer to keep-alive messages is lost.
@@ -23,9 +24,6 @@ SET tcp_keepalives_count = 3;";
 /// The time for a short message to arrive, and the interval at which the server is asked
 /// about a late answer.
 const TRAVEL_MAX: Duration = Duration::from_secs(4);
-
-/// Longer messages have more time: that of a network with so many bytes a second.
-const SLOWEST_NETWORK: f64 = 65_536.0;
 
 /// The time limit for sending or receiving one part of a table.
 const TRANSFER_MAX: Duration = Duration::from_secs(120);
@@ -93,7 +91,7 @@ impl Watched {
         bytes: usize,
         answer: impl Future<Output = T>,
     ) -> Result<T, StorageError> {
-        let travel = TRAVEL_MAX + Duration::from_secs_f64(bytes as f64 / SLOWEST_NETWORK);
+        let travel = TRAVEL_MAX + transfer_max(bytes);
         if self.process.is_none() {
             return Ok(answer.await);
         }
