@@ -304,7 +304,7 @@ impl Dispatch {
 }
 
 /// The replica that a data cluster has in a database.
-fn known_replica(cluster: &Cluster, database: uuid::Uuid) -> Option<&Replica> {
+pub fn known_replica(cluster: &Cluster, database: uuid::Uuid) -> Option<&Replica> {
     let mut replicas = cluster.replicas.values();
     replicas.find(|replica| replica.endpoint == database)
 }

@@ -188,7 +188,7 @@ impl Existing {
     pub fn leave_out_sequences_of(&mut self, known: &Schema) {
         self.sequences.retain(|sequence| {
             let is_used = self.tables.iter().any(|table| sequence.is_used_by(table));
-            is_used || known.sequences.values().all(|it| it.name != sequence.name)
+            is_used || known.sequence_named(&sequence.name).is_none()
         });
     }
 

@@ -61,7 +61,7 @@ impl Session {
             self.run_allowed(sql, is_allowed).await?;
         }
         for (sequence, last, called) in &tables.positions {
-            let is_new = known.sequences.values().all(|it| it.name != *sequence);
+            let is_new = known.sequence_named(sequence).is_none();
             let name = quote_literal(&public(sequence));
             let set = format!("SELECT pg_catalog.setval({name}, {last}, {called})");
             self.run_allowed(&set, |_| is_new).await?;

@@ -12,7 +12,7 @@ use super::Session;
 use super::founding::{Manner, provisional};
 use crate::catalog::{Cluster, User};
 use crate::dispatch::Dispatch;
-use crate::dispatch::joining::{Applicant, refuse_clash};
+use crate::dispatch::joining::{Applicant, known_replica, refuse_clash};
 use crate::endpoint::message::Description;
 use crate::error::Result;
 
@@ -37,7 +37,7 @@ pub async fn join(
     mut joining: Joining,
 ) -> Result<Vec<String>> {
     let mut found = dispatch.examine(cluster, &joining.applicant).await?;
-    let is_known = is_replica(cluster, &found);
+    let is_known = known_replica(cluster, found.database).is_some();
     if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
         dispatch.release_from(other, &joining.applicant).await?;
         found = dispatch.examine(cluster, &joining.applicant).await?;
@@ -71,13 +71,6 @@ pub async fn join(
     Ok(notes)
 }
 
-fn is_replica(cluster: &Cluster, found: &Description) -> bool {
-    cluster
-        .replicas
-        .values()
-        .any(|replica| replica.endpoint == found.database)
-}
-
 /// Copies the tables of a database that joins into the data cluster.
 async fn take_over(
     dispatch: &Arc<Dispatch>,
@@ -101,7 +94,7 @@ async fn take_over(
     let Some((seed, tables)) = dispatch.open_seed(cluster, from, names).await? else {
         return Ok(Vec::new());
     };
-    let is_replica = is_replica(cluster, found);
+    let is_replica = known_replica(cluster, found.database).is_some();
     let canceller = session.canceller();
     let manner = match () {
         () if is_replica => Manner::FromReplica,
@@ -126,13 +119,7 @@ async fn take_over(
         tracing::warn!(%error, "the tables of a database that joins");
     }
     if taken.is_err() {
-        let is_new = |name: &&String| {
-            cluster
-                .schema
-                .sequences
-                .values()
-                .all(|it| it.name != **name)
-        };
+        let is_new = |name: &&String| cluster.schema.sequence_named(name).is_none();
         let sequences: Vec<&String> = tables
             .positions
             .iter()
