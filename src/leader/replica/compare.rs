@@ -17,7 +17,7 @@ use futures::future::join_all;
 use super::agreed::Piece;
 use super::tally::{Voter, minority};
 use super::{Member, Replicas};
-use crate::catalog::{Cluster, EngineKind, ReplicaState};
+use crate::catalog::{Cluster, ReplicaState};
 use crate::endpoint::{Fault, HashRequest, Subject, TableHash};
 use crate::log::command::Command;
 use crate::types::Row;
@@ -156,17 +156,8 @@ impl Replicas {
             let status = member.status();
             let position = status.position.filter(|_| status.leaving.is_none())?;
             let incarnation = replica.incarnation;
-            // A file notices every write of another program, so a server loses a tie.
-            let since = match replica.engine {
-                EngineKind::Sqlite => replica.since,
-                _ => Index(replica.since.0 | 1 << 63),
-            };
             Some(Peer {
-                voter: Voter {
-                    replica: replica.id,
-                    applied: position.applied,
-                    since,
-                },
+                voter: Voter::of(replica, position.applied),
                 incarnation: incarnation.filter(|known| *known == position.incarnation)?,
                 votes,
                 member,

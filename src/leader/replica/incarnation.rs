@@ -115,14 +115,7 @@ impl Replicas {
         let votes: Vec<(Voter, &u128)> = known
             .iter()
             .filter(|(_, position)| together(position.applied))
-            .map(|(replica, position)| {
-                let voter = Voter {
-                    replica: replica.id,
-                    applied: position.applied,
-                    since: replica.since,
-                };
-                (voter, &position.chain)
-            })
+            .map(|(replica, position)| (Voter::of(replica, position.applied), &position.chain))
             .collect();
         let losers = minority(&votes, |a, b| a == b);
         // Replicas that lag behind will reach the index soon and may change the

@@ -501,11 +501,7 @@ impl Replicas {
                 .as_ref()
                 .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
-                voters.push(Voter {
-                    replica: *id,
-                    applied,
-                    since: replica.since,
-                });
+                voters.push(Voter::of(replica, applied));
             } else if status.leaving.is_some_and(|leaving| leaving.holds(now)) {
                 hold = Some(hold.map_or(applied, |hold| hold.min(applied)));
             }

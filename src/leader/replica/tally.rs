@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::catalog::{EngineKind, Replica};
 use crate::types::id::{Index, ReplicaId};
 use crate::types::write::Outcome;
 
@@ -19,8 +20,22 @@ const CHAINS_KEPT: usize = 64;
 pub struct Voter {
     pub replica: ReplicaId,
     pub applied: Index,
-    /// The index of the entry since which it is in sync. The lowest wins a tie.
+    /// Whether it notices every write of another program, as a file does. Such a replica
+    /// wins a tie.
+    pub notices_edits: bool,
+    /// The index of the entry since which it is in sync. The lowest wins other ties.
     pub since: Index,
+}
+
+impl Voter {
+    pub fn of(replica: &Replica, applied: Index) -> Voter {
+        Voter {
+            replica: replica.id,
+            applied,
+            notices_edits: replica.engine == EngineKind::Sqlite,
+            since: replica.since,
+        }
+    }
 }
 
 /// The result of counting the votes.
@@ -176,7 +191,9 @@ pub(super) fn minority<T: ?Sized>(
                 .filter(|(_, other)| same(vote, other))
                 .map(|(voter, _)| voter)
         };
-        let longest = group().map(|voter| (voter.since, voter.replica)).min();
+        let longest = group()
+            .map(|voter| (!voter.notices_edits, voter.since, voter.replica))
+            .min();
         (group().count(), std::cmp::Reverse(longest))
     };
     let Some((_, winner)) = votes.iter().max_by_key(|(_, vote)| strength(vote)) else {
@@ -210,6 +227,7 @@ mod tests {
         let voter = |(place, applied)| Voter {
             replica: ReplicaId(place as u64 + 1),
             applied: Index(applied),
+            notices_edits: true,
             since: Index(10 * (3 - place as u64)),
         };
         applied.into_iter().enumerate().map(voter).collect()
