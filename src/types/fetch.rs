@@ -1,8 +1,11 @@
 //! Rows that are fetched from a replica in another process, as data.
 
+use std::collections::HashSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::compare::compare;
+use super::encode::encode_key;
 use super::id::TableId;
 use super::{Row, Value};
 
@@ -27,11 +30,13 @@ impl Wanted {
                 } = &mut other.rows
                 && places == same
             {
-                for values in values {
-                    if !known.contains(values) {
-                        known.push(values.clone());
-                    }
-                }
+                let mut seen: HashSet<_> = known.iter().map(|it| encode_key(it)).collect();
+                known.extend(
+                    values
+                        .iter()
+                        .filter(|it| seen.insert(encode_key(it)))
+                        .cloned(),
+                );
                 return;
             }
         }
