@@ -155,7 +155,15 @@ fn statements(file: &'static str) -> Vec<(&'static str, String)> {
 /// difference.
 async fn stale(stage: &mut Stage, known: &[Known]) -> Result<Vec<String>, String> {
     let mut stale = Vec::new();
-    for known in known.iter().filter(|known| !known.is_mended) {
+    for known in known {
+        if let Some(release) = known.mended_by {
+            // pyql reports an earlier release, so only a mended PostgreSQL answers otherwise.
+            let is_mended =
+                format!("select current_setting('server_version_num')::int >= {release}");
+            if stage.compare(&is_mended).await?.is_some() {
+                continue;
+            }
+        }
         if stage.compare(known.statement).await?.is_none() {
             stale.push(format!("known.txt: {} differs no more", known.name));
         }

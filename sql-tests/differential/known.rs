@@ -14,8 +14,8 @@ pub(super) struct Known {
     contains: Option<&'static str>,
     /// A statement with a different result or error on PostgreSQL.
     pub(super) statement: &'static str,
-    /// Whether only older releases of PostgreSQL differ.
-    pub(super) is_mended: bool,
+    /// The first release of PostgreSQL that does not differ, as in `server_version_num`.
+    pub(super) mended_by: Option<&'static str>,
 }
 
 /// The origin of a case.
@@ -39,7 +39,7 @@ pub(super) fn read() -> Vec<Known> {
                 Some(("refused", text)) => known.refused = Some(text),
                 Some(("contains", text)) => known.contains = Some(text),
                 Some(("shown by", text)) => known.statement = text,
-                Some(("mended by", _)) => known.is_mended = true,
+                Some(("mended by", text)) => known.mended_by = Some(text),
                 _ => {}
             }
         }
