@@ -19,6 +19,7 @@ pub(super) const TABLES: &str = "
 CREATE TABLE marks (id bigint PRIMARY KEY);
 CREATE TABLE counters (id int PRIMARY KEY, v bigint);
 CREATE TABLE idle (id int PRIMARY KEY, v text);
+CREATE UNIQUE INDEX idle_once ON idle (id) WHERE id > 5;
 INSERT INTO idle SELECT i, 'v' || i FROM generate_series(1, 500) AS i;";
 
 /// The flags with which a database founds a data cluster.
@@ -270,8 +271,20 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
         changed(&place, "constrained", constrain),
         locked(&place),
     );
+    let (schema, position, state) = tokio::join!(
+        changed(
+            &place,
+            "undefined",
+            "UPDATE pyql.schema SET content = 'damaged'"
+        ),
+        changed(&place, "unplaced", "DELETE FROM pyql.position"),
+        changed(&place, "stateless", "DROP SCHEMA pyql CASCADE"),
+    );
     [
         retyped,
+        schema,
+        position,
+        state,
         older,
         restored,
         edited,

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_postgres::RowStream;
 
 use super::bulk::Bulk;
-use super::change::{drop_table, finish};
+use super::change::{drop_entries, drop_table, finish};
 use super::edits;
 use super::fetch::count;
 use super::locks::name_holders;
@@ -117,8 +117,8 @@ impl Writer {
         tell: &(dyn Fn(u64) + Sync),
     ) -> Result<(), StorageError> {
         let mut source = Source::open(path)?;
-        let old = Arc::clone(self.schema());
-        let mut done = replace(self.session_to_replace(), &old, &mut source, tell).await;
+        let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
+        let mut done = replace(self.session_to_replace(), old.as_deref(), &mut source, tell).await;
         self.settle().await?;
         if let Err(error) = &mut done {
             name_holders(&mut self.session, error).await;
@@ -129,7 +129,7 @@ impl Writer {
 
 async fn replace(
     session: &mut Session,
-    old: &Schema,
+    old: Option<&Schema>,
     source: &mut Source,
     tell: &(dyn Fn(u64) + Sync),
 ) -> Result<(), StorageError> {
@@ -137,14 +137,14 @@ async fn replace(
         .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
         .await?;
     session.exclude_snapshots().await?;
-    for table in old.tables.values() {
-        if source
-            .schema
-            .table(table.id)
-            .is_some_and(|it| it.name == table.name)
-        {
+    for table in source.schema.tables.values() {
+        // If the stored schema was lost, the old tables count as those of other programs.
+        if old.is_none_or(|old| old.table(table.id).is_some_and(|it| it.name == table.name)) {
             privileges::save(session, &table.name).await?;
         }
+        drop_entries(session, table).await?;
+    }
+    for table in old.iter().flat_map(|old| old.tables.values()) {
         drop_table(session, table).await?;
     }
     copy_tables(session, source, tell).await?;

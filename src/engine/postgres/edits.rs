@@ -20,7 +20,7 @@ CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL, id uuid PRIMARY KEY D
 CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF TG_TABLE_SCHEMA = 'public' AND NOT EXISTS (SELECT FROM pyql.edits) THEN
+    IF TG_TABLE_SCHEMA IN ('public', 'pyql') AND NOT EXISTS (SELECT FROM pyql.edits) THEN
         INSERT INTO pyql.edits VALUES (TG_TABLE_NAME);
     END IF;
     RETURN NULL;
@@ -33,6 +33,12 @@ BEGIN
         RAISE 'another program has written to table "%"', edited USING ERRCODE = '23000';
     ELSIF NOT EXISTS (SELECT FROM pyql.position WHERE id = 0 AND applied >= expected) THEN
         RAISE 'the position in the database went back' USING ERRCODE = '23000';
+    END IF;
+END $$;
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'pyql.schema'::regclass) THEN
+        CREATE TRIGGER _pyql_edit AFTER UPDATE OR DELETE OR TRUNCATE ON pyql.schema
+        WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION pyql.note_edit();
     END IF;
 END $$;"#;
 

@@ -106,12 +106,12 @@ pub(super) async fn store(
 pub(super) async fn load_cluster(session: &mut Session) -> Result<Option<ClusterId>, StorageError> {
     let sql = "SELECT cluster FROM pyql.position WHERE id = 0";
     let rows = session.fetch(sql, Vec::new()).await?;
-    let row = rows.first().ok_or_else(|| missing("position"))?;
-    let Some(text) = row.try_get::<_, Option<&str>>(0)? else {
-        return Ok(None);
-    };
-    let id = uuid::Uuid::parse_str(text);
-    Ok(Some(ClusterId(id.map_err(|_| missing("data cluster"))?)))
+    let text = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
+    let id = text
+        .transpose()?
+        .flatten()
+        .and_then(|text| text.parse().ok());
+    Ok(id.map(ClusterId))
 }
 
 pub(super) async fn store_cluster(
@@ -127,7 +127,26 @@ pub(super) async fn load_schema(session: &mut Session) -> Result<Arc<Schema>, St
     let sql = "SELECT content FROM pyql.schema WHERE id = 0";
     let rows = session.fetch(sql, Vec::new()).await?;
     let row = rows.first().ok_or_else(|| missing("schema"))?;
-    unpack(row.try_get(0)?).map(Arc::new)
+    unpack(row.try_get(0)?)
+        .map(Arc::new)
+        .map_err(|_| missing("schema"))
+}
+
+/// The position with its schema; `None` if another program has damaged one of them.
+pub(super) async fn load_intact(
+    session: &mut Session,
+) -> Result<Option<(LogPosition, Arc<Schema>)>, StorageError> {
+    let both = async { Ok((load(session).await?, load_schema(session).await?)) };
+    Ok(unless_damaged(both.await)?.filter(|(standing, schema)| standing.schema == schema.version))
+}
+
+pub(super) fn unless_damaged<T>(
+    loaded: Result<T, StorageError>,
+) -> Result<Option<T>, StorageError> {
+    match loaded {
+        Err(StorageError::Unreadable(_)) => Ok(None),
+        loaded => loaded.map(Some),
+    }
 }
 
 pub(super) async fn store_schema(

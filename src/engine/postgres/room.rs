@@ -118,7 +118,11 @@ pub async fn replica(
         return Ok(None);
     }
     match position::load_cluster(session).await? {
-        Some(cluster) => Ok(Some((cluster, position::load_schema(session).await?))),
+        Some(cluster) => {
+            // The program must start, so that a damaged replica can be repaired.
+            let schema = position::unless_damaged(position::load_schema(session).await)?;
+            Ok(Some((cluster, schema.unwrap_or_default())))
+        }
         None => Ok(None),
     }
 }

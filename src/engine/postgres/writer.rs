@@ -50,6 +50,8 @@ pub struct Writer {
     durable: Index,
     /// Whether a transaction may be open that a call has left behind.
     unsettled: bool,
+    /// Whether the stored position or schema is unusable. Only a copy repairs that.
+    pub(super) is_damaged: bool,
     cluster: Option<ClusterId>,
     recent: Arc<Recent>,
 }
@@ -80,8 +82,9 @@ impl Writer {
     ) -> Result<Writer, StorageError> {
         let mut session = Session::connect_writer(config, runtime).await?;
         position::prepare(&mut session, born).await?;
-        let standing = position::load(&mut session).await?;
-        let schema = position::load_schema(&mut session).await?;
+        let found = position::load_intact(&mut session).await?;
+        let is_damaged = found.is_none();
+        let (standing, schema) = found.unwrap_or_default();
         let last = position::last_change(&mut session, standing.applied).await?;
         let mut writer = Writer {
             recent: Arc::new(Recent::new(&standing, last)),
@@ -93,6 +96,7 @@ impl Writer {
             unflushed: None,
             durable: born,
             unsettled: false,
+            is_damaged,
         };
         writer.durable().await?;
         Ok(writer)
@@ -144,15 +148,25 @@ impl Writer {
     /// It is not if a backup was restored. Also fails after an edit by another program.
     pub async fn check(&mut self) -> Result<(), StorageError> {
         if self.unsettled {
-            return self.settle().await;
+            return self.settle().await.and(self.expect_intact());
         }
+        self.expect_intact()?;
         edits::expect_none(&mut self.session, self.standing.applied).await?;
-        let found = position::load(&mut self.session).await?;
-        if found != self.standing {
+        let found = position::unless_damaged(position::load(&mut self.session).await)?;
+        if found != Some(self.standing) {
             let what = "the position in the database moved";
             return Err(StorageError::Tampered(what.to_owned()));
         }
         Ok(())
+    }
+
+    fn expect_intact(&self) -> Result<(), StorageError> {
+        match self.is_damaged {
+            true => Err(StorageError::Tampered(
+                "pyql.position or pyql.schema is damaged".to_owned(),
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Accepts the rows as other programs have left them.
@@ -191,6 +205,7 @@ impl Writer {
         if self.unsettled {
             self.settle().await?;
         }
+        self.expect_intact()?;
         self.unsettled = true;
         let mut done = self.apply_portion(portion, announce).await;
         match &mut done {
@@ -489,8 +504,9 @@ impl Writer {
     pub(super) async fn settle(&mut self) -> Result<(), StorageError> {
         self.session.clear_queue();
         self.session.run("ROLLBACK").await?;
-        self.standing = position::load(&mut self.session).await?;
-        self.schema = position::load_schema(&mut self.session).await?;
+        let found = position::load_intact(&mut self.session).await?;
+        self.is_damaged = found.is_none();
+        (self.standing, self.schema) = found.unwrap_or_default();
         self.partial = Partial::new(Arc::clone(&self.schema))?;
         let last = position::last_change(&mut self.session, self.standing.applied).await?;
         self.recent.reset(&self.standing, last);
