@@ -14,6 +14,7 @@ mod large;
 mod mixed;
 mod network;
 mod proxy;
+mod resume;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,7 @@ pub(crate) use journey::the_original_journey;
 pub(crate) use large::large_tables_arrive;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
+pub(crate) use resume::joins_resume;
 
 /// The time limit for a program to join, and for replicas to be repaired.
 const REACH_MAX: Duration = Duration::from_secs(60);
@@ -141,7 +143,9 @@ impl Place {
         loop {
             let states = answer(&client, "SELECT state FROM pyql.replicas").await;
             let states: Vec<&str> = states.split(' ').collect();
-            if states.iter().all(|state| *state == "in_sync") {
+            let joined = "SELECT count(*) > 1 OR min(engine) = 'postgres' FROM pyql.replicas";
+            let has_joined = answer(&client, joined).await == "t";
+            if has_joined && states.iter().all(|state| *state == "in_sync") {
                 return Ok(began.elapsed());
             }
             if began.elapsed() > REACH_MAX {

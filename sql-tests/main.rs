@@ -130,6 +130,11 @@ async fn databases_join_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interrupted_joins_resume() {
+    report(&endpoints::joins_resume().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_journey_of_the_original_readme() {
     endpoints::the_original_journey().await;
 }
@@ -161,7 +166,7 @@ async fn bad_networks_around_a_joined_database_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_before_a_joined_database_alone() {
-    report(&endpoints::alone_behind_nodes().await);
+    report(&endpoints::alone_behind_nodes(seed()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -467,12 +472,14 @@ async fn clients_of_a_node_that_does_not_lead() {
     report(&nodes::status_is_shown(&group));
     report(&nodes::a_follower_serves_like_the_leader(&group).await);
     report(&nodes::reads::are_answered_by_their_node(&group).await);
+    let follower = async || group.nodes[1].client().await;
+    report(&property::run(follower, seed(), std::time::Duration::from_secs(3)).await);
     report(&nodes::a_leader_without_a_replica(&group).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_write_is_lost_with_a_leader() {
     let mut group = Group::start(3).await;
-    report(&nodes::killed_leaders(&mut group, 2).await);
+    report(&nodes::killed_leaders(&mut group, 3).await);
     report(&nodes::stopped_leader(&group).await);
 }

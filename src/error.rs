@@ -314,6 +314,20 @@ impl Error {
         self
     }
 
+    /// Rewrites the message, the detail and the names of the table and the constraint.
+    pub fn map_texts(mut self, rewrite: impl Fn(&str) -> String) -> Error {
+        let report = &mut *self.0;
+        let texts = [
+            &mut report.detail,
+            &mut report.table,
+            &mut report.constraint,
+        ];
+        for text in texts.into_iter().flatten().chain([&mut report.message]) {
+            *text = rewrite(text);
+        }
+        self
+    }
+
     pub fn state(&self) -> SqlState {
         self.0.state
     }

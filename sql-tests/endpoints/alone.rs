@@ -202,7 +202,7 @@ async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
 
 /// A client of a node that does not lead uses a data cluster that lives on one database,
 /// also while the leader is killed.
-pub(crate) async fn alone_behind_nodes() -> Vec<String> {
+pub(crate) async fn alone_behind_nodes(seed: u64) -> Vec<String> {
     let (mut group, server) = (Group::start(3).await, Postgres::start());
     let (url, token) = (group.nodes[0].url(), join_token(&group.nodes[0]).await);
     let joins = [
@@ -219,6 +219,8 @@ pub(crate) async fn alone_behind_nodes() -> Vec<String> {
     let _program = Program::start(&database, &directory.path().join("rest"), &joins);
     consists_of(&group.nodes[0].client().await, "postgres in_sync").await;
     let mut wrong = nodes::a_follower_serves_like_the_leader(&group).await;
+    let follower = async || group.nodes[1].client().await;
+    wrong.extend(crate::property::run(follower, seed, Duration::from_secs(3)).await);
     group.replicas = 1;
     wrong.extend(nodes::killed_leaders(&mut group, 1).await);
     wrong

@@ -18,6 +18,11 @@ pub(super) struct Proxy {
     pub(super) losses: AtomicU64,
     /// When it grows, the open connections stay open and pass nothing on.
     pub(super) silences: AtomicU64,
+    /// After so many requests with a word, the next one is never passed on. This is then
+    /// reset.
+    pub(super) stall: parking_lot::Mutex<Option<(u32, &'static str)>>,
+    /// The size of all answers.
+    pub(super) answered_bytes: AtomicU64,
 }
 
 impl Proxy {
@@ -38,6 +43,14 @@ impl Proxy {
         proxy
     }
 
+    fn stalls(&self, request: &[u8]) -> bool {
+        let is_next = |(before, word): &mut (u32, &str)| {
+            memchr::memmem::find(request, word.as_bytes()).is_some()
+                && std::mem::replace(before, before.saturating_sub(1)) == 0
+        };
+        self.stall.lock().take_if(is_next).is_some()
+    }
+
     async fn pass(self: Arc<Self>, mut client: TcpStream, target: u16) -> std::io::Result<()> {
         let silences = self.silences.load(SeqCst);
         let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
@@ -56,6 +69,9 @@ impl Proxy {
                 return Ok(());
             }
             if is_request {
+                if self.stalls(&up[..length]) {
+                    return std::future::pending().await;
+                }
                 has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
                 tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
                 server.write_all(&up[..length]).await?;
@@ -68,6 +84,7 @@ impl Proxy {
             if std::mem::take(&mut has_rows) && lose().is_ok() {
                 return Ok(());
             }
+            self.answered_bytes.fetch_add(length as u64, SeqCst);
             client.write_all(&down[..length]).await?;
         }
     }

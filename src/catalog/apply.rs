@@ -95,6 +95,13 @@ impl Schema {
                 };
                 Ok(())
             }
+            SchemaChange::Arrival { database, state } => {
+                match state {
+                    Some(state) => self.arrivals.insert(*database, state.clone()),
+                    None => self.arrivals.remove(database),
+                };
+                Ok(())
+            }
             of_column => self.column_step(of_column),
         }
     }

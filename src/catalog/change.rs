@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::schema::{Check, Column, CommentTarget, ForeignKey, Identity, Index, Sequence, Table};
+use super::schema::{
+    Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Sequence, Table,
+};
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::write::Write;
 use crate::types::{Type, Value};
@@ -131,6 +133,11 @@ pub enum SchemaChange {
         on: CommentTarget,
         text: Option<String>,
     },
+    /// Records how far the tables of a database have come; `None` ends its join.
+    Arrival {
+        database: uuid::Uuid,
+        state: Option<Arrival>,
+    },
 }
 
 impl SchemaChange {
@@ -171,6 +178,7 @@ impl SchemaChange {
             SchemaChange::CreateSequence(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => None,
         }
     }

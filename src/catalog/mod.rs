@@ -5,6 +5,7 @@
 //! snapshots.
 
 mod apply;
+pub mod arrival;
 mod certificate;
 pub mod change;
 mod naming;

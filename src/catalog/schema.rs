@@ -3,12 +3,13 @@
 //! System relations are described by the same structures, so that the planner
 //! treats them like tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::Type;
+use crate::types::digest::Digest;
 use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 /// The first oid of user objects; lower ones belong to the system.
@@ -25,6 +26,24 @@ pub struct Schema {
     /// The texts of COMMENT ON.
     #[serde(default)]
     pub comments: BTreeMap<CommentTarget, String>,
+    /// The unfinished joins of databases that bring tables, by the databases' uuids.
+    #[serde(default)]
+    pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
+}
+
+/// How far the tables have come that a database brings; see [`super::arrival`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Arrival {
+    /// They are being filled, and clients do not see them.
+    Hidden {
+        /// The hash of the statements that define them.
+        definition: u64,
+        /// The tables with their indexes and sequences.
+        relations: BTreeSet<ObjectId>,
+    },
+    /// Clients use them, but the database may still have its old tables, from which these
+    /// rows were read.
+    Named(BTreeMap<String, Digest>),
 }
 
 /// The object that a comment describes.
@@ -222,6 +241,18 @@ impl Schema {
 
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables.get(&id)
+    }
+
+    /// Whether a table, index or sequence is hidden because it is still arriving.
+    pub fn is_arriving(&self, oid: u32) -> bool {
+        self.arrivals.values().any(|arrival| {
+            matches!(arrival, Arrival::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
+        })
+    }
+
+    /// The tables that clients see.
+    pub fn visible_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.tables.values().filter(|it| !self.is_arriving(it.id.0))
     }
 
     pub fn sequence_named(&self, name: &str) -> Option<&Arc<Sequence>> {

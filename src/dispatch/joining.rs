@@ -1,22 +1,20 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::Entry;
 
 use super::Dispatch;
-use super::arrival::Arrival;
+use super::seed::{Seed, cannot_join};
 use crate::catalog::schema::Namespace;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
+use crate::endpoint::Endpoint;
 use crate::endpoint::line::{Line, ProgramLine, is_address};
-use crate::endpoint::message::{Description, SeedTables};
+use crate::endpoint::message::Description;
 use crate::endpoint::remote::Remote;
-use crate::endpoint::{Endpoint, Fault};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
-use crate::types::Row;
 use crate::types::id::{ClusterId, ReplicaId};
 
 /// A program that asks to serve a replica, or for which a user asks.
@@ -40,33 +38,6 @@ impl Applicant {
             engine: EngineKind::Postgres,
             token: self.token.clone(),
         }
-    }
-}
-
-/// The tables that a database brings, locked until they are closed.
-pub struct Seed {
-    remote: Remote,
-    program: Program,
-    arrival: Arc<Arrival>,
-}
-
-impl Seed {
-    /// Reads the next rows, with the name of their table. `None` after the last.
-    pub async fn rows(&self) -> Result<Option<(String, Vec<Row>)>> {
-        let read = self.remote.read_seed().await;
-        if let Ok(Some((_, rows))) = &read {
-            self.arrival
-                .rows
-                .fetch_add(rows.len() as u64, Ordering::Relaxed);
-        }
-        read.map_err(|fault| cannot_join(&self.program, &fault))
-    }
-
-    /// Unlocks the tables. If `taken`, the data cluster has them now, and they are
-    /// moved out of the way.
-    pub async fn close(&self, taken: bool) -> Result<()> {
-        let closed = self.remote.close_seed(taken).await;
-        closed.map_err(|fault| cannot_join(&self.program, &fault))
     }
 }
 
@@ -187,72 +158,37 @@ impl Dispatch {
         }
     }
 
-    /// Notes that a database brings tables, until the result is dropped. Fails with 57P03 if
-    /// it does so already, since both requests would get some of the rows.
-    pub fn expect_tables(
+    /// Connects to a database that brings tables. Fails with 57P03 while an earlier result
+    /// for the same database is in use.
+    pub fn seed(
         &self,
         cluster: &Cluster,
         applicant: &Applicant,
         found: &Description,
-    ) -> Result<Arc<Arrival>> {
-        let arrival = Arc::new(Arrival {
-            cluster: cluster.id,
-            endpoint: found.database,
+    ) -> Result<Arc<Seed>> {
+        let program = Program {
             engine: found.engine,
-            address: applicant.program().address,
-            began: self.runtime.now(),
-            rows: AtomicU64::new(0),
-        });
-        self.arrivals
-            .retain(|_, arrival| arrival.strong_count() > 0);
-        match self.arrivals.entry(found.database) {
-            Entry::Occupied(_) => Err(Error::unavailable("the database is bringing its tables")),
-            Entry::Vacant(free) => {
-                free.insert(Arc::downgrade(&arrival));
-                Ok(arrival)
-            }
-        }
-    }
-
-    /// Opens the tables with these names, or all, which the database of a program brings
-    /// to a data cluster. Those that the data cluster has are left out; returns `None` if
-    /// none remain.
-    pub async fn open_seed(
-        &self,
-        cluster: &Cluster,
-        (applicant, arrival): (&Applicant, Arc<Arrival>),
-        names: Option<Vec<String>>,
-    ) -> Result<Option<(Seed, SeedTables)>> {
-        let program = applicant.program();
+            ..applicant.program()
+        };
         let remote = self.to_program(
             program.clone(),
-            Some(arrival.endpoint),
+            Some(found.database),
             (cluster.id, NO_REPLICA),
         )?;
-        let open = async |names: Vec<String>| {
-            let opened = remote.open_seed(names, cluster.schema.clone()).await;
-            opened.map_err(|fault| cannot_join(&program, &fault))
-        };
-        let mut tables = open(names.unwrap_or_default()).await?;
-        let all = tables.copies.iter().map(|(name, _)| name.clone());
-        let (known, new): (Vec<_>, Vec<_>) =
-            all.partition(|name| has_table(cluster, name, arrival.engine));
-        if new.is_empty() {
-            // If this fails, they are unlocked when nobody has read them for a while.
-            let _ = remote.close_seed(false).await;
-            return Ok(None);
+        let seed = Arc::new(Seed::new(
+            remote,
+            program,
+            (cluster.id, found.database),
+            &self.runtime,
+        ));
+        self.seeds.retain(|_, seed| seed.strong_count() > 0);
+        match self.seeds.entry(found.database) {
+            Entry::Occupied(_) => Err(Error::unavailable("the database is bringing its tables")),
+            Entry::Vacant(free) => {
+                free.insert(Arc::downgrade(&seed));
+                Ok(seed)
+            }
         }
-        if !known.is_empty() {
-            tables = open(new).await?;
-        }
-        Ok(Some((
-            Seed {
-                remote,
-                program,
-                arrival,
-            },
-            tables,
-        )))
     }
 
     /// The endpoint of a replica that a program serves.
@@ -311,18 +247,13 @@ pub fn known_replica(cluster: &Cluster, database: uuid::Uuid) -> Option<&Replica
 
 /// Whether a data cluster has a table whose name is that of a table in a database of
 /// this engine.
-fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
+pub fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
     let tables = cluster.schema.tables.values();
     let mut public = tables.filter(|table| table.namespace == Namespace::Public);
     public.any(|table| match engine {
         EngineKind::Sqlite => table.name.eq_ignore_ascii_case(name),
         _ => table.name == name,
     })
-}
-
-fn cannot_join(program: &Program, fault: &Fault) -> Error {
-    let message = format!("endpoint {} cannot join: {fault}", program.address);
-    Error::new(SqlState::CONNECTION_FAILURE, message)
 }
 
 /// Refuses a database with tables that would have to be moved out of the way.

@@ -12,7 +12,6 @@
 //! What outlasts a statement is in [`crate::leader`].
 
 pub mod admin;
-mod arrival;
 mod compact;
 pub mod evaluate;
 mod explain;
@@ -27,6 +26,7 @@ pub mod read;
 mod relations;
 mod repair;
 mod run;
+pub mod seed;
 pub mod serving;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -96,7 +96,7 @@ pub struct Dispatch {
     /// Held while a node is admitted, so that each gets an id of its own.
     admitting: tokio::sync::Mutex<()>,
     /// The databases that are bringing tables, by their uuids.
-    arrivals: DashMap<uuid::Uuid, Weak<arrival::Arrival>>,
+    seeds: DashMap<uuid::Uuid, Weak<seed::Seed>>,
     system: Arc<System>,
     presences: Arc<presence::Presences>,
     ids: Arc<TransactionIds>,
@@ -162,7 +162,7 @@ impl Dispatch {
             opening: tokio::sync::Mutex::new(()),
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
-            arrivals: DashMap::new(),
+            seeds: DashMap::new(),
             presences: Arc::default(),
             ids: parts.ids.clone(),
             space: parts.space.clone(),

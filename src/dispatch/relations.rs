@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::Dispatch;
 use super::run::{Call, RunResult};
+use crate::catalog::schema::Arrival;
 use crate::catalog::{Cluster, Replica, ReplicaState};
 use crate::endpoint::RowStream;
 use crate::error::Result;
@@ -102,12 +103,23 @@ impl Dispatch {
         let Ok(definition) = cluster.definition() else {
             return Vec::new();
         };
-        let arrivals = self.arrivals.iter().filter_map(|it| it.upgrade());
-        let arrivals = arrivals.filter(|it| it.cluster == cluster.id);
+        let seeds = self.seeds.iter().filter_map(|it| it.upgrade());
+        let seeds = seeds.filter(|it| it.cluster == cluster.id);
+        let mut arriving: Vec<ReplicaView> = seeds.map(|it| it.view(&definition.name)).collect();
+        for (endpoint, arrival) in &definition.schema.arrivals {
+            let is_done = matches!(arrival, Arrival::Named(_))
+                && definition
+                    .replicas
+                    .values()
+                    .any(|it| it.endpoint == *endpoint);
+            if !is_done && arriving.iter().all(|it| it.endpoint != *endpoint) {
+                arriving.push(super::seed::interrupted(&definition.name, *endpoint));
+            }
+        }
         let replicas = definition.replicas.values();
         replicas
             .map(|replica| self.replica_view(cluster, &definition, replica))
-            .chain(arrivals.map(|it| it.view(&definition.name, self.runtime.now())))
+            .chain(arriving)
             .collect()
     }
 

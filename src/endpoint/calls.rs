@@ -33,7 +33,7 @@ impl Calls {
         let id = CallId(self.runtime.random_u64());
         let answer_bytes = match request {
             Request::ReadCopy { .. } | Request::KeepDifferences(..) => PART_BYTES,
-            Request::Fetch(_) | Request::FetchMore(_) => PART_BYTES,
+            Request::Fetch(_) | Request::FetchMore(_) | Request::Seed(..) => PART_BYTES,
             _ => 0,
         };
         let call = self.encode(request, Some(id))?;

@@ -21,6 +21,7 @@ use crate::catalog::schema::Schema;
 use crate::log::command::{Batch, SchemaEntry};
 use crate::types::Row;
 use crate::types::difference::{Difference, Written};
+use crate::types::digest::Digest;
 use crate::types::fetch::{Found, Outdated, Wanted};
 use crate::types::id::{
     ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
@@ -65,14 +66,8 @@ pub enum Request {
     Release(Counters),
     /// Describes the database, also if it is no replica yet.
     Describe,
-    /// Reads the tables with these names, or all, for a data cluster to which the
-    /// database brings them, and which has this schema.
-    OpenSeed(Vec<String>, Arc<Schema>),
-    ReadSeed,
-    /// Ends the reading. If `taken`, the data cluster has the tables now.
-    CloseSeed {
-        taken: bool,
-    },
+    /// Concerns the tables that the database brings, as opened under this id.
+    Seed(SeedId, SeedRequest),
     Renew(Option<Grant>),
     Revoke,
     Check,
@@ -268,6 +263,44 @@ pub struct Description {
     pub tables: Vec<String>,
 }
 
+/// A random number that identifies one attempt to bring tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeedId(pub u64);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum SeedRequest {
+    /// Locks and describes the tables with these names, or all, for a data cluster with
+    /// this schema. Ends an earlier attempt.
+    Open(Vec<String>, Arc<Schema>),
+    /// Starts to read the table at a place in [`SeedTables::names`]. Its first `skip` rows
+    /// are only hashed.
+    Begin {
+        place: usize,
+        skip: u64,
+    },
+    Read,
+    /// Keeps the tables locked while none is read.
+    Hold,
+    /// Confirms that the tables were locked all the time, and that they can be moved.
+    Seal,
+    /// Unlocks the tables. If `taken`, the data cluster has them now, and they are moved
+    /// out of the way.
+    Close {
+        taken: bool,
+    },
+}
+
+/// The next rows of a table that a database brings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SeedPage {
+    pub rows: Vec<Row>,
+    /// The rows that were skipped so far.
+    pub skipped: Digest,
+    /// All rows so far, skipped or not.
+    pub read: Digest,
+    pub is_last: bool,
+}
+
 /// The tables that a database brings to a data cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SeedTables {
@@ -278,8 +311,7 @@ pub struct SeedTables {
     pub notes: Vec<String>,
     /// Statements to run before the rows are copied.
     pub before: Vec<String>,
-    /// For each table its name, and the statement that copies its rows.
-    pub copies: Vec<(String, String)>,
+    pub names: Vec<String>,
     /// Statements to run after the rows were copied.
     pub after: Vec<String>,
     /// The position of each sequence: its name, `last_value` and `is_called`.
@@ -304,8 +336,7 @@ pub enum Answer {
     },
     Described(Description),
     SeedOpened(SeedTables),
-    /// Rows of a table; `None` after the last one.
-    SeedRows(Option<(String, Vec<Row>)>),
+    SeedPage(SeedPage),
     Copy(CopyHead),
     /// The number of rows that are done, and of all rows.
     Progress(u64, u64),

@@ -6,11 +6,11 @@
 //! in files until the delivery that needs them.
 
 mod query;
+mod seed;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
@@ -18,21 +18,19 @@ use super::answer::Called;
 use super::directory::failed;
 use super::message::{
     self, Answer, Call, Content, Description, Order, OrderedEntry, Outcome, PieceOf, Request,
-    SeedTables,
 };
 use super::running::Running;
-use super::user_database::{Opened, Seed, UserDatabase};
+use super::user_database::{Opened, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
 use crate::catalog::Counters;
-use crate::engine::existing::Table;
 use crate::engine::sqlite::{StorageError, copy};
 use crate::error::{Error, Result as ErrorResult, SqlState};
 use crate::log::command::PieceList;
-use crate::runtime::{Disk, Instant, Runtime, TaskSet};
+use crate::runtime::{Disk, Runtime, TaskSet};
 use crate::types::id::{ClusterId, Index};
-use crate::types::name::quote;
 use crate::types::piece::{self, Pieces};
 use crate::types::write::Write;
+use seed::Bringing;
 
 /// The maximum number of calls that run or wait. The leader has few at a time,
 /// and gives up waiting when the database does not respond.
@@ -43,9 +41,6 @@ const SHORT_CALL_BYTES: usize = 64 << 10;
 
 /// The number of bytes before a piece in its file, which count its changes.
 const COUNT_BYTES: usize = 8;
-
-/// The time after which tables that nobody reads any more are unlocked.
-const SEED_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The replica in the database of this program.
 pub struct Program {
@@ -63,9 +58,7 @@ pub struct Program {
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
-    /// The tables that are being brought to a data cluster, and when they were
-    /// last read.
-    seed: Mutex<Option<(Box<dyn Seed>, Instant)>>,
+    bringing: Bringing,
 }
 
 impl Program {
@@ -97,7 +90,7 @@ impl Program {
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
-            seed: Mutex::new(None),
+            bringing: Bringing::new(runtime),
         }))
     }
 
@@ -161,9 +154,8 @@ impl Program {
             return Ok(self.running.progress(call));
         }
         let told = self.running.begin(call.id);
-        if let Request::OpenSeed(..) | Request::ReadSeed | Request::CloseSeed { .. } = call.request
-        {
-            return Box::pin(self.seed(call.request)).await;
+        if let Request::Seed(id, request) = call.request {
+            return Box::pin(self.bringing.answer(&*self.database, id, request)).await;
         }
         if let Request::Describe = call.request {
             return self.describe().await;
@@ -180,6 +172,7 @@ impl Program {
             Request::StorePiece(piece) => self.store(piece).await.map(|()| Answer::Done),
             Request::Deliver(order, contents) => {
                 self.expect_leader();
+                self.bringing.make_room_for(&contents, self.uuid).await;
                 let apply = self.delivered(call.cluster, order, contents)?;
                 let stored: Vec<(Index, usize)> = apply.entries.iter().filter_map(stored).collect();
                 let applied = replica.apply(apply).await?;
@@ -248,63 +241,12 @@ impl Program {
         }))
     }
 
-    /// Reads the tables that the database brings to a data cluster.
-    async fn seed(&self, request: Request) -> Outcome {
-        let failed = |error: StorageError| Fault::Failed(error.to_string());
-        let mut open = self.seed.lock().await;
-        let seed = open.take().map(|(seed, _)| seed);
-        let closed = || Fault::Failed("the tables are not open".to_owned());
-        let now = self.runtime.now();
-        match request {
-            Request::OpenSeed(names, known) => {
-                drop(seed);
-                let opened = self.database.open_seed(&names, &self.runtime).await;
-                let (seed, mut existing) = opened.map_err(failed)?;
-                existing.leave_out_sequences_of(&known);
-                for note in &existing.notes {
-                    tracing::warn!("{note}");
-                }
-                let [before, after] = existing.ddl_around_rows();
-                let refusals = existing.refusals_beside(&known);
-                *open = Some((seed, now));
-                let copies = existing.tables.iter();
-                let copies = copies.map(|it| (it.name.clone(), copy_statement(it)));
-                Ok(Answer::SeedOpened(SeedTables {
-                    refusals: refusals.iter().map(ToString::to_string).collect(),
-                    notes: existing.notes.clone(),
-                    before,
-                    copies: copies.collect(),
-                    after,
-                    positions: existing.positions(),
-                }))
-            }
-            Request::ReadSeed => {
-                let mut seed = seed.ok_or_else(closed)?;
-                let rows = seed.next().await.map_err(failed)?;
-                *open = Some((seed, now));
-                Ok(Answer::SeedRows(rows))
-            }
-            Request::CloseSeed { taken: true } => {
-                let seed = seed.ok_or_else(closed)?;
-                let finished = seed.finish().await.map_err(failed);
-                finished.map(|()| Answer::Done)
-            }
-            // The connection ends, and so do its locks.
-            _ => Ok(Answer::Done),
-        }
-    }
-
     /// Unlocks tables and closes snapshots that are not read any more.
     pub async fn forget_idle_reads(&self) {
         if let Some((_, opened)) = &*self.open.lock().await {
             opened.reads.forget_idle();
         }
-        let mut open = self.seed.lock().await;
-        let now = self.runtime.now();
-        let is_idle = |(_, read): &(Box<dyn Seed>, Instant)| now.since(*read) > SEED_IDLE_MAX;
-        if open.as_ref().is_some_and(is_idle) {
-            *open = None;
-        }
+        self.bringing.close_if_idle().await;
     }
 
     async fn replica(&self, cluster: ClusterId) -> Result<Opened, Fault> {
@@ -378,17 +320,11 @@ impl Program {
 
     /// Ends the work of the replica, and unlocks tables.
     pub async fn close(&self) {
-        *self.seed.lock().await = None;
+        self.bringing.close().await;
         if let Some((_, opened)) = self.open.lock().await.take() {
             opened.replica.close().await;
         }
     }
-}
-
-fn copy_statement(table: &Table) -> String {
-    let columns: Vec<String> = table.columns.iter().map(|it| quote(&it.name)).collect();
-    let (name, columns) = (quote(&table.name), columns.join(", "));
-    format!("COPY public.{name} ({columns}) FROM STDIN")
 }
 
 /// The files of copies are named after this one.

@@ -17,14 +17,13 @@ use super::fetching::Fetching;
 use super::line::Line;
 use super::message::{
     Answer, Content, CopyHead, CopyId, Description, Order, OrderedEntry, Outcome, PART_BYTES,
-    PieceOf, Request, SeedTables,
+    PieceOf, Request, SeedId, SeedRequest,
 };
 use super::point_reads::PointReads;
 use super::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
     Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
 };
-use crate::catalog::schema::Schema;
 use crate::catalog::{Counters, EngineKind, Program};
 use crate::engine::sqlite::dialect::{Overlaid, render};
 use crate::engine::sqlite::read::cancelled;
@@ -32,7 +31,6 @@ use crate::error::Result;
 use crate::limits::NodeLimits;
 use crate::plan::query::Query;
 use crate::runtime::Runtime;
-use crate::types::Row;
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, UserId};
 use crate::types::piece::{self, Pieces};
@@ -111,32 +109,11 @@ impl Remote {
         }
     }
 
-    /// Opens the tables that the database brings to a data cluster.
-    pub async fn open_seed(
-        &self,
-        names: Vec<String>,
-        schema: Arc<Schema>,
-    ) -> Result<SeedTables, Fault> {
-        match self
-            .ask_within(SEED_MAX, Request::OpenSeed(names, schema))
-            .await?
-        {
-            Answer::SeedOpened(tables) => Ok(tables),
-            _ => unexpected(),
-        }
-    }
-
-    /// Reads the next rows of the open tables.
-    pub async fn read_seed(&self) -> Result<Option<(String, Vec<Row>)>, Fault> {
-        match self.ask_within(SEED_MAX, Request::ReadSeed).await? {
-            Answer::SeedRows(rows) => Ok(rows),
-            _ => unexpected(),
-        }
-    }
-
-    pub async fn close_seed(&self, taken: bool) -> Result<(), Fault> {
-        let closed = self.ask_within(SEED_MAX, Request::CloseSeed { taken });
-        closed.await.map(drop)
+    /// Sends a request about the tables that the database brings.
+    pub async fn seed(&self, id: SeedId, request: SeedRequest) -> Outcome {
+        self.calls
+            .ask_for_rows(SEED_MAX, Request::Seed(id, request))
+            .await
     }
 
     /// Sends a delivery with the content of its entries.

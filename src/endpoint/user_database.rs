@@ -68,8 +68,21 @@ pub type Description = (Option<ClusterId>, Vec<String>);
 /// when it is dropped.
 #[async_trait]
 pub trait Seed: Send {
-    /// Reads the next rows, with the name of their table. `None` at the end.
-    async fn next(&mut self) -> Result<Option<(String, Vec<Row>)>, StorageError>;
+    /// Starts at the first row of the table with this place in the description.
+    async fn begin(&mut self, place: usize) -> Result<(), StorageError>;
+
+    /// Reads the next rows of that table. There are none at its end.
+    async fn next(&mut self) -> Result<Vec<Row>, StorageError>;
+
+    /// Makes sure that no other program can keep [`Seed::finish`] from succeeding.
+    async fn seal(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Whether the connection to the database has ended.
+    async fn is_lost(&mut self) -> bool {
+        false
+    }
 
     /// Moves the tables out of the way, since the data cluster has them now.
     async fn finish(self: Box<Self>) -> Result<(), StorageError>;
@@ -117,8 +130,20 @@ impl UserDatabase for Config {
 
 #[async_trait]
 impl Seed for postgres::seed::Seed {
-    async fn next(&mut self) -> Result<Option<(String, Vec<Row>)>, StorageError> {
+    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
+        postgres::seed::Seed::begin(self, place).await
+    }
+
+    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
         postgres::seed::Seed::next(self).await
+    }
+
+    async fn seal(&mut self) -> Result<(), StorageError> {
+        postgres::seed::Seed::seal(self).await
+    }
+
+    async fn is_lost(&mut self) -> bool {
+        postgres::seed::Seed::is_lost(self).await
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
@@ -205,7 +230,11 @@ impl UserDatabase for SqliteFile {
 
 #[async_trait]
 impl Seed for user_file::Seed {
-    async fn next(&mut self) -> Result<Option<(String, Vec<Row>)>, StorageError> {
+    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
+        user_file::Seed::begin(self, place).await
+    }
+
+    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
         user_file::Seed::next(self).await
     }
 

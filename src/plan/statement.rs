@@ -178,7 +178,7 @@ pub struct Returning {
     pub query: Option<MemoryQuery>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SchemaStatement {
     pub changes: Vec<SchemaChange>,
     /// Conditions that must hold before the change is written to the log. They

@@ -34,7 +34,7 @@ async fn tables(
     // This route of the original has another status than the others.
     checked.map_err(|failure| Failure::new(StatusCode::BAD_REQUEST, failure.body))?;
     let schema = schema(&served).await?;
-    let tables = schema.tables.values();
+    let tables = schema.visible_tables();
     let described: Vec<Value> = tables
         .map(|table| json!({ &table.name: pyql::describe(&schema, table) }))
         .collect();
@@ -49,7 +49,7 @@ async fn status(
 ) -> Result<Response, Failure> {
     served.check_name(&database)?;
     let schema = schema(&served).await?;
-    let names: Vec<&String> = schema.tables.values().map(|table| &table.name).collect();
+    let names: Vec<&String> = schema.visible_tables().map(|table| &table.name).collect();
     let message = format!("database {database} is attached");
     Ok(ok(&json!({"messages": [message], "tables": names})))
 }

@@ -5,6 +5,7 @@
 //! code behind the session does not know whether a plan was created from SQL or
 //! from PYQL JSON.
 
+mod arrival;
 mod block;
 mod cancel;
 mod constraint;
@@ -14,7 +15,6 @@ mod definition;
 mod definitions;
 mod fetch;
 mod following;
-mod founding;
 pub mod joining;
 mod limit;
 mod listing;
@@ -124,6 +124,8 @@ pub struct Session {
     seen: Index,
     /// Lists the session in `pg_stat_activity` until it is dropped.
     present: Option<Present>,
+    /// Whether it runs a join, and so may use the tables that are still hidden.
+    sees_arrivals: bool,
 }
 
 /// A statement that was prepared by the SQL statement PREPARE.
@@ -204,6 +206,7 @@ impl Session {
             limits,
             seen: Index(0),
             present: None,
+            sees_arrivals: false,
         }
     }
 

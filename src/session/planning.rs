@@ -51,7 +51,11 @@ impl Session {
     /// Runs work on the text of a statement, before its execution, within the
     /// session's limits. It has the time of `statement_timeout` for itself,
     /// unless the statement already runs.
-    fn within_limits<T: Send>(&self, sql: &str, work: impl Fn() -> Result<T> + Sync) -> Result<T> {
+    pub(super) fn within_limits<T: Send>(
+        &self,
+        sql: &str,
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
         let limit = self.parsed.statement_timeout;
         let limit = limit.filter(|_| !self.limits.has_deadline());
         if let Some(limit) = limit {
@@ -66,7 +70,7 @@ impl Session {
     }
 
     /// Returns the plan and whether it may be used again later.
-    fn new_plan(
+    pub(super) fn new_plan(
         &self,
         sql: &str,
         types: &[Option<Type>],
@@ -82,8 +86,10 @@ impl Session {
                     access.clone()?;
                 }
                 let context = self.context(schema);
+                let hides = !schema.arrivals.is_empty() && !self.sees_arrivals;
+                let visible = hides.then(|| Arc::new(schema.without_arrivals()));
                 let binding = Binding {
-                    schema,
+                    schema: visible.as_ref().unwrap_or(schema),
                     system: &context.system,
                     context: &context,
                 };

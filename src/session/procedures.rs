@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::joining::{Joining, join};
+use super::joining::{Joining, join, remove};
 use super::ownership::not_owner;
 use super::reply::{Reply, done};
 use crate::catalog::{Cluster, SYSTEM_CLUSTER};
@@ -47,7 +47,7 @@ impl Session {
             }
             (Procedure::Remove, [Value::Uuid(endpoint)]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);
-                self.dispatch.remove_endpoint(&cluster, endpoint).await?;
+                remove(&self.dispatch, &self.user, &cluster, endpoint).await?;
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
                 self.dispatch.set_embedded(&cluster, *embedded).await?;

@@ -51,7 +51,7 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
 /// The tables of the data cluster.
 pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
     let owner = view.owner();
-    let tables = view.schema.tables.values();
+    let tables = view.schema.visible_tables();
     tables.map(move |table| Shown {
         table,
         kind: 'r',
@@ -64,7 +64,7 @@ pub(crate) fn sequences(schema: &Schema) -> impl Iterator<Item = &Sequence> {
     let sequences = schema.sequences.values();
     sequences
         .map(|sequence| &**sequence)
-        .filter(|sequence| !sequence.hidden)
+        .filter(|sequence| !sequence.hidden && !schema.is_arriving(sequence.id.0))
 }
 
 /// An index as the catalogs show it; the index of the primary key too.

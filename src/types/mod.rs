@@ -7,6 +7,7 @@ pub mod claim;
 pub mod compare;
 pub mod datetime;
 pub mod difference;
+pub mod digest;
 pub mod encode;
 pub mod fetch;
 pub mod float;

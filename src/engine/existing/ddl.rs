@@ -15,8 +15,6 @@ use crate::types::name::{public, quote};
 /// The maximum length of a name in PostgreSQL.
 const MAX_NAME_BYTES: usize = 63;
 
-const SET_POSITION: &str = "SELECT pg_catalog.setval";
-
 /// When a statement runs if rows are copied, too.
 #[derive(Clone, Copy, PartialEq)]
 enum When {
@@ -150,16 +148,12 @@ impl Existing {
 
     fn steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
-        let mut add = |object: String, sql: String| {
-            let when = match () {
-                () if sql.starts_with(SET_POSITION) => When::AtEnd,
-                // Some comments are about foreign keys.
-                () if sql.starts_with("COMMENT") || sql.contains(" FOREIGN KEY ") => {
-                    When::AfterRows
-                }
-                () => When::BeforeRows,
-            };
-            steps.push(Step { object, sql, when });
+        let mut add = |object, sql| {
+            steps.push(Step {
+                object,
+                sql,
+                when: When::BeforeRows,
+            })
         };
         for sequence in &self.sequences {
             let options = options(sequence);
@@ -183,6 +177,13 @@ impl Existing {
                 add(object, index.definition.clone());
             }
         }
+        let mut add = |object, sql| {
+            steps.push(Step {
+                object,
+                sql,
+                when: When::AfterRows,
+            })
+        };
         // The keys to which foreign keys refer exist by now.
         self.add_constraints(true, &mut add);
         for Comment {
@@ -194,10 +195,17 @@ impl Existing {
             let sql = format!("COMMENT ON {object} IS {}", quote_literal(text));
             add(format!("comment of table {table}"), sql);
         }
+        let mut add = |object, sql| {
+            steps.push(Step {
+                object,
+                sql,
+                when: When::AtEnd,
+            })
+        };
         for sequence in self.all_sequences() {
             let name = public(&sequence.name).replace('\'', "''");
             let (last, called) = (sequence.last, sequence.called);
-            let sql = format!("{SET_POSITION}('{name}', {last}, {called})");
+            let sql = format!("SELECT pg_catalog.setval('{name}', {last}, {called})");
             add(format!("sequence {}", sequence.name), sql);
         }
         steps

@@ -175,7 +175,8 @@ impl Step<'_> {
             SchemaChange::RenameTable { table, name } => {
                 make_room(self.session, name).await?;
                 self.alter(*table, &format!("RENAME TO {}", quote(name)))
-                    .await
+                    .await?;
+                self.session.run(&privileges::restore(name)).await
             }
             SchemaChange::RenameColumn {
                 table,
@@ -227,6 +228,7 @@ impl Step<'_> {
             | SchemaChange::CreateSequence(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::change::drop_entries;
+use super::change::{drop_entries, drop_table};
 use super::edits;
 use super::privileges;
 use super::schema::{create_index, names};
@@ -36,6 +36,14 @@ pub(super) async fn release(
     session.exclude_snapshots().await?;
     // This locks all tables, so that no later step fails for that reason.
     session.run(edits::DROP).await?;
+    for table in schema
+        .tables
+        .values()
+        .filter(|it| schema.is_arriving(it.id.0))
+    {
+        drop_table(session, table).await?;
+    }
+    let schema = &Arc::new(schema.without_arrivals());
     for table in schema.tables.values() {
         drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {

@@ -6,8 +6,6 @@
 //! Programs that still use the database directly get errors in between; none of
 //! their writes is lost.
 
-use std::collections::VecDeque;
-
 use tokio_postgres::Config;
 
 use super::existing::read_snapshot;
@@ -31,10 +29,9 @@ pub struct Seed {
     session: Session,
     /// All tables.
     names: Vec<String>,
-    /// The tables that were not read completely, in order.
-    left: VecDeque<Table>,
-    /// Whether a cursor is open for the first of them.
-    reading: bool,
+    tables: Vec<Table>,
+    /// The place of the table for which a cursor is open.
+    reading: usize,
     /// The number of rows that are read at a time.
     limit: usize,
 }
@@ -48,10 +45,11 @@ impl Seed {
         names: &[String],
     ) -> Result<(Seed, Existing), StorageError> {
         let mut session = Session::connect(config, runtime).await?;
-        // A snapshot is taken by the first query, which must follow the locks.
+        // A snapshot is taken by the first query, which must follow the locks. Each scan
+        // begins with the first row, so that a copy can resume.
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '{LOCK_MAX}'; \
-             SET LOCAL enable_seqscan = on"
+             SET LOCAL enable_seqscan = on; SET LOCAL synchronize_seqscans = off"
         );
         session.run(&begin).await?;
         let locked = match names.is_empty() {
@@ -67,41 +65,44 @@ impl Seed {
         let seed = Seed {
             session,
             names: locked,
-            left: found.tables.clone().into(),
-            reading: false,
+            tables: found.tables.clone(),
+            reading: 0,
             limit: FIRST_ROWS,
         };
         Ok((seed, found))
     }
 
-    /// Reads the next rows, with the name of their table. `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<(String, Vec<Row>)>, StorageError> {
-        loop {
-            let Some(table) = self.left.front() else {
-                // If a reader kept them from being moved, they could be written to again.
-                lock(&mut self.session, &self.names, "ACCESS EXCLUSIVE").await?;
-                return Ok(None);
-            };
-            if !self.reading {
-                let columns = joined(table.columns.iter().map(|it| quote(&it.name)));
-                let from = public(&table.name);
-                let declare = format!("DECLARE seed CURSOR FOR SELECT {columns} FROM {from}");
-                self.session.run(&declare).await?;
-                self.reading = true;
-                self.limit = FIRST_ROWS;
-            }
-            let fetch = format!("FETCH {} FROM seed", self.limit);
-            let found = self.session.fetch(&fetch, Vec::new()).await?;
-            if !found.is_empty() {
-                let rows = found.iter().map(|row| received(row, table));
-                let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
-                self.limit = fitting(self.limit, &rows);
-                return Ok(Some((table.name.clone(), rows)));
-            }
-            self.session.run("CLOSE seed").await?;
-            self.reading = false;
-            self.left.pop_front();
-        }
+    /// Starts at the first row of the table with this place in the description.
+    pub async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
+        let table = table_at(&self.tables, place)?;
+        let columns = joined(table.columns.iter().map(|it| quote(&it.name)));
+        let from = public(&table.name);
+        (self.reading, self.limit) = (place, FIRST_ROWS);
+        let declare = format!("CLOSE ALL; DECLARE seed CURSOR FOR SELECT {columns} FROM {from}");
+        self.session.run(&declare).await
+    }
+
+    /// Reads the next rows of that table. There are none at its end.
+    pub async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
+        let table = table_at(&self.tables, self.reading)?;
+        let fetch = format!("FETCH {} FROM seed", self.limit);
+        let found = self.session.fetch(&fetch, Vec::new()).await?;
+        let rows = found.iter().map(|row| received(row, table));
+        let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
+        self.limit = fitting(self.limit, &rows);
+        Ok(rows)
+    }
+
+    /// Locks out readers, too. If one kept the tables from being moved, they could be
+    /// written to again.
+    pub async fn seal(&mut self) -> Result<(), StorageError> {
+        self.session.run("CLOSE ALL").await?;
+        lock(&mut self.session, &self.names, "ACCESS EXCLUSIVE").await
+    }
+
+    /// Whether the connection has ended, and the locks with it.
+    pub async fn is_lost(&mut self) -> bool {
+        self.session.ping().await.is_err()
     }
 
     /// Moves the tables out of the way and ends the transaction.
@@ -113,6 +114,12 @@ impl Seed {
         }
         self.session.run("COMMIT").await
     }
+}
+
+fn table_at(tables: &[Table], place: usize) -> Result<&Table, StorageError> {
+    tables
+        .get(place)
+        .ok_or_else(|| StorageError::failed("no such table is open"))
 }
 
 async fn lock(session: &mut Session, tables: &[String], mode: &str) -> Result<(), StorageError> {

@@ -50,7 +50,8 @@ pub fn check_storable(schema: &Schema) -> Result<()> {
     let mut tables = HashSet::new();
     for table in schema.tables.values() {
         let lower = table.name.to_ascii_lowercase();
-        if lower.starts_with("sqlite_") || lower.starts_with("_pyql_") {
+        let is_reserved = lower.starts_with("sqlite_") || lower.starts_with("_pyql_");
+        if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
         if !tables.insert(lower) {

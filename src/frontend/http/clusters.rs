@@ -74,7 +74,7 @@ async fn tables(
         }
         NamedCluster::Data(cluster) => {
             let schema = &cluster.schema;
-            for table in schema.tables.values() {
+            for table in schema.visible_tables() {
                 if table.namespace == Namespace::Public {
                     described.insert(table.name.clone(), pyql::describe(schema, table));
                 }

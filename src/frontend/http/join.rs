@@ -45,7 +45,7 @@ async fn remove(
         return Err(missing());
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let removed = http.dispatch.remove_endpoint(&cluster, uuid).await;
+    let removed = joining::remove(&http.dispatch, &caller.user, &cluster, uuid).await;
     removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),
@@ -173,7 +173,7 @@ async fn join(
     let joined = joining::join(&http.dispatch, &caller.user, &cluster, joining);
     if let Err(error) = joined.await {
         let current = http.dispatch.catalog().cluster(cluster.id).cloned();
-        // Nothing is lost: the tables were copied in a transaction that failed.
+        // If the join can be resumed, the data cluster has hidden tables.
         if is_new && current.is_some_and(|it| it.schema.tables.is_empty()) {
             let _ = http.dispatch.drop_cluster(cluster.id).await;
         }

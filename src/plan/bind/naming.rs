@@ -59,6 +59,7 @@ impl Names {
             | SchemaChange::SetDefault { .. }
             | SchemaChange::SetNotNull { .. }
             | SchemaChange::SetIdentity { .. }
+            | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => {}
             _ => return false,
         }

@@ -70,13 +70,16 @@ impl Translation {
 /// Finds a table of the data cluster. Fails with SQLSTATE 42P01 if there is
 /// none.
 pub fn table<'a>(schema: &'a Schema, name: &str) -> Result<&'a Arc<Table>> {
-    schema.table_named(Namespace::Public, name).ok_or_else(|| {
-        Error::new(
-            SqlState::UNDEFINED_TABLE,
-            format!("table {name} was not found"),
-        )
-        .table(name)
-    })
+    let found = schema.table_named(Namespace::Public, name);
+    found
+        .filter(|it| !schema.is_arriving(it.id.0))
+        .ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_TABLE,
+                format!("table {name} was not found"),
+            )
+            .table(name)
+        })
 }
 
 /// Translates `{"select": …, "where": …, "join": …}`. Rows are ordered by the

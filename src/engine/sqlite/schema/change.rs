@@ -8,15 +8,16 @@
 
 use std::sync::Arc;
 
+use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRITABLE_SCHEMA};
 use rusqlite::params_from_iter;
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
 use super::{
-    all_names, create_index, create_side_table, create_table, has_side_table, index_name, names,
-    side_table_name, storage_type,
+    all_names, create_index, create_side_table, create_table, foreign_key, has_side_table,
+    index_name, names, side_table_name, storage_type,
 };
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Column, ForeignKey, Index, PrimaryKey, Schema, Table};
 use crate::engine::sqlite::apply::{Conversion, Database, fill_side_table};
 use crate::engine::sqlite::{StorageError, quote, stored_row, values};
 use crate::types::Value;
@@ -97,8 +98,8 @@ impl Step<'_> {
             SchemaChange::DropColumn { table, .. }
             | SchemaChange::SetNotNull { table, .. }
             | SchemaChange::AddPrimaryKey { table, .. }
-            | SchemaChange::AddForeignKey { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => self.rebuild(*table),
+            SchemaChange::AddForeignKey { table, key } => self.add_foreign_key(*table, key),
             SchemaChange::DropConstraint { table, constraint } => {
                 let keys = &self.table_before(*table)?.foreign_keys;
                 if keys.iter().any(|key| key.id == *constraint) {
@@ -121,6 +122,7 @@ impl Step<'_> {
             | SchemaChange::CreateSequence(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }
@@ -150,6 +152,39 @@ impl Step<'_> {
             "ALTER TABLE {} ADD COLUMN {definition}",
             quote(&table.name)
         ))
+    }
+
+    /// Adds a foreign key to the stored definition of a table, which takes no longer for
+    /// many rows than for few. Source: SQLite's documentation of ALTER TABLE, "Making Other
+    /// Kinds Of Table Schema Changes".
+    fn add_foreign_key(&self, id: TableId, key: &ForeignKey) -> Result<(), StorageError> {
+        let (table, connection) = (self.table_after(id)?, self.database.connection());
+        let own = "type = 'table' AND name = ?1";
+        let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
+        let mut sql: String = connection.query_row(&select, [&table.name], |row| row.get(0))?;
+        let end = sql
+            .rfind(')')
+            .ok_or_else(|| StorageError::failed("a table without columns"))?;
+        sql.insert_str(end, &foreign_key(table, key, self.after));
+        let version: i64 = connection.query_row("PRAGMA schema_version", [], |row| row.get(0))?;
+        let was_defensive = connection.db_config(SQLITE_DBCONFIG_DEFENSIVE)?;
+        let was_writable = connection.db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA)?;
+        let edit = || {
+            connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
+            connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
+            let update = format!("UPDATE sqlite_schema SET sql = ?2 WHERE {own}");
+            self.database.execute(&update, [&table.name, &sql])?;
+            // With another version, all connections read the definitions again, and this one
+            // once more after a rollback.
+            self.sql(&format!(
+                "PRAGMA schema_version = {}; PRAGMA writable_schema = RESET",
+                version + 1
+            ))
+        };
+        let edited = edit();
+        connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, was_writable)?;
+        connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, was_defensive)?;
+        edited
     }
 
     /// Changes the type of a column by evaluating the expression for each row.

@@ -32,7 +32,7 @@ impl Writer {
             connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
             let schema = position::load_schema(connection)?;
             let ordinary = ordinary_schema(connection, &schema)?;
-            for table in schema.tables.values() {
+            for table in schema.visible_tables() {
                 convert(connection, table, &ordinary)?;
             }
             for name in names(connection, &["table"])? {

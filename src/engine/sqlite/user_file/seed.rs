@@ -30,14 +30,21 @@ const LOCK_MAX: Duration = Duration::from_secs(10);
 
 /// An open transaction that reads tables, on a thread of its own.
 pub struct Seed {
-    /// The rows with the name of their table; `None` after the last ones.
-    pages: mpsc::Receiver<Result<Option<Page>, StorageError>>,
-    /// Tells the thread to move the tables out of the way.
-    finish: oneshot::Sender<()>,
+    commands: mpsc::Sender<Command>,
+    /// The rows of the table that is being read.
+    pages: Option<mpsc::Receiver<Page>>,
     reading: Task<Result<(), StorageError>>,
 }
 
-type Page = (String, Vec<Row>);
+/// Rows of a table; there are none at its end.
+type Page = Result<Vec<Row>, StorageError>;
+
+enum Command {
+    /// Sends the rows of the table at this place, as long as they are received.
+    Read(usize, mpsc::Sender<Page>),
+    /// Moves the tables out of the way.
+    Finish,
+}
 
 impl Seed {
     /// Locks the file, and describes the tables with these names, or all if there
@@ -49,8 +56,7 @@ impl Seed {
     ) -> Result<(Seed, Existing), StorageError> {
         let (path, names) = (path.to_owned(), names.to_vec());
         let (describe, described) = oneshot::channel();
-        let (sender, pages) = mpsc::channel(1);
-        let (finish, finished) = oneshot::channel();
+        let (commands, mut received) = mpsc::channel(1);
         let read = move || {
             let (connection, found) = match lock(&path, &names) {
                 Ok(locked) => locked,
@@ -63,11 +69,17 @@ impl Seed {
             if describe.send(Ok(found)).is_err() {
                 return Ok(());
             }
-            let sent = send_rows(&connection, &tables, &sender);
-            let last = sent.map(|()| None);
-            // If nobody reads any more, the transaction is rolled back.
-            if sender.blocking_send(last).is_err() || finished.blocking_recv().is_err() {
-                return Ok(());
+            loop {
+                match received.blocking_recv() {
+                    Some(Command::Read(place, pages)) => {
+                        let table = tables.get(place).ok_or_else(closed);
+                        let sent = table.and_then(|table| send_rows(&connection, table, &pages));
+                        let _ = pages.blocking_send(sent.map(|()| Vec::new()));
+                    }
+                    Some(Command::Finish) => break,
+                    // The transaction is rolled back.
+                    None => return Ok(()),
+                }
             }
             // A replica makes room itself when it receives the tables.
             if load_cluster(&connection)?.is_some() {
@@ -83,25 +95,42 @@ impl Seed {
         let gone = |_| StorageError::failed("the tables cannot be read");
         let found = described.await.map_err(gone)??;
         let seed = Seed {
-            pages,
-            finish,
+            commands,
+            pages: None,
             reading,
         };
         Ok((seed, found))
     }
 
-    /// Reads the next rows, with the name of their table. `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Page>, StorageError> {
-        let page = self.pages.recv().await;
-        page.unwrap_or_else(|| Err(StorageError::failed("the tables are not open")))
+    /// Starts at the first row of the table with this place in the description.
+    pub async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
+        let (sender, pages) = mpsc::channel(1);
+        self.pages = Some(pages);
+        self.commands
+            .send(Command::Read(place, sender))
+            .await
+            .map_err(|_| closed())
+    }
+
+    /// Reads the next rows of that table. There are none at its end.
+    pub async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
+        let pages = self.pages.as_mut().ok_or_else(closed)?;
+        pages.recv().await.ok_or_else(closed)?
     }
 
     /// Moves the tables out of the way and ends the transaction.
     pub async fn finish(self) -> Result<(), StorageError> {
-        let ended = || StorageError::failed("the tables are not open");
-        self.finish.send(()).map_err(|()| ended())?;
-        self.reading.await.map_err(|_| ended())?
+        drop(self.pages);
+        self.commands
+            .send(Command::Finish)
+            .await
+            .map_err(|_| closed())?;
+        self.reading.await.map_err(|_| closed())?
     }
+}
+
+fn closed() -> StorageError {
+    StorageError::failed("the table is not open")
 }
 
 fn lock(path: &Path, names: &[String]) -> Result<(Connection, Existing), StorageError> {
@@ -129,36 +158,27 @@ fn lock(path: &Path, names: &[String]) -> Result<(Connection, Existing), Storage
 /// Sends all rows. Stops if nobody receives them.
 fn send_rows(
     connection: &Connection,
-    tables: &[Table],
-    sender: &mpsc::Sender<Result<Option<Page>, StorageError>>,
+    table: &Table,
+    pages: &mpsc::Sender<Page>,
 ) -> Result<(), StorageError> {
-    for table in tables {
-        let columns: Vec<String> = table.columns.iter().map(|it| quote(&it.name)).collect();
-        let (columns, from) = (columns.join(", "), quote(&table.name));
-        let mut statement = connection.prepare(&format!("SELECT {columns} FROM {from}"))?;
-        let mut rows = statement.query([])?;
+    let columns: Vec<String> = table.columns.iter().map(|it| quote(&it.name)).collect();
+    let (columns, from) = (columns.join(", "), quote(&table.name));
+    let mut statement = connection.prepare(&format!("SELECT {columns} FROM {from}"))?;
+    let mut rows = statement.query([])?;
+    loop {
         let (mut page, mut bytes) = (Vec::new(), 0);
-        while let Some(row) = rows.next()? {
+        while page.len() < PAGE_ROWS
+            && bytes < PAGE_BYTES
+            && let Some(row) = rows.next()?
+        {
             let row = received(row, table)?;
             bytes += row_bytes(&row);
             page.push(row);
-            if page.len() >= PAGE_ROWS || bytes >= PAGE_BYTES {
-                let full = (table.name.clone(), std::mem::take(&mut page));
-                if sender.blocking_send(Ok(Some(full))).is_err() {
-                    return Ok(());
-                }
-                bytes = 0;
-            }
         }
-        if !page.is_empty()
-            && sender
-                .blocking_send(Ok(Some((table.name.clone(), page))))
-                .is_err()
-        {
+        if page.is_empty() || pages.blocking_send(Ok(page)).is_err() {
             return Ok(());
         }
     }
-    Ok(())
 }
 
 /// Reads a row. Fails if SQLite has stored a value that is not of its column's

@@ -273,18 +273,21 @@ async fn tables_are_brought() {
     other.busy_timeout(std::time::Duration::ZERO).unwrap();
     let insert = "INSERT INTO notes VALUES (2, 1)";
     assert!(other.execute(insert, []).is_err(), "the file is locked");
-    let (table, rows) = seed.next().await.unwrap().unwrap();
-    assert_eq!(
-        (table.as_str(), rows),
-        ("Customers", vec![vec![Value::Int(1), Value::text("own")]])
-    );
-    assert_eq!(seed.next().await.unwrap().unwrap().0, "notes");
-    assert!(seed.next().await.unwrap().is_none());
+    for _ in 0..2 {
+        seed.begin(0).await.unwrap();
+        assert_eq!(
+            seed.next().await.unwrap(),
+            [[Value::Int(1), Value::text("own")]]
+        );
+    }
+    assert!(seed.next().await.unwrap().is_empty());
+    seed.begin(1).await.unwrap();
     seed.finish().await.unwrap();
     assert_eq!(file.read("SELECT name FROM _pyql_kept_Customers"), "own");
     let (mut seed, _) = Seed::open(&file.path, &["odd".to_owned()], &runtime)
         .await
         .unwrap();
+    seed.begin(0).await.unwrap();
     let refused = seed.next().await.unwrap_err().to_string();
     assert!(refused.contains("column n of table odd"), "{refused}");
     drop(seed);

@@ -125,8 +125,7 @@ pub(super) fn table_rows(catalog: &Catalog) -> Vec<Row> {
 fn user_tables(cluster: &Cluster) -> impl Iterator<Item = &Arc<Table>> {
     cluster
         .schema
-        .tables
-        .values()
+        .visible_tables()
         .filter(|table| table.namespace == Namespace::Public)
 }
 

@@ -1,0 +1,138 @@
+//! The node and the program are killed while a database brings tables to a data cluster
+//! that is in use.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use super::called::Served;
+use super::proxy::Proxy;
+use super::{LOOK_EVERY, Place, answer, check, run};
+
+/// Table `a` has some 300 kB.
+const TABLES: &str = "
+CREATE SEQUENCE tickets; SELECT setval('tickets', 7);
+CREATE TABLE a (id serial PRIMARY KEY, v text DEFAULT ' FOREIGN KEY ');
+CREATE TABLE b (a int REFERENCES a, n int DEFAULT nextval('tickets') UNIQUE);
+INSERT INTO a (v) SELECT repeat('x', CASE WHEN i < 61 THEN 5000 END) FROM generate_series(1, 200) AS i;
+INSERT INTO b VALUES (1), (2)";
+
+const RELATIONS: &str =
+    "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1";
+
+const INTERRUPTED: &str = "SELECT endpoint FROM pyql.replicas WHERE phase = 'join interrupted'";
+
+/// The requests at which the processes are killed: within the first table, and after the
+/// tables have got their names.
+const EARLY: (u32, &str) = (2, "Read");
+const LATE: (u32, &str) = (0, "Close");
+
+const EDIT: &str = "UPDATE a SET v = 'edited' WHERE id = 3";
+
+/// A data cluster, when its join ends, and what happens in its database before the next.
+const CASES: [(&str, (u32, &str), &str); 6] = [
+    ("resumed", EARLY, ""),
+    ("edited", EARLY, EDIT),
+    ("altered", EARLY, "ALTER TABLE a ADD COLUMN w int DEFAULT 5"),
+    ("named", LATE, ""),
+    ("diverged", LATE, EDIT),
+    ("abandoned", EARLY, ""),
+];
+
+pub(crate) async fn joins_resume() -> Vec<String> {
+    let (mut place, mut programs, mut wrong) = (Place::start().await, Vec::new(), Vec::new());
+    for (name, stall, _) in CASES {
+        place.create(name, TABLES).await;
+        run(
+            &place.client("pyql").await,
+            &format!("CREATE DATABASE {name}"),
+        )
+        .await;
+        let (client, (served, proxy)) = (place.client(name).await, serve(&place, name).await);
+        run(&client, "CREATE TABLE own (x int)").await;
+        *proxy.stall.lock() = Some(stall);
+        let call = served.call("");
+        let call = tokio::spawn(async move { run(&client, &call).await });
+        while proxy.stall.lock().is_some() {
+            assert!(!call.is_finished(), "{name}: the join waits");
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        programs.push((served, call));
+    }
+    programs.iter().for_each(|(_, call)| call.abort());
+    place.node.kill();
+    drop(programs);
+    place.node.restart();
+    for (name, stall, change) in CASES {
+        if stall == EARLY {
+            check(&place.client(name).await, &[(RELATIONS, "own")], &mut wrong).await;
+        }
+        run(&place.database(name).await, change).await;
+        let found = match name {
+            "abandoned" => abandon(&place, name).await,
+            _ => resume(&place, name).await,
+        };
+        wrong.extend(found.iter().map(|it| format!("{name}: {it}")));
+    }
+    wrong
+}
+
+async fn serve(place: &Place, name: &str) -> (Served, Arc<Proxy>) {
+    let database = format!("postgres://test@127.0.0.1:{}/{name}", place.port());
+    let mut served = Served::start(place, &database, name).await;
+    let address: SocketAddr = served.address.parse().expect("it is an address");
+    let proxy = Proxy::to(address.port()).await;
+    served.address = format!("127.0.0.1:{}", proxy.port);
+    (served, proxy)
+}
+
+async fn resume(place: &Place, name: &str) -> Vec<String> {
+    let (client, mut wrong) = (place.client(name).await, Vec::new());
+    let all = "SELECT * FROM a ORDER BY id";
+    let mut expected = answer(&place.database(name).await, all).await;
+    let (served, proxy) = serve(place, name).await;
+    let replace = name == "diverged";
+    if replace {
+        check(&client, &[(&served.call(""), "42P07")], &mut wrong).await;
+        expected = answer(&client, all).await;
+    }
+    run(&client, &served.call(&format!(", replace => {replace}"))).await;
+    let bytes = proxy.answered_bytes.load(SeqCst);
+    if (bytes > 200_000) != matches!(name, "edited" | "altered") {
+        wrong.push(format!("{bytes} bytes were sent"));
+    }
+    let checks = [
+        (all, expected.as_str()),
+        (RELATIONS, "a a_id_seq a_pkey b b_n_key own tickets"),
+        (INTERRUPTED, ""),
+        ("INSERT INTO a DEFAULT VALUES RETURNING id", "201"),
+        ("INSERT INTO b VALUES (201) RETURNING n", "10"),
+        ("INSERT INTO b VALUES (999, 0)", "23503"),
+    ];
+    check(&client, &checks, &mut wrong).await;
+    wrong.extend(place.differences(name, &["a", "b"]).await);
+    wrong
+}
+
+/// Another database shows which tables the replicas have.
+async fn abandon(place: &Place, name: &str) -> Vec<String> {
+    let (client, other) = (place.client(name).await, place.create("other", "").await);
+    let _program = place.join_as("other", name, &[]).await.expect("it joins");
+    super::becomes(
+        &client,
+        "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'",
+        "2",
+    )
+    .await;
+    let tables = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1 LIMIT 1";
+    let (hidden, mut wrong) = (answer(&other, tables).await, Vec::new());
+    let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
+    let checks = [
+        (&*format!("DELETE FROM {hidden}"), "42P01"),
+        (&remove, ""),
+        (INTERRUPTED, ""),
+    ];
+    check(&client, &checks, &mut wrong).await;
+    check(&other, &[(tables, "own")], &mut wrong).await;
+    wrong
+}

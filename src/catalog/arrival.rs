@@ -1,0 +1,132 @@
+//! The schema changes with which the tables of a database enter a data cluster.
+//!
+//! Tables, indexes and sequences are created under hidden names, so that they take no name
+//! from clients or from the database's old tables while they are filled. Defaults keep the
+//! final names of their sequences, since none is evaluated before then.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+use super::change::SchemaChange;
+use super::schema::{Arrival, PrimaryKey, Schema, Sequence, Table};
+use crate::types::id::{ObjectId, TableId};
+
+/// Names of tables, indexes and sequences.
+pub type Names = BTreeMap<ObjectId, String>;
+
+/// The name of a relation while it arrives.
+pub fn hidden_name(oid: u32) -> String {
+    format!("_pyql_arriving_{oid}")
+}
+
+impl Schema {
+    /// The relations that were created since an earlier version.
+    pub fn created_since(&self, earlier: &Schema) -> Names {
+        let sequences = self.sequences.values().map(|it| (it.id, it.name.clone()));
+        let mut names: Names = sequences.collect();
+        for table in self.tables.values() {
+            names.insert(ObjectId(table.id.0), table.name.clone());
+            names.extend(indexes(table).map(|(id, name)| (id, name.clone())));
+        }
+        names.split_off(&ObjectId(earlier.next_object))
+    }
+
+    /// The changes that create, under hidden names, what `defined` has in addition.
+    pub fn create_hidden(
+        &self,
+        defined: &Schema,
+        database: Uuid,
+        definition: u64,
+    ) -> Vec<SchemaChange> {
+        let relations: BTreeSet<ObjectId> = defined.created_since(self).into_keys().collect();
+        let mut changes = Vec::new();
+        for sequence in relations.iter().filter_map(|id| defined.sequences.get(id)) {
+            let name = hidden_name(sequence.id.0);
+            changes.push(SchemaChange::CreateSequence(Sequence {
+                name,
+                ..Sequence::clone(sequence)
+            }));
+        }
+        for table in relations
+            .iter()
+            .filter_map(|id| defined.table(TableId(id.0)))
+        {
+            let mut table = Table::clone(table);
+            table.name = hidden_name(table.id.0);
+            if let PrimaryKey::Declared { id, name, .. } = &mut table.key {
+                *name = hidden_name(id.0);
+            }
+            for index in &mut table.indexes {
+                index.name = hidden_name(index.id.0);
+            }
+            changes.push(SchemaChange::CreateTable(table));
+        }
+        let state = Some(Arrival::Hidden {
+            definition,
+            relations,
+        });
+        changes.push(SchemaChange::Arrival { database, state });
+        changes
+    }
+
+    /// The changes that give hidden relations their names. Tables come first, because the
+    /// old tables that they displace take their indexes with them.
+    pub fn reveal(&self, names: &Names) -> Vec<SchemaChange> {
+        let (mut tables, mut others) = (Vec::new(), Vec::new());
+        for (id, name) in names {
+            let name = name.clone();
+            if let Some(sequence) = self.sequences.get(id) {
+                others.push(SchemaChange::AlterSequence(Sequence {
+                    name,
+                    ..Sequence::clone(sequence)
+                }));
+            } else if let Some(found) = self.table(TableId(id.0)) {
+                let table = found.id;
+                tables.push(SchemaChange::RenameTable { table, name });
+                others.extend(indexes(found).filter_map(|(index, _)| {
+                    let name = names.get(&index)?.clone();
+                    Some(SchemaChange::RenameIndex { table, index, name })
+                }));
+            }
+        }
+        tables.extend(others);
+        tables
+    }
+
+    /// The changes that end the join of a database and drop what is still hidden.
+    pub fn end_arrival(&self, database: Uuid) -> Vec<SchemaChange> {
+        let mut changes = Vec::new();
+        if let Some(Arrival::Hidden { relations, .. }) = self.arrivals.get(&database) {
+            let tables = relations.iter().filter_map(|id| self.table(TableId(id.0)));
+            changes.extend(tables.map(|table| SchemaChange::DropTable(table.id)));
+            let sequences = relations.iter().filter_map(|id| self.sequences.get(id));
+            let left =
+                sequences.filter(|it| it.owner.is_none_or(|(table, _)| !self.is_arriving(table.0)));
+            changes.extend(left.map(|sequence| SchemaChange::DropSequence(sequence.id)));
+        }
+        changes.push(SchemaChange::Arrival {
+            database,
+            state: None,
+        });
+        changes
+    }
+
+    /// The schema as clients see it.
+    pub fn without_arrivals(&self) -> Schema {
+        let mut visible = self.clone();
+        visible.tables.retain(|id, _| !self.is_arriving(id.0));
+        visible.sequences.retain(|id, _| !self.is_arriving(id.0));
+        visible.arrivals.clear();
+        visible
+    }
+}
+
+/// The indexes of a table, with that of its declared key.
+fn indexes(table: &Table) -> impl Iterator<Item = (ObjectId, &String)> {
+    let key = match &table.key {
+        PrimaryKey::Declared { id, name, .. } => Some((*id, name)),
+        _ => None,
+    };
+    table.indexes.iter().map(|it| (it.id, &it.name)).chain(key)
+}

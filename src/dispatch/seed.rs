@@ -1,0 +1,153 @@
+//! Reads the tables that a database brings to a data cluster.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::catalog::Program;
+use crate::catalog::schema::Schema;
+use crate::endpoint::Fault;
+use crate::endpoint::message::{Answer, SeedId, SeedPage, SeedRequest, SeedTables};
+use crate::endpoint::remote::Remote;
+use crate::error::{Error, Result, SqlState};
+use crate::runtime::{Instant, Runtime};
+use crate::system::ReplicaView;
+use crate::types::digest::Digest;
+use crate::types::id::ClusterId;
+
+/// The interval at which the program is told to keep the tables locked.
+const HOLD_EVERY: Duration = Duration::from_secs(5);
+
+/// One attempt of a database to bring tables; see [`SeedRequest`] for the steps. They fail
+/// with 57P03 if another attempt may succeed, and otherwise with 08006.
+pub struct Seed {
+    pub(super) cluster: ClusterId,
+    pub database: uuid::Uuid,
+    pub program: Program,
+    id: SeedId,
+    remote: Remote,
+    runtime: Runtime,
+    began: Instant,
+    /// The number of rows that were received.
+    rows: AtomicU64,
+}
+
+impl Seed {
+    pub(super) fn new(
+        remote: Remote,
+        program: Program,
+        (cluster, database): (ClusterId, uuid::Uuid),
+        runtime: &Runtime,
+    ) -> Seed {
+        Seed {
+            cluster,
+            database,
+            program,
+            id: SeedId(runtime.random_u64()),
+            remote,
+            runtime: runtime.clone(),
+            began: runtime.now(),
+            rows: AtomicU64::new(0),
+        }
+    }
+
+    pub async fn open(&self, names: Vec<String>, known: Arc<Schema>) -> Result<SeedTables> {
+        match self.ask(SeedRequest::Open(names, known)).await? {
+            Answer::SeedOpened(tables) => Ok(tables),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Reads the table at a place up to the first page with rows after the skipped ones, or
+    /// up to its end.
+    pub async fn first_page(&self, place: usize, skip: u64) -> Result<SeedPage> {
+        self.ask(SeedRequest::Begin { place, skip }).await?;
+        loop {
+            let page = self.next_page().await?;
+            if page.is_last || !page.rows.is_empty() {
+                return Ok(page);
+            }
+        }
+    }
+
+    pub async fn next_page(&self) -> Result<SeedPage> {
+        let Answer::SeedPage(page) = self.ask(SeedRequest::Read).await? else {
+            return Err(unexpected());
+        };
+        self.rows
+            .fetch_add(page.rows.len() as u64, Ordering::Relaxed);
+        Ok(page)
+    }
+
+    /// Hashes all rows of the table at a place.
+    pub async fn digest(&self, place: usize) -> Result<Digest> {
+        Ok(self.first_page(place, u64::MAX).await?.read)
+    }
+
+    /// Keeps the tables locked as long as it is polled.
+    pub async fn hold(&self) -> Infallible {
+        loop {
+            self.runtime.sleep(HOLD_EVERY).await;
+            // If they were unlocked, the next step fails.
+            let _ = self.ask(SeedRequest::Hold).await;
+        }
+    }
+
+    pub async fn seal(&self) -> Result<()> {
+        self.ask(SeedRequest::Seal).await.map(drop)
+    }
+
+    pub async fn close(&self, taken: bool) -> Result<()> {
+        self.ask(SeedRequest::Close { taken }).await.map(drop)
+    }
+
+    async fn ask(&self, request: SeedRequest) -> Result<Answer> {
+        self.remote
+            .seed(self.id, request)
+            .await
+            .map_err(|fault| match fault {
+                Fault::Unreachable(_) => {
+                    Error::unavailable(cannot_join(&self.program, &fault).message())
+                }
+                fault => cannot_join(&self.program, &fault),
+            })
+    }
+
+    /// Its row among the replicas of the data cluster with this name.
+    pub(super) fn view(&self, cluster: &str) -> ReplicaView {
+        let rows = self.rows.load(Ordering::Relaxed);
+        let seconds = self.runtime.now().since(self.began).as_secs_f64();
+        ReplicaView {
+            engine: self.program.engine.name(),
+            phase: Some("bringing tables"),
+            rows_done: Some(rows),
+            rows_per_second: (seconds > 0.0).then(|| rows as f64 / seconds),
+            address: self.program.address.clone(),
+            ..interrupted(cluster, self.database)
+        }
+    }
+}
+
+/// The row of a database that has begun to bring tables and has not come back yet.
+pub(super) fn interrupted(cluster: &str, endpoint: uuid::Uuid) -> ReplicaView {
+    ReplicaView {
+        cluster: cluster.to_owned(),
+        endpoint,
+        state: "new",
+        phase: Some("join interrupted"),
+        ..ReplicaView::default()
+    }
+}
+
+pub(super) fn cannot_join(program: &Program, fault: &Fault) -> Error {
+    let message = format!("endpoint {} cannot join: {fault}", program.address);
+    Error::new(SqlState::CONNECTION_FAILURE, message)
+}
+
+fn unexpected() -> Error {
+    Error::new(
+        SqlState::PROTOCOL_VIOLATION,
+        "the endpoint answers another request",
+    )
+}

@@ -1,0 +1,214 @@
+//! Takes over the tables of a database that joins the data cluster.
+//!
+//! They are created under hidden names and filled between the writes of clients. When
+//! their hashes agree with the database's, one entry gives them their names and foreign
+//! keys. The schema records how far they have come, so a later attempt resumes, also on
+//! another leader.
+//!
+//! The statements come from the program beside the database, which may have nothing more
+//! than a join token. So they are only obeyed if they define new objects.
+
+mod rows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{REPLANS_MAX, Session};
+use crate::catalog::arrival::{Names, hidden_name};
+use crate::catalog::change::SchemaChange;
+use crate::catalog::schema::{Arrival, Schema};
+use crate::dispatch::seed::Seed;
+use crate::endpoint::message::SeedTables;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::plan::Plan;
+use crate::plan::statement::{SchemaStatement, Statement};
+use crate::types::digest::Digest;
+
+impl Session {
+    /// Creates the tables and copies their rows. Fails with 0A000 if the data cluster cannot
+    /// have some of them. After a failure, [`Session::end_arrival`] removes what is left.
+    pub(super) async fn take_over(&mut self, tables: &SeedTables, seed: &Seed) -> Result<()> {
+        if !tables.refusals.is_empty() {
+            let message = "the tables have what a data cluster cannot have";
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+            return Err(error.detail(tables.refusals.join("\n")));
+        }
+        self.create_hidden(tables, seed.database).await?;
+        let names = self.final_names(&self.schema()?, tables, seed.database)?;
+        let completed = self.complete(tables, seed, &names).await;
+        completed.map_err(|error| with_final_names(error, &names))
+    }
+
+    /// Ends the join of a database, and drops the tables that are still hidden.
+    pub(super) async fn end_arrival(&mut self, database: uuid::Uuid) -> Result<()> {
+        if !self.schema()?.arrivals.contains_key(&database) {
+            return Ok(());
+        }
+        self.change_schema(|_, schema| Ok(statement(schema.end_arrival(database))))
+            .await
+    }
+
+    /// Creates the hidden tables, unless an earlier attempt has defined them alike.
+    async fn create_hidden(&mut self, tables: &SeedTables, database: uuid::Uuid) -> Result<()> {
+        let wanted = xxh3_64(tables.before.join("\0").as_bytes());
+        if let Some(Arrival::Hidden { definition, .. }) = self.schema()?.arrivals.get(&database)
+            && *definition == wanted
+        {
+            return Ok(());
+        }
+        self.end_arrival(database).await?;
+        self.change_schema(|session, schema| {
+            let (defined, _) =
+                session.define(schema, &tables.before, |oid| oid >= schema.next_object)?;
+            Ok(statement(schema.create_hidden(&defined, database, wanted)))
+        })
+        .await
+    }
+
+    /// The names that the hidden relations get. Fails with 42P07 if a client has taken one.
+    fn final_names(
+        &self,
+        schema: &Arc<Schema>,
+        tables: &SeedTables,
+        database: uuid::Uuid,
+    ) -> Result<Names> {
+        let Some(Arrival::Hidden { relations, .. }) = schema.arrivals.get(&database) else {
+            return Err(Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                "the endpoint was removed",
+            ));
+        };
+        // The same statements create their relations in the same order.
+        let (defined, _) = self.define(schema, &tables.before, |oid| oid >= schema.next_object)?;
+        Ok(relations
+            .iter()
+            .copied()
+            .zip(defined.created_since(schema).into_values())
+            .collect())
+    }
+
+    /// Fills the hidden tables and gives them their names.
+    async fn complete(&mut self, tables: &SeedTables, seed: &Seed, names: &Names) -> Result<()> {
+        let hidden = |name: &String| match names.iter().find(|(_, it)| *it == name) {
+            Some((id, _)) => Ok(format!("public.{}", hidden_name(id.0))),
+            None => Err(not_allowed(&format!("write to {name}"))),
+        };
+        let mut digests = BTreeMap::new();
+        for (place, name) in tables.names.iter().enumerate() {
+            digests.insert(name.clone(), self.fill(&hidden(name)?, seed, place).await?);
+        }
+        self.run_text("BEGIN").await?;
+        for (sequence, last, called) in &tables.positions {
+            let sequence = hidden(sequence)?;
+            self.run_text(&format!(
+                "SELECT pg_catalog.setval('{sequence}', {last}, {called})"
+            ))
+            .await?;
+        }
+        self.run_text("COMMIT AND CHAIN").await?;
+        self.change_schema(|session, schema| {
+            session.reveal(schema, tables, seed.database, &digests)
+        })
+        .await?;
+        seed.seal().await?;
+        self.run_text("COMMIT").await.map(drop)
+    }
+
+    /// The statement that gives the hidden tables their names, foreign keys and comments.
+    fn reveal(
+        &self,
+        schema: &Arc<Schema>,
+        tables: &SeedTables,
+        database: uuid::Uuid,
+        digests: &BTreeMap<String, Digest>,
+    ) -> Result<SchemaStatement> {
+        let names = self.final_names(schema, tables, database)?;
+        let mut changes = schema.reveal(&names);
+        let state = Some(Arrival::Named(digests.clone()));
+        changes.push(SchemaChange::Arrival { database, state });
+        let named = Arc::new(schema.apply(&changes)?);
+        let is_own = |oid| schema.is_arriving(oid) && !named.is_arriving(oid);
+        let (_, rest) = self.define(&named, &tables.after, is_own)?;
+        changes.extend(rest.changes);
+        Ok(SchemaStatement { changes, ..rest })
+    }
+
+    /// Plans statements that may change only the relations whose oids satisfy `is_own`.
+    /// Returns the schema after them, and one statement with their changes and checks.
+    fn define(
+        &self,
+        schema: &Arc<Schema>,
+        statements: &[String],
+        is_own: impl Fn(u32) -> bool,
+    ) -> Result<(Arc<Schema>, SchemaStatement)> {
+        let is_allowed = |change: &SchemaChange| match change {
+            SchemaChange::AlterSequence(sequence) => is_own(sequence.id.0),
+            SchemaChange::DropSequence(id) => is_own(id.0),
+            change => change.table().is_none_or(|id| is_own(id.0)),
+        };
+        let (mut schema, mut all) = (schema.clone(), SchemaStatement::default());
+        for sql in statements {
+            let (plan, _) =
+                self.within_limits(sql, || self.new_plan(sql, &[], &schema, &Ok(())))?;
+            match &plan.statement {
+                Statement::Schema(one)
+                    if one.fill.is_none() && one.changes.iter().all(is_allowed) =>
+                {
+                    schema = Arc::new(schema.apply(&one.changes)?);
+                    all.changes.extend_from_slice(&one.changes);
+                    all.checks.extend_from_slice(&one.checks);
+                }
+                _ => return Err(not_allowed(&format!("run: {sql}"))),
+            }
+        }
+        Ok((schema, all))
+    }
+
+    /// Runs the statement that `make` returns for the current schema.
+    async fn change_schema(
+        &mut self,
+        make: impl Fn(&Session, &Arc<Schema>) -> Result<SchemaStatement>,
+    ) -> Result<()> {
+        for _ in 0..REPLANS_MAX {
+            let schema = self.schema()?;
+            let plan = Arc::new(Plan {
+                statement: Statement::Schema(make(self, &schema)?),
+                schema_version: schema.version,
+                ..Plan::empty()
+            });
+            match self.run_once(&plan, Arc::default()).await {
+                Err(Refused::Replan) => {}
+                ran => return ran.map(drop).map_err(Refused::into_error),
+            }
+        }
+        Err(Error::unavailable("the schema changes too fast"))
+    }
+}
+
+fn statement(changes: Vec<SchemaChange>) -> SchemaStatement {
+    SchemaStatement {
+        changes,
+        ..SchemaStatement::default()
+    }
+}
+
+fn not_allowed(what: &str) -> Error {
+    Error::new(
+        SqlState::INSUFFICIENT_PRIVILEGE,
+        format!("the database that joins may not {what}"),
+    )
+}
+
+/// Replaces the hidden names in an error by those that the user knows.
+fn with_final_names(error: Error, names: &Names) -> Error {
+    let replace = |text: &str| {
+        let longest_first = names.iter().rev();
+        longest_first.fold(text.to_owned(), |text, (id, name)| {
+            text.replace(&hidden_name(id.0), name)
+        })
+    };
+    error.map_texts(replace)
+}
