@@ -98,6 +98,27 @@ fn search_rows(
     (sql, parameters)
 }
 
+/// Like [`search_rows`] for one column, in a form for which the server has less to set up.
+/// The caller applies the limit.
+fn search_column(
+    table: &Table,
+    place: usize,
+    values: &[Row],
+    limit: u64,
+) -> (String, Vec<Parameter>) {
+    let column = &table.columns[place];
+    let (name, list) = (quote(&column.name), array_type(&column.ty));
+    let (columns, from) = (all_names(table), public(&table.name));
+    let sql = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
+    (
+        sql,
+        vec![
+            Parameter::integer(limit),
+            Parameter::column(values, 0, &column.ty),
+        ],
+    )
+}
+
 /// Looks up rows by lists of values in one round trip, outside of a transaction. Each
 /// search sees a state of its own, and reads its position, too.
 ///
@@ -119,14 +140,11 @@ pub(super) async fn look_up(
             }
             _ => return Err(StorageError::failed("no look-up in a known table")),
         };
-        let (mut rows, parameters) = search_rows(table, places, values, LOOK_UP_ROWS_MAX as u64);
-        if let [place] = places[..] {
-            // The server has less to set up for this form.
-            let column = &table.columns[place];
-            let (name, list) = (quote(&column.name), array_type(&column.ty));
-            let (columns, from) = (all_names(table), public(&table.name));
-            rows = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
-        }
+        let limit = LOOK_UP_ROWS_MAX as u64;
+        let (rows, parameters) = match places[..] {
+            [place] => search_column(table, place, values, limit),
+            _ => search_rows(table, places, values, limit),
+        };
         let sql = format!(
             "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
              WHERE p.id = 0 AND {} LIMIT $1::int8",
