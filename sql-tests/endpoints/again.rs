@@ -57,7 +57,8 @@ async fn replaces(place: &Place) -> Result<Vec<String>, String> {
     )
     .await;
     let database = place.create("clash", TABLES).await;
-    let user = "CREATE USER weak; GRANT ALL ON DATABASE clash TO weak; GRANT ALL ON t, u TO weak";
+    let user = "REVOKE CREATE ON SCHEMA public FROM public; CREATE USER weak;
+        GRANT ALL ON DATABASE clash TO weak; GRANT ALL ON t, u TO weak";
     let weak = format!("postgres://weak@127.0.0.1:{}/clash", place.port());
     let flags = ["--action=init", "--replace"];
     let create = "GRANT CREATE ON SCHEMA public TO weak";

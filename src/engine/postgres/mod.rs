@@ -64,6 +64,8 @@ impl From<tokio_postgres::Error> for StorageError {
         // changed the tables.
         match code.get(..2) {
             Some("0A" | "23" | "3F" | "42") => StorageError::Tampered(message),
+            // PostgreSQL 13 has no infinite numerics. It would refuse the write for ever.
+            _ if code == "22P03" => StorageError::Tampered(message),
             _ if code == "55P03" => StorageError::Locked {
                 message,
                 change: None,
