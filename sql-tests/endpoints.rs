@@ -13,6 +13,7 @@ mod journey;
 mod large;
 mod mixed;
 mod network;
+mod objects;
 mod proxy;
 mod resume;
 
@@ -38,6 +39,7 @@ pub(crate) use journey::the_original_journey;
 pub(crate) use large::large_tables_arrive;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
+pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
 
 /// The time limit for a program to join, and for replicas to be repaired.

@@ -135,6 +135,11 @@ async fn interrupted_joins_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_match_those_of_postgresql() {
+    report(&endpoints::objects_match().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_journey_of_the_original_readme() {
     endpoints::the_original_journey().await;
 }

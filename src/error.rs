@@ -229,6 +229,8 @@ pub struct Report {
     /// The position in the statement, in characters from 1.
     pub position: Option<u32>,
     pub table: Option<String>,
+    /// The schema of the table, unless it is `public`.
+    pub schema: Option<String>,
     pub column: Option<String>,
     pub constraint: Option<String>,
     /// What the server was doing, e.g. `COPY t, line 3, column a: "x"`.
@@ -246,6 +248,7 @@ impl Error {
             hint: None,
             position: None,
             table: None,
+            schema: None,
             column: None,
             constraint: None,
             context: None,
@@ -296,6 +299,11 @@ impl Error {
 
     pub fn table(mut self, name: impl Into<String>) -> Error {
         self.0.table = Some(name.into());
+        self
+    }
+
+    pub fn schema(mut self, name: &str) -> Error {
+        self.0.schema = (name != "public").then(|| name.to_owned());
         self
     }
 

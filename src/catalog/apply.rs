@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::change::SchemaChange;
-use super::schema::{Column, CommentTarget, Index, PrimaryKey, Schema, Sequence, Table};
+use super::schema::{Column, CommentTarget, Index, Namespace, PrimaryKey, Schema, Sequence, Table};
 use crate::error::{Error, Result};
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
@@ -102,8 +102,27 @@ impl Schema {
                 };
                 Ok(())
             }
-            of_column => self.column_step(of_column),
+            other => self.namespace_step(other),
         }
+    }
+
+    fn namespace_step(&mut self, change: &SchemaChange) -> Result<()> {
+        match change {
+            SchemaChange::CreateNamespace(Namespace::Public) => self.is_public_dropped = false,
+            SchemaChange::DropNamespace(Namespace::Public) => self.is_public_dropped = true,
+            SchemaChange::CreateNamespace(namespace) => {
+                self.use_object(ObjectId(namespace.oid()));
+                self.created_namespaces.insert(*namespace);
+            }
+            SchemaChange::DropNamespace(namespace) => {
+                self.created_namespaces.remove(namespace);
+            }
+            SchemaChange::SetNamespace { table, namespace } => {
+                self.table_mut(*table)?.namespace = *namespace
+            }
+            other => return self.column_step(other),
+        }
+        Ok(())
     }
 
     /// Removes the comments of objects that no longer exist.
@@ -115,7 +134,11 @@ impl Schema {
         let objects: HashSet<ObjectId> = tables.flat_map(|table| table.objects()).collect();
         let (tables, sequences) = (&self.tables, &self.sequences);
         self.comments.retain(|on, _| match on {
-            CommentTarget::Schema | CommentTarget::Database => true,
+            CommentTarget::Database => true,
+            CommentTarget::Schema => !self.is_public_dropped,
+            CommentTarget::Namespace(oid) => {
+                self.created_namespaces.iter().any(|it| it.oid() == *oid)
+            }
             CommentTarget::Column(table, column) => {
                 let table = tables.get(table);
                 table.is_some_and(|table| table.column(*column).is_some())
@@ -335,7 +358,7 @@ fn mismatch(what: &str, id: u32) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::schema::{Check, IndexColumn, IndexKey, Namespace};
+    use crate::catalog::schema::{Check, IndexColumn, IndexKey};
     use crate::types::{Type, Value};
 
     const TABLE: TableId = TableId(16384);
@@ -355,6 +378,7 @@ mod tests {
     /// `t(a int)` with a hidden key.
     fn create() -> Vec<SchemaChange> {
         let sequence = Sequence {
+            namespace: Default::default(),
             id: ObjectId(16385),
             name: "t__pyql_key_seq".to_owned(),
             ty: Type::Int8,

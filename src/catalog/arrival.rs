@@ -23,13 +23,9 @@ pub fn hidden_name(oid: u32) -> String {
 impl Schema {
     /// The relations that were created since an earlier version.
     pub fn created_since(&self, earlier: &Schema) -> Names {
-        let sequences = self.sequences.values().map(|it| (it.id, it.name.clone()));
-        let mut names: Names = sequences.collect();
-        for table in self.tables.values() {
-            names.insert(ObjectId(table.id.0), table.name.clone());
-            names.extend(indexes(table).map(|(id, name)| (id, name.clone())));
-        }
-        names.split_off(&ObjectId(earlier.next_object))
+        let new = self.relations().filter(|it| it.oid >= earlier.next_object);
+        new.map(|it| (ObjectId(it.oid), it.name.to_owned()))
+            .collect()
     }
 
     /// The changes that create, under hidden names, what `defined` has in addition.
@@ -84,7 +80,8 @@ impl Schema {
             } else if let Some(found) = self.table(TableId(id.0)) {
                 let table = found.id;
                 tables.push(SchemaChange::RenameTable { table, name });
-                others.extend(indexes(found).filter_map(|(index, _)| {
+                others.extend(found.relations().skip(1).filter_map(|index| {
+                    let index = ObjectId(index.oid);
                     let name = names.get(&index)?.clone();
                     Some(SchemaChange::RenameIndex { table, index, name })
                 }));
@@ -120,13 +117,4 @@ impl Schema {
         visible.arrivals.clear();
         visible
     }
-}
-
-/// The indexes of a table, with that of its declared key.
-fn indexes(table: &Table) -> impl Iterator<Item = (ObjectId, &String)> {
-    let key = match &table.key {
-        PrimaryKey::Declared { id, name, .. } => Some((*id, name)),
-        _ => None,
-    };
-    table.indexes.iter().map(|it| (it.id, &it.name)).chain(key)
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::schema::{
-    Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Sequence, Table,
+    Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
 };
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::write::Write;
@@ -25,6 +25,14 @@ pub struct SchemaStep {
 /// log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SchemaChange {
+    CreateNamespace(Namespace),
+    /// Drops a namespace that earlier steps have emptied.
+    DropNamespace(Namespace),
+    /// Moves a table with its indexes. Other steps move its sequences.
+    SetNamespace {
+        table: TableId,
+        namespace: Namespace,
+    },
     /// Creates a table with its constraints and indexes. The sequences that it
     /// owns are created by earlier steps.
     CreateTable(Table),
@@ -158,6 +166,7 @@ impl SchemaChange {
         match self {
             SchemaChange::CreateTable(table) => Some(table.id),
             SchemaChange::DropTable(table)
+            | SchemaChange::SetNamespace { table, .. }
             | SchemaChange::RenameTable { table, .. }
             | SchemaChange::RenameColumn { table, .. }
             | SchemaChange::AddColumn { table, .. }
@@ -178,6 +187,8 @@ impl SchemaChange {
             SchemaChange::CreateSequence(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::CreateNamespace(_)
+            | SchemaChange::DropNamespace(_)
             | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => None,
         }

@@ -8,6 +8,7 @@ mod apply;
 pub mod arrival;
 mod certificate;
 pub mod change;
+mod namespace;
 mod naming;
 pub mod schema;
 

@@ -3,11 +3,13 @@
 //! System relations are described by the same structures, so that the planner
 //! treats them like tables.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use super::namespace::Namespace;
 use crate::types::Type;
 use crate::types::digest::Digest;
 use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
@@ -21,6 +23,11 @@ pub struct Schema {
     pub version: SchemaVersion,
     /// The next id for a table, index, constraint or sequence.
     pub next_object: u32,
+    /// The namespaces that users have created, other than `public`.
+    #[serde(default)]
+    pub created_namespaces: BTreeSet<Namespace>,
+    #[serde(default)]
+    pub is_public_dropped: bool,
     pub tables: BTreeMap<TableId, Arc<Table>>,
     pub sequences: BTreeMap<ObjectId, Arc<Sequence>>,
     /// The texts of COMMENT ON.
@@ -55,18 +62,19 @@ pub enum CommentTarget {
     Constraint(ObjectId),
     /// The schema `public`.
     Schema,
+    /// Another schema, by its oid.
+    Namespace(u32),
     /// The data cluster itself.
     Database,
 }
 
-/// The schema of a relation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Namespace {
-    Public,
-    /// The system's own relations, such as `pyql.nodes`.
-    Pyql,
-    PgCatalog,
-    InformationSchema,
+impl CommentTarget {
+    pub fn of_namespace(namespace: Namespace) -> CommentTarget {
+        match namespace {
+            Namespace::Public => CommentTarget::Schema,
+            other => CommentTarget::Namespace(other.oid()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -210,6 +218,8 @@ pub struct Check {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sequence {
     pub id: ObjectId,
+    #[serde(default)]
+    pub namespace: Namespace,
     pub name: String,
     pub ty: Type,
     pub start: i64,
@@ -221,6 +231,21 @@ pub struct Sequence {
     pub owner: Option<(TableId, ColumnId)>,
     /// Whether it numbers a hidden key; clients do not see it.
     pub hidden: bool,
+}
+
+/// A table, index or sequence.
+#[derive(Clone, Copy)]
+pub struct Relation<'a> {
+    pub oid: u32,
+    pub namespace: &'a Namespace,
+    pub name: &'a str,
+}
+
+impl Sequence {
+    /// Its quoted name with that of its namespace.
+    pub fn qualified(&self) -> String {
+        self.namespace.qualify(&self.name)
+    }
 }
 
 impl Schema {
@@ -255,10 +280,36 @@ impl Schema {
         self.tables.values().filter(|it| !self.is_arriving(it.id.0))
     }
 
-    pub fn sequence_named(&self, name: &str) -> Option<&Arc<Sequence>> {
+    pub fn sequence_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Sequence>> {
         self.sequences
             .values()
-            .find(|sequence| sequence.name == name)
+            .find(|it| it.name == name && it.namespace == namespace)
+    }
+
+    /// All namespaces, those of the system included.
+    pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
+        let public = (!self.is_public_dropped).then_some(Namespace::Public);
+        let created = self.created_namespaces.iter().copied();
+        Namespace::SYSTEM.into_iter().chain(public).chain(created)
+    }
+
+    pub fn namespace_named(&self, name: &str) -> Option<Namespace> {
+        self.namespaces().find(|namespace| namespace.name() == name)
+    }
+
+    /// Everything that has a row in `pg_class`. These objects share their names.
+    pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
+        let of_tables = self.tables.values().flat_map(|table| table.relations());
+        of_tables.chain(self.sequences.values().map(|it| Relation {
+            oid: it.id.0,
+            namespace: &it.namespace,
+            name: &it.name,
+        }))
+    }
+
+    pub fn relation_named(&self, namespace: Namespace, name: &str) -> Option<Relation<'_>> {
+        self.relations()
+            .find(|it| it.name == name && *it.namespace == namespace)
     }
 
     /// The foreign keys that refer to `parent`, each with its table.
@@ -274,6 +325,34 @@ impl Schema {
 }
 
 impl Table {
+    /// Its quoted name with that of its namespace.
+    pub fn qualified(&self) -> String {
+        self.namespace.qualify(&self.name)
+    }
+
+    /// See [`Namespace::flatten`].
+    pub fn flat_name(&self) -> Cow<'_, str> {
+        self.namespace.flatten(&self.name)
+    }
+
+    /// The table itself, and then its indexes with that of its declared key.
+    pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
+        let key = match &self.key {
+            PrimaryKey::Declared { id, name, .. } => Some((id.0, name)),
+            _ => None,
+        };
+        let indexes = self.indexes.iter().map(|it| (it.id.0, &it.name));
+        let all = [(self.id.0, &self.name)]
+            .into_iter()
+            .chain(key)
+            .chain(indexes);
+        all.map(|(oid, name)| Relation {
+            oid,
+            namespace: &self.namespace,
+            name,
+        })
+    }
+
     pub fn column_named(&self, name: &str) -> Option<(usize, &Column)> {
         self.columns
             .iter()

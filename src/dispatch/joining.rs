@@ -7,7 +7,6 @@ use dashmap::Entry;
 
 use super::Dispatch;
 use super::seed::{Seed, cannot_join};
-use crate::catalog::schema::Namespace;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::Endpoint;
 use crate::endpoint::line::{Line, ProgramLine, is_address};
@@ -248,11 +247,9 @@ pub fn known_replica(cluster: &Cluster, database: uuid::Uuid) -> Option<&Replica
 /// Whether a data cluster has a table whose name is that of a table in a database of
 /// this engine.
 pub fn has_table(cluster: &Cluster, name: &str, engine: EngineKind) -> bool {
-    let tables = cluster.schema.tables.values();
-    let mut public = tables.filter(|table| table.namespace == Namespace::Public);
-    public.any(|table| match engine {
-        EngineKind::Sqlite => table.name.eq_ignore_ascii_case(name),
-        _ => table.name == name,
+    cluster.schema.tables.values().any(|table| match engine {
+        EngineKind::Sqlite => table.flat_name().eq_ignore_ascii_case(name),
+        _ => table.flat_name() == name,
     })
 }
 

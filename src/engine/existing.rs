@@ -10,7 +10,7 @@ mod ddl;
 
 use std::fmt;
 
-use crate::catalog::schema::{Action, Schema};
+use crate::catalog::schema::{Action, Namespace, Schema};
 use crate::types::Type;
 use crate::types::name::quote;
 pub use catalog::unknown_type;
@@ -188,7 +188,10 @@ impl Existing {
     pub fn leave_out_sequences_of(&mut self, known: &Schema) {
         self.sequences.retain(|sequence| {
             let is_used = self.tables.iter().any(|table| sequence.is_used_by(table));
-            is_used || known.sequence_named(&sequence.name).is_none()
+            is_used
+                || known
+                    .sequence_named(Namespace::Public, &sequence.name)
+                    .is_none()
         });
     }
 

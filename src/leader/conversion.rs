@@ -53,6 +53,7 @@ impl TableConversion {
     ) -> Result<Option<TableConversion>> {
         let table = match change {
             SchemaChange::RenameTable { table, .. }
+            | SchemaChange::SetNamespace { table, .. }
             | SchemaChange::RenameColumn { table, .. }
             | SchemaChange::AddColumn { table, .. }
             | SchemaChange::DropColumn { table, .. }

@@ -298,6 +298,7 @@ mod tests {
 
     fn sequence(min: i64, max: i64, increment: i64, cycle: bool) -> Sequence {
         Sequence {
+            namespace: Default::default(),
             id: ObjectId(1),
             name: "s".to_owned(),
             ty: Type::Int8,

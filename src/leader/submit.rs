@@ -78,6 +78,9 @@ fn error_of(failure: &Failure) -> Error {
     if let Some(table) = &failure.table {
         error = error.table(table.clone());
     }
+    if let Some(schema) = &failure.schema {
+        error = error.schema(schema);
+    }
     if let Some(column) = &failure.column {
         error = error.column(column.clone());
     }

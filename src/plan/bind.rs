@@ -25,6 +25,7 @@ mod insert;
 mod literal;
 mod lock;
 mod named;
+mod namespace;
 mod naming;
 mod operator;
 mod ordered_set;
@@ -56,7 +57,7 @@ use super::function::{Volatility, names, resolve};
 use super::parse::{self, Parsed};
 use super::query::{CommonTableId, From, OutputColumn, RelationId, copied_queries};
 use super::statement::Statement as Planned;
-use super::syntax::{Path, Place, Statement};
+use super::syntax::{Name, Path, Place, Statement};
 use super::{Plan, evaluate, visit};
 use crate::catalog::schema::{Namespace, Schema, Table};
 use crate::error::{Error, Result, SqlState};
@@ -321,31 +322,44 @@ impl<'a> Binder<'a> {
     /// Finds the table that a path names, or `None` if there is none. Without a
     /// schema in the path, the schemas of the search path are tried in order.
     fn find_table(&self, path: &Path) -> Result<Option<&'a Arc<Table>>> {
+        let found = self.locate(path)?;
+        Ok(found
+            .and_then(|(namespace, name)| self.definitions(namespace).table_named(namespace, name)))
+    }
+
+    /// Finds the namespace and name of the relation that a path names, whatever its kind.
+    fn locate<'p>(&self, path: &'p [Name]) -> Result<Option<(Namespace, &'p str)>> {
         let Some((name, qualifiers)) = path.split_last() else {
             return Ok(None);
         };
-        let namespaces = match qualifiers {
-            [] if self.stored => vec![Namespace::PgCatalog, Namespace::Public],
-            [] => names::searched(self.binding.context),
-            _ => self.namespace(qualifiers)?.into_iter().collect(),
+        let has_it = |it: &Namespace| {
+            self.definitions(*it)
+                .relation_named(*it, &name.text)
+                .is_some()
         };
-        let found = namespaces.iter().find_map(|namespace| {
-            let schema = match namespace {
-                Namespace::Public => self.binding.schema,
-                _ => self.binding.system,
-            };
-            schema.table_named(*namespace, &name.text)
-        });
-        Ok(found)
+        let found = self.searched(qualifiers)?.into_iter().find(has_it);
+        Ok(found.map(|namespace| (namespace, name.text.as_str())))
     }
 
-    /// Whether names without a schema are also looked up in schema `public`.
-    fn finds_public(&self) -> bool {
-        self.stored || names::is_visible(Namespace::Public, self.binding.context)
+    /// The namespaces in which a name with these qualifiers is looked up, in order.
+    fn searched(&self, qualifiers: &[Name]) -> Result<Vec<Namespace>> {
+        Ok(match qualifiers {
+            [] if self.stored => names::STORED_PATH.to_vec(),
+            [] => names::searched(self.binding.context),
+            _ => self.namespace(qualifiers)?.into_iter().collect(),
+        })
+    }
+
+    /// The schema that has the objects of a namespace.
+    fn definitions(&self, namespace: Namespace) -> &'a Arc<Schema> {
+        match namespace.is_system() {
+            true => self.binding.system,
+            false => self.binding.schema,
+        }
     }
 
     /// Finds the namespace that `schema` or `database.schema` names.
-    fn namespace(&self, qualifiers: &[super::syntax::Name]) -> Result<Option<Namespace>> {
+    fn namespace(&self, qualifiers: &[Name]) -> Result<Option<Namespace>> {
         if let [database, schema] = qualifiers
             && database.text != *self.binding.context.database
         {
@@ -364,13 +378,7 @@ impl<'a> Binder<'a> {
                 "improper qualified name (too many dotted names)",
             ));
         };
-        Ok(match schema.text.as_str() {
-            "public" => Some(Namespace::Public),
-            "pg_catalog" => Some(Namespace::PgCatalog),
-            "information_schema" => Some(Namespace::InformationSchema),
-            "pyql" => Some(Namespace::Pyql),
-            _ => None,
-        })
+        Ok(self.binding.schema.namespace_named(&schema.text))
     }
 
     /// Finds the table that a path names and records that the statement uses
@@ -394,7 +402,7 @@ impl<'a> Binder<'a> {
     }
 
     fn uses(&mut self, table: &Table) {
-        if table.namespace != Namespace::Public {
+        if table.namespace.is_system() {
             self.system = true;
         } else if !self.tables.contains(&table.id) {
             self.tables.push(table.id);
@@ -404,7 +412,7 @@ impl<'a> Binder<'a> {
     /// Finds a table that the statement writes. Fails for system relations.
     fn written_table(&mut self, path: &Path) -> Result<Arc<Table>> {
         let table = self.table(path)?;
-        if table.namespace != Namespace::Public {
+        if table.namespace.is_system() {
             return Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied for table {}", table.name),

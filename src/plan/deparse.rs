@@ -14,9 +14,10 @@ use super::expression::{
     Aggregate, Expression, ExpressionKind, Frame, FrameBound, FrameUnits, Window,
 };
 use super::function::FunctionRef;
+use super::function::names::stored_name;
 use super::parse::{self, literal};
 use super::query::{CommonTableId, Query, RelationId};
-use crate::catalog::schema::{Namespace, Schema, Table};
+use crate::catalog::schema::{Schema, Table};
 use crate::types::settings::{Io, Settings};
 use crate::types::{Type, Value, text};
 
@@ -585,25 +586,8 @@ impl<'a> Deparser<'a> {
     /// Finds the name of a table, sequence or index of the schema by its oid.
     fn relation_name(&self, oid: i64) -> Option<String> {
         let oid = u32::try_from(oid).ok()?;
-        let tables = self.schema.tables.values();
-        let table = tables
-            .clone()
-            .find(|table| table.id.0 == oid && table.namespace == Namespace::Public);
-        let sequence = || {
-            let mut sequences = self.schema.sequences.values();
-            sequences
-                .find(|sequence| sequence.id.0 == oid)
-                .map(|s| &s.name)
-        };
-        let index = || {
-            let mut indexes = tables.clone().flat_map(|table| &table.indexes);
-            indexes.find(|index| index.id.0 == oid).map(|i| &i.name)
-        };
-        let name = table
-            .map(|table| &table.name)
-            .or_else(sequence)
-            .or_else(index)?;
-        Some(identifier(name))
+        let relation = self.schema.relations().find(|it| it.oid == oid)?;
+        Some(stored_name(*relation.namespace, relation.name))
     }
 }
 

@@ -14,6 +14,7 @@ mod expression;
 mod from;
 mod keywords;
 mod lexer;
+mod namespace;
 mod parameterize;
 mod query;
 mod rights;

@@ -6,6 +6,7 @@
 //! tree.
 
 mod clause;
+mod namespace;
 mod write;
 
 use super::statement::{
@@ -14,6 +15,7 @@ use super::statement::{
 use super::statement::{CopyFormat, CopyHeader};
 use crate::catalog::schema::Action;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
+pub use namespace::NamespaceStatement;
 pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Update};
 
 pub use clause::{
@@ -346,6 +348,7 @@ pub struct Lock {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
+    Namespace(NamespaceStatement),
     Empty,
     Query(Box<Query>),
     Insert(Box<Insert>),
@@ -653,6 +656,7 @@ pub struct Drop {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropKind {
+    Schema,
     Table,
     Index,
     Sequence,

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::local::Local;
 use super::served::Served;
+use crate::catalog::schema::Namespace;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::applied;
 use crate::error::{Error, Result, SqlState};
@@ -34,7 +35,9 @@ async fn tables(
     // This route of the original has another status than the others.
     checked.map_err(|failure| Failure::new(StatusCode::BAD_REQUEST, failure.body))?;
     let schema = schema(&served).await?;
-    let tables = schema.visible_tables();
+    let tables = schema
+        .visible_tables()
+        .filter(|it| it.namespace == Namespace::Public);
     let described: Vec<Value> = tables
         .map(|table| json!({ &table.name: pyql::describe(&schema, table) }))
         .collect();
@@ -49,7 +52,11 @@ async fn status(
 ) -> Result<Response, Failure> {
     served.check_name(&database)?;
     let schema = schema(&served).await?;
-    let names: Vec<&String> = schema.visible_tables().map(|table| &table.name).collect();
+    let names: Vec<&String> = schema
+        .visible_tables()
+        .filter(|it| it.namespace == Namespace::Public)
+        .map(|table| &table.name)
+        .collect();
     let message = format!("database {database} is attached");
     Ok(ok(&json!({"messages": [message], "tables": names})))
 }

@@ -147,7 +147,8 @@ impl Session {
         let is_allowed = |change: &SchemaChange| match change {
             SchemaChange::AlterSequence(sequence) => is_own(sequence.id.0),
             SchemaChange::DropSequence(id) => is_own(id.0),
-            change => change.table().is_none_or(|id| is_own(id.0)),
+            SchemaChange::CreateSequence(_) | SchemaChange::Comment { .. } => true,
+            change => change.table().is_some_and(|id| is_own(id.0)),
         };
         let (mut schema, mut all) = (schema.clone(), SchemaStatement::default());
         for sql in statements {

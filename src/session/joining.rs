@@ -134,6 +134,7 @@ fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result
     let startup = [
         ("application_name".to_owned(), "join".to_owned()),
         ("statement_timeout".to_owned(), "0".to_owned()),
+        ("search_path".to_owned(), "public".to_owned()),
     ];
     let name = dispatch.catalog().name_for(cluster, user);
     let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;

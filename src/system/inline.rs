@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::relation::{self, Relation};
 use super::{CatalogView, System};
-use crate::catalog::schema::{Namespace, Table};
+use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Body, From, OutputColumn, Query, RelationId};
@@ -68,7 +68,7 @@ impl Inlining<'_> {
         else {
             return Ok(());
         };
-        if table.namespace == Namespace::Public {
+        if !table.namespace.is_system() {
             return Ok(());
         }
         let rows = self.rows(table)?;

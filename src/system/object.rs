@@ -4,7 +4,6 @@
 use crate::catalog::schema::{
     Column, ForeignKey, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence, Table,
 };
-use crate::plan::function::names;
 pub(crate) use crate::plan::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId};
@@ -26,11 +25,11 @@ impl Shown<'_> {
     }
 
     pub(crate) fn namespace(&self) -> u32 {
-        names::namespace_oid(self.table.namespace)
+        self.table.namespace.oid()
     }
 
     pub(crate) fn is_system(&self) -> bool {
-        self.table.namespace != Namespace::Public
+        self.table.namespace.is_system()
     }
 
     pub(crate) fn columns(&self) -> impl Iterator<Item = &Column> {
@@ -197,5 +196,14 @@ pub(crate) fn referenced_index<'a>(schema: &'a Schema, key: &ForeignKey) -> Opti
             ids
         });
         index.unique && index.predicate.is_none() && ids.as_ref() == Some(&wanted)
+    })
+}
+
+/// The schemas, each with the oid of its owner.
+pub(crate) fn namespaces(view: &CatalogView) -> impl Iterator<Item = (Namespace, u32)> {
+    view.schema.namespaces().map(|namespace| match namespace {
+        Namespace::Public => (namespace, DATABASE_OWNER_ROLE),
+        _ if namespace.is_system() => (namespace, SYSTEM_ROLE),
+        _ => (namespace, view.owner()),
     })
 }

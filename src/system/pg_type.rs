@@ -122,7 +122,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 pub(crate) fn types(_: &CatalogView) -> Rows {
-    let namespace = oid(names::namespace_oid(Namespace::PgCatalog));
+    let namespace = oid(Namespace::PgCatalog.oid());
     let row = |described: &Described| {
         let mut functions = described.functions.iter().map(|function| oid(*function));
         let mut row = vec![
@@ -231,7 +231,7 @@ pub(crate) fn operator_classes(_: &CatalogView) -> Rows {
             oid(*number),
             oid(BTREE),
             Value::text(*name),
-            oid(names::namespace_oid(Namespace::PgCatalog)),
+            oid(Namespace::PgCatalog.oid()),
             oid(SYSTEM_ROLE),
             oid(*family),
             oid(*input),
@@ -244,7 +244,7 @@ pub(crate) fn operator_classes(_: &CatalogView) -> Rows {
 
 pub(crate) fn operator_families(_: &CatalogView) -> Rows {
     let row = |(number, name): &(u32, &str)| {
-        let namespace = names::namespace_oid(Namespace::PgCatalog);
+        let namespace = Namespace::PgCatalog.oid();
         vec![
             oid(*number),
             oid(BTREE),

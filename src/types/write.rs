@@ -108,6 +108,7 @@ impl From<Error> for Failure {
             message: report.message.clone(),
             detail: report.detail.clone(),
             table: report.table.clone(),
+            schema: report.schema.clone(),
             column: report.column.clone(),
             constraint: report.constraint.clone(),
         }
@@ -133,6 +134,8 @@ pub struct Failure {
     pub table: Option<String>,
     pub column: Option<String>,
     pub constraint: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema: Option<String>,
 }
 
 impl Failure {

@@ -90,7 +90,11 @@ impl Evaluator<'_> {
                 table.name
             );
             let error = Error::new(SqlState::CHECK_VIOLATION, message);
-            return Err(error.table(&table.name).constraint(constraint).into());
+            return Err(error
+                .table(&table.name)
+                .schema(table.namespace.name())
+                .constraint(constraint)
+                .into());
         }
         Ok(())
     }
@@ -228,6 +232,7 @@ fn contains_nulls(column: &str, table: &Table) -> Error {
     );
     Error::new(SqlState::NOT_NULL_VIOLATION, message)
         .table(&table.name)
+        .schema(table.namespace.name())
         .column(column)
 }
 

@@ -12,8 +12,8 @@ use super::privileges;
 use super::room::{has_dependents, make_room};
 use super::rows::{Pages, insert};
 use super::schema::{
-    add_primary_key, create_index, create_side_table, create_table, definition, key_name, literal,
-    names, side_table,
+    add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
+    drop_namespace, key_name, literal, names, side_table,
 };
 use super::session::Session;
 use super::write::insert_entries;
@@ -23,11 +23,11 @@ use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{Conversion, SideEntries};
 use crate::engine::sqlite::schema::{has_side_table, key_columns};
 use crate::types::id::{ColumnId, ObjectId, TableId};
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 use crate::types::{Row, Value};
 
 /// The temporary name of a table whose rows are being converted.
-const REBUILT: &str = "public._pyql_rebuilt";
+const REBUILT: &str = "_pyql_rebuilt";
 
 /// Applies a list of changes in order, and returns the new schema.
 pub(super) async fn apply(
@@ -61,9 +61,9 @@ async fn create(
     schema: &Arc<Schema>,
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
-    make_room(session, &table.name).await?;
+    make_room(session, table.namespace, &table.name).await?;
     session
-        .run(&create_table(table, &public(&table.name)))
+        .run(&create_table(table, &table.qualified()))
         .await?;
     finish(session, schema, table).await
 }
@@ -76,7 +76,7 @@ pub(super) async fn finish(
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
     if let Some(sql) = add_primary_key(table) {
-        make_room(session, &key_name(table)).await?;
+        make_room(session, table.namespace, &key_name(table)).await?;
         session.run(&sql).await?;
     }
     for index in &table.indexes {
@@ -84,7 +84,7 @@ pub(super) async fn finish(
     }
     let (trigger, privileges) = (
         edits::create_trigger(table),
-        privileges::restore(&table.name),
+        privileges::restore(table.namespace, &table.name),
     );
     session.run(&format!("{trigger}; {privileges}")).await
 }
@@ -96,7 +96,7 @@ async fn add_index(
     index: &Index,
 ) -> Result<(), StorageError> {
     if let Some(sql) = create_index(table, index) {
-        make_room(session, &index.name).await?;
+        make_room(session, table.namespace, &index.name).await?;
         session.run(&sql).await?;
     }
     create_entries(session, schema, table, index).await
@@ -136,11 +136,11 @@ async fn create_entries(
 /// way with them.
 pub(super) async fn drop_table(session: &mut Session, table: &Table) -> Result<(), StorageError> {
     drop_entries(session, table).await?;
-    if has_dependents(session, &table.name).await? {
-        return make_room(session, &table.name).await;
+    if has_dependents(session, table.namespace, &table.name).await? {
+        return make_room(session, table.namespace, &table.name).await;
     }
     session
-        .run(&format!("DROP TABLE IF EXISTS {}", public(&table.name)))
+        .run(&format!("DROP TABLE IF EXISTS {}", table.qualified()))
         .await
 }
 
@@ -172,12 +172,14 @@ impl Step<'_> {
                 let table = self.table_before(*id)?;
                 drop_table(self.session, &table).await
             }
-            SchemaChange::RenameTable { table, name } => {
-                make_room(self.session, name).await?;
-                self.alter(*table, &format!("RENAME TO {}", quote(name)))
-                    .await?;
-                self.session.run(&privileges::restore(name)).await
+            SchemaChange::CreateNamespace(namespace) => {
+                self.session.run(&create_namespace(*namespace)).await
             }
+            SchemaChange::DropNamespace(namespace) => {
+                self.session.run(&drop_namespace(*namespace)).await
+            }
+            SchemaChange::SetNamespace { table, .. } => self.move_table(*table).await,
+            SchemaChange::RenameTable { table, name } => self.rename_table(*table, name).await,
             SchemaChange::RenameColumn {
                 table,
                 column,
@@ -233,6 +235,26 @@ impl Step<'_> {
         }
     }
 
+    async fn rename_table(&mut self, id: TableId, name: &str) -> Result<(), StorageError> {
+        let namespace = self.table_after(id)?.namespace;
+        make_room(self.session, namespace, name).await?;
+        self.alter(id, &format!("RENAME TO {}", quote(name)))
+            .await?;
+        self.session
+            .run(&privileges::restore(namespace, name))
+            .await
+    }
+
+    async fn move_table(&mut self, id: TableId) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        let names: Vec<&str> = table.relations().map(|it| it.name).collect();
+        for name in names {
+            make_room(self.session, table.namespace, name).await?;
+        }
+        self.alter(id, &format!("SET SCHEMA {}", quote(table.namespace.name())))
+            .await
+    }
+
     /// Adds a column with the same constant in all rows. The rows are not
     /// rewritten.
     async fn add_column(
@@ -274,7 +296,8 @@ impl Step<'_> {
         for column in &mut filled.columns {
             column.not_null &= self.is_filled(id, column.id);
         }
-        self.session.run(&create_table(&filled, REBUILT)).await?;
+        let rebuilt = new.namespace.qualify(REBUILT);
+        self.session.run(&create_table(&filled, &rebuilt)).await?;
         let mut pages = Pages::new(&old);
         loop {
             let mut rows = pages.next(self.session).await?;
@@ -284,13 +307,13 @@ impl Step<'_> {
             for row in &mut rows {
                 row[place] = conversion.of(row).map_err(failed)?;
             }
-            insert(self.session, &new, REBUILT, &rows).await?;
+            insert(self.session, &new, &rebuilt, &rows).await?;
         }
-        privileges::save(self.session, &old.name).await?;
+        privileges::save(self.session, old.namespace, &old.name).await?;
         drop_table(self.session, &old).await?;
         let name = quote(&new.name);
         self.session
-            .run(&format!("ALTER TABLE {REBUILT} RENAME TO {name}"))
+            .run(&format!("ALTER TABLE {rebuilt} RENAME TO {name}"))
             .await?;
         finish(self.session, self.after, &new).await
     }
@@ -339,7 +362,7 @@ impl Step<'_> {
         };
         let column = new.column(*column);
         let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
-        let (name, table) = (quote(&column.name), public(&old.name));
+        let (name, table) = (quote(&column.name), old.qualified());
         let old_key = key_columns(&old);
         let key = names(&old, &old_key);
         let parts = old_key.iter().filter_map(|id| old.column(*id));
@@ -368,7 +391,7 @@ impl Step<'_> {
     /// entries contain the keys of the rows.
     async fn take_key(&mut self, old: &Table, new: &Arc<Table>) -> Result<(), StorageError> {
         if let Some(sql) = add_primary_key(new) {
-            make_room(self.session, &key_name(new)).await?;
+            make_room(self.session, new.namespace, &key_name(new)).await?;
             self.session.run(&sql).await?;
         }
         drop_entries(self.session, old).await?;
@@ -387,7 +410,10 @@ impl Step<'_> {
             dropped.push(format!("DROP TABLE {}", side_table(id)));
         }
         if create_index(&table, index).is_some() {
-            dropped.push(format!("DROP INDEX {}", public(&index.name)));
+            dropped.push(format!(
+                "DROP INDEX {}",
+                table.namespace.qualify(&index.name)
+            ));
         }
         self.session.run(&dropped.join("; ")).await
     }
@@ -408,15 +434,15 @@ impl Step<'_> {
             (_, Some(index)) => &index.name,
             _ => return Ok(()),
         };
-        let (old, new) = (public(old), quote(name));
-        make_room(self.session, name).await?;
+        let (old, new) = (table.namespace.qualify(old), quote(name));
+        make_room(self.session, table.namespace, name).await?;
         self.session
             .run(&format!("ALTER INDEX {old} RENAME TO {new}"))
             .await
     }
 
     async fn alter(&mut self, table: TableId, change: &str) -> Result<(), StorageError> {
-        let name = public(&self.table_before(table)?.name);
+        let name = self.table_before(table)?.qualified();
         self.session
             .run(&format!("ALTER TABLE {name} {change}"))
             .await

@@ -19,7 +19,7 @@ use super::position;
 use super::privileges;
 use super::room::make_room;
 use super::rows::{key_of, select};
-use super::schema::create_table;
+use super::schema::{create_namespace, create_table, drop_namespace};
 use super::session::Session;
 use super::snapshot::Snapshot;
 use super::values::{Parameter, receive_row};
@@ -29,7 +29,6 @@ use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::transfer::{Builder, READ_BYTES, Source};
 use crate::runtime::Runtime;
 use crate::types::id::Index;
-use crate::types::name::public;
 use crate::types::{Row, row_bytes};
 
 /// The number of pages that wait for the thread that writes the file.
@@ -72,7 +71,7 @@ impl Snapshot {
     ) -> Result<(), StorageError> {
         let (mut rows, mut of_rows) = (0, 0);
         for table in self.schema.tables.values() {
-            of_rows += count(&mut self.session, &public(&table.name)).await?;
+            of_rows += count(&mut self.session, &table.qualified()).await?;
         }
         for table in self.schema.tables.values() {
             let (sql, parameters) = select(table, None, i64::MAX as u64);
@@ -140,13 +139,20 @@ async fn replace(
     for table in source.schema.tables.values() {
         // If the stored schema was lost, the old tables count as those of other programs.
         if old.is_none_or(|old| old.table(table.id).is_some_and(|it| it.name == table.name)) {
-            privileges::save(session, &table.name).await?;
+            privileges::save(session, table.namespace, &table.name).await?;
         }
         drop_entries(session, table).await?;
     }
     for table in old.iter().flat_map(|old| old.tables.values()) {
         drop_table(session, table).await?;
     }
+    let namespaces = &source.schema.created_namespaces;
+    let gone = old
+        .iter()
+        .flat_map(|old| old.created_namespaces.difference(namespaces));
+    let mut statements: Vec<String> = gone.copied().map(drop_namespace).collect();
+    statements.extend(namespaces.iter().copied().map(create_namespace));
+    session.run(&statements.join("; ")).await?;
     copy_tables(session, source, tell).await?;
     session.run(edits::FORGET).await?;
     position::store_schema(session, &source.schema).await?;
@@ -162,8 +168,8 @@ async fn copy_tables(
     let schema = Arc::clone(&source.schema);
     let mut copied = 0;
     for table in schema.tables.values() {
-        let name = public(&table.name);
-        make_room(session, &table.name).await?;
+        let name = table.qualified();
+        make_room(session, table.namespace, &table.name).await?;
         session.run(&create_table(table, &name)).await?;
         let mut bulk = Bulk::begin(session, table, &name, true).await?;
         let mut after = None;

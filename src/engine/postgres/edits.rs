@@ -11,7 +11,6 @@ use super::values::Parameter;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::types::id::Index;
-use crate::types::name::public;
 
 /// The key is random, so that editors never wait for each other. Without one, marks could
 /// not be deleted in a database that publishes all tables.
@@ -20,7 +19,7 @@ CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL, id uuid PRIMARY KEY D
 CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF TG_TABLE_SCHEMA IN ('public', 'pyql') AND NOT EXISTS (SELECT FROM pyql.edits) THEN
+    IF TG_TABLE_SCHEMA <> 'pyql_kept' AND NOT EXISTS (SELECT FROM pyql.edits) THEN
         INSERT INTO pyql.edits VALUES (TG_TABLE_NAME);
     END IF;
     RETURN NULL;
@@ -58,7 +57,7 @@ pub(super) fn create_trigger(table: &Table) -> String {
         "CREATE TRIGGER _pyql_edit AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON {} \
          WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
          EXECUTE FUNCTION pyql.note_edit()",
-        public(&table.name)
+        table.qualified()
     )
 }
 

@@ -13,7 +13,7 @@ use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{Partial, Search};
 use crate::types::fetch::{Condition, Found, Wanted, Which};
 use crate::types::id::Index;
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 use crate::types::{Row, Type, Value};
 
 /// A search with this many rows is too large for [`look_up`].
@@ -108,7 +108,7 @@ fn search_column(
 ) -> (String, Vec<Parameter>) {
     let column = &table.columns[place];
     let (name, list) = (quote(&column.name), array_type(&column.ty));
-    let (columns, from) = (all_names(table), public(&table.name));
+    let (columns, from) = (all_names(table), table.qualified());
     let sql = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
     (
         sql,
@@ -212,7 +212,7 @@ impl RowsWhere {
         let declare = format!(
             "DECLARE {cursor} NO SCROLL CURSOR FOR SELECT {} FROM {} WHERE {}",
             all_names(table),
-            public(&table.name),
+            table.qualified(),
             terms.join(" AND ")
         );
         session.fetch(&declare, parameters).await?;
@@ -261,7 +261,7 @@ fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
     let column = |place: &usize| &table.columns[*place];
     let (from, selected, names, types, nulls): (_, _, Vec<String>, Vec<Type>, _) = match search {
         Search::Rows { places, nulls, .. } => (
-            public(&table.name),
+            table.qualified(),
             all_names(table),
             places.iter().map(|it| quote(&column(it).name)).collect(),
             places.iter().map(|it| column(it).ty.clone()).collect(),

@@ -1,6 +1,6 @@
 //! PostgreSQL 13 or later as the database of a replica.
 //!
-//! The tables are in the schema `public`, with native types, and can be read
+//! The tables are in schemas of the same names, with native types, and can be read
 //! by other programs. pyql's own data are in the schema `pyql`.
 //!
 //! No rule of the server decides an outcome. The rows that entries may touch

@@ -3,6 +3,7 @@
 
 use super::session::Session;
 use super::values::Parameter;
+use crate::catalog::schema::Namespace;
 use crate::engine::sqlite::StorageError;
 use crate::plan::function::string::quote_literal;
 
@@ -20,10 +21,10 @@ CREATE TABLE IF NOT EXISTS pyql.privileges (
 
 const SAVE: &str = "
 WITH saved AS (
-    SELECT c.oid, c.relname::text AS name, c.relowner, c.relacl FROM pg_class AS t
+    SELECT c.oid, CASE $2::text WHEN 'public' THEN '' ELSE $2::text || '.' END || c.relname AS name, c.relowner, c.relacl FROM pg_class AS t
     JOIN pg_class AS c ON c.relkind IN ('r', 'S') AND c.oid = ANY (t.oid || ARRAY(SELECT objid FROM pg_depend
         WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = t.oid))
-    WHERE t.relnamespace = 'public'::regnamespace AND t.relname = $1::text
+    WHERE t.relnamespace = to_regnamespace(quote_ident($2::text)) AND t.relname = $1::text
 ), earlier AS (DELETE FROM pyql.privileges WHERE name IN (SELECT name FROM saved))
 INSERT INTO pyql.privileges (name, privilege, column_name, role, grantable)
 SELECT name, 'OWNER', NULL::text, pg_get_userbyid(relowner)::text, false FROM saved
@@ -38,9 +39,9 @@ const RESTORE: &str = "
 BEGIN
     FOR p IN DELETE FROM pyql.privileges WHERE name = wanted AND privilege ~ '^[A-Z]+$' RETURNING * LOOP
         BEGIN
-            EXECUTE CASE p.privilege WHEN 'OWNER' THEN format('ALTER TABLE public.%I OWNER TO %I', wanted, p.role)
-                ELSE format('GRANT %s %s ON public.%I TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
-                    wanted, p.role, CASE WHEN p.grantable THEN 'WITH GRANT OPTION' END) END;
+            EXECUTE CASE p.privilege WHEN 'OWNER' THEN format('ALTER TABLE %s OWNER TO %I', qualified, p.role)
+                ELSE format('GRANT %s %s ON %s TO %I %s', p.privilege, '(' || quote_ident(p.column_name) || ')',
+                    qualified, p.role, CASE WHEN p.grantable THEN 'WITH GRANT OPTION' END) END;
         EXCEPTION WHEN syntax_error_or_access_rule_violation OR feature_not_supported THEN
             RAISE WARNING 'privileges on %: %', wanted, SQLERRM;
         END;
@@ -48,18 +49,29 @@ BEGIN
 END";
 
 /// Stores the privileges on a table and its sequences.
-pub(super) async fn save(session: &mut Session, table: &str) -> Result<(), StorageError> {
+pub(super) async fn save(
+    session: &mut Session,
+    namespace: Namespace,
+    table: &str,
+) -> Result<(), StorageError> {
     session
-        .queue(SAVE, vec![Parameter::bytes(table.into())])
+        .queue(
+            SAVE,
+            vec![
+                Parameter::bytes(table.into()),
+                Parameter::bytes(namespace.name().into()),
+            ],
+        )
         .await
 }
 
 /// The statement that gives a table or sequence the stored privileges, if there are any.
 /// Those of roles and columns that are gone are left out.
-pub(super) fn restore(name: &str) -> String {
+pub(super) fn restore(namespace: Namespace, name: &str) -> String {
     let block = format!(
-        "DECLARE p record; wanted text := {}; {RESTORE}",
-        quote_literal(name)
+        "DECLARE p record; wanted text := {}; qualified text := {}; {RESTORE}",
+        quote_literal(&namespace.flatten(name)),
+        quote_literal(&namespace.qualify(name))
     );
     format!("DO {}", quote_literal(&block))
 }

@@ -23,7 +23,7 @@ use crate::plan::context::Context;
 use crate::plan::function::definitions;
 use crate::plan::function::string::quote_literal;
 use crate::types::id::ObjectId;
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 
 /// Ends the replica in a database.
 pub(super) async fn release(
@@ -48,7 +48,7 @@ pub(super) async fn release(
         drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
             // Its owner could not insert rows without it.
-            let (name, hidden) = (public(&table.name), names(table, &[*column]));
+            let (name, hidden) = (table.qualified(), names(table, &[*column]));
             let drop = format!("ALTER TABLE {name} DROP COLUMN {hidden}");
             session.run(&drop).await?;
         }
@@ -75,7 +75,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
         let is_used = counters.contains_key(&sequence.id)
             || !columns_of(sequence, schema, &context).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
-            let (name, ty) = (public(&sequence.name), &sequence.ty);
+            let (name, ty) = (sequence.qualified(), &sequence.ty);
             // The one from which the tables came may still be there.
             let create = "CREATE SEQUENCE IF NOT EXISTS";
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
@@ -94,12 +94,12 @@ fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
         }
     }
     for sequence in sequences {
-        let name = public(&sequence.name);
-        statements.push(privileges::restore(&sequence.name));
+        let name = sequence.qualified();
+        statements.push(privileges::restore(sequence.namespace, &sequence.name));
         if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
             && let Some(table) = schema.table(table)
         {
-            let (column, table) = (names(table, &[column]), public(&table.name));
+            let (column, table) = (names(table, &[column]), table.qualified());
             statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
         }
         if let Some(counter) = counters.get(&sequence.id) {
@@ -120,7 +120,7 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
     for column in table.columns.iter().filter(|column| !column.hidden) {
         let change = format!(
             "ALTER TABLE {} ALTER COLUMN {}",
-            public(&table.name),
+            table.qualified(),
             quote(&column.name)
         );
         if let Some(default) = definitions::default(context, column) {
@@ -134,7 +134,7 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
             } else {
                 "BY DEFAULT"
             };
-            let (name, options) = (public(&sequence.name), options(sequence));
+            let (name, options) = (sequence.qualified(), options(sequence));
             statements.push(format!(
                 "{change} ADD GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})"
             ));
@@ -144,7 +144,8 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
 
 fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
     for index in &table.indexes {
-        let (name, of) = (quote(&index.name), public(&table.name));
+        let (name, of) = (quote(&index.name), table.qualified());
+        let qualified = table.namespace.qualify(&index.name);
         if index.constraint && !index.options.deferrable && !has_side_table(index) {
             let kind = if index.options.primary {
                 "PRIMARY KEY"
@@ -156,13 +157,13 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
             ));
         } else if index.constraint {
             let definition = definitions::constraint(context, table, index.id).unwrap_or_default();
-            let drop = format!("DROP INDEX IF EXISTS public.{name}");
+            let drop = format!("DROP INDEX IF EXISTS {qualified}");
             statements.push(format!(
                 "{drop}; ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
             ));
         } else if has_side_table(index) || create_index(table, index).is_none() {
             let definition = definitions::index(context, index.id).unwrap_or_default();
-            statements.push(format!("DROP INDEX IF EXISTS public.{name}; {definition}"));
+            statements.push(format!("DROP INDEX IF EXISTS {qualified}; {definition}"));
         }
     }
 }
@@ -174,7 +175,7 @@ fn add_constraint(
     statements: &mut Vec<String>,
 ) {
     if let Some(definition) = definitions::constraint(context, table, id) {
-        let (of, name) = (public(&table.name), quote(name));
+        let (of, name) = (table.qualified(), quote(name));
         statements.push(format!(
             "ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
         ));
@@ -200,7 +201,7 @@ fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
 
 /// The columns that a sequence numbers, each with its table.
 fn columns_of(sequence: &Sequence, schema: &Schema, context: &Context) -> Vec<(String, String)> {
-    let drawn = definitions::next_value(&sequence.name);
+    let drawn = definitions::next_value(sequence);
     let tables = schema.tables.values();
     let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
     let uses = columns.filter(|(table, column)| {
@@ -210,7 +211,7 @@ fn columns_of(sequence: &Sequence, schema: &Schema, context: &Context) -> Vec<(S
             || identity.is_some_and(|it| it.sequence == sequence.id)
             || default.is_some_and(|it| it.contains(&drawn))
     });
-    uses.map(|(table, column)| (public(&table.name), quote(&column.name)))
+    uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
         .collect()
 }
 
@@ -225,7 +226,7 @@ fn position(sequence: &Sequence, schema: &Schema, context: &Context) -> Option<S
     let found = columns.map(|(table, column)| format!("SELECT {last}({column}) AS n FROM {table}"));
     let found = found.collect::<Vec<_>>().join(" UNION ALL ");
     (!found.is_empty()).then(|| {
-        let sequence = public(&sequence.name);
+        let sequence = sequence.qualified();
         let name = quote_literal(&sequence);
         format!(
             "SELECT setval({name}, {last}(n)) FROM ({found}) AS found, {sequence} \
@@ -239,25 +240,30 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
     let mut tables = schema.tables.values();
     match target {
         CommentTarget::Relation(id) => {
-            let table = tables.clone().find(|table| table.id.0 == id.0);
-            let mut indexes = tables.flat_map(|table| &table.indexes);
-            let table = table.map(|table| format!("TABLE {}", public(&table.name)));
-            let mut index = || indexes.find(|index| index.id == id);
-            table.or_else(|| Some(format!("INDEX {}", public(&index()?.name))))
+            let kind = match () {
+                () if tables.any(|table| table.id.0 == id.0) => "TABLE",
+                () if schema.sequences.contains_key(&id) => "SEQUENCE",
+                () => "INDEX",
+            };
+            let relation = schema.relations().find(|it| it.oid == id.0)?;
+            Some(format!(
+                "{kind} {}",
+                relation.namespace.qualify(relation.name)
+            ))
         }
         CommentTarget::Column(table, column) => {
             let table = schema.table(table)?;
             let column = quote(&table.column(column)?.name);
-            Some(format!("COLUMN {}.{column}", public(&table.name)))
+            Some(format!("COLUMN {}.{column}", table.qualified()))
         }
         CommentTarget::Constraint(id) => tables.find_map(|table| {
             let checks = table.checks.iter().map(|it| (it.id, &it.name));
             let keys = table.foreign_keys.iter().map(|it| (it.id, &it.name));
             let mut constraints = checks.chain(keys);
             let (_, name) = constraints.find(|(it, _)| *it == id)?;
-            let (name, table) = (quote(name), public(&table.name));
+            let (name, table) = (quote(name), table.qualified());
             Some(format!("CONSTRAINT {name} ON {table}"))
         }),
-        CommentTarget::Schema | CommentTarget::Database => None,
+        CommentTarget::Schema | CommentTarget::Namespace(_) | CommentTarget::Database => None,
     }
 }

@@ -12,18 +12,22 @@ use super::position;
 use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
-use crate::catalog::schema::Schema;
+use crate::catalog::schema::{Namespace, Schema};
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
 use crate::types::id::ClusterId;
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 
 /// The schema for the objects that were in the way.
 pub const KEPT: &str = "pyql_kept";
 
 /// Moves or renames the object with this name, if there is one. It must not be
 /// one of pyql's.
-pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), StorageError> {
+pub(super) async fn make_room(
+    session: &mut Session,
+    namespace: Namespace,
+    name: &str,
+) -> Result<(), StorageError> {
     // Each table has a type of its name, so other types are in the way, too.
     let sql = "WITH named AS ( \
                SELECT relkind::text AS kind, oid, relnamespace AS schema FROM pg_class \
@@ -32,9 +36,11 @@ pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), S
                WHERE typname = $1::text AND typrelid = 0 AND typarray <> 0) \
                SELECT kind, oid::int8, \
                EXISTS (SELECT FROM named WHERE schema = to_regnamespace('pyql_kept')) \
-               FROM named WHERE schema = 'public'::regnamespace";
+               FROM named WHERE schema = to_regnamespace(quote_ident($2::text))";
     let named = Parameter::bytes(name.as_bytes().to_vec());
-    let rows = session.fetch(sql, vec![named]).await?;
+    let rows = session
+        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
+        .await?;
     let Some(row) = rows.first() else {
         return Ok(());
     };
@@ -50,7 +56,10 @@ pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), S
         _ => "TABLE",
     };
     tracing::info!(name, kind, "moved out of the way of a replica's table");
-    let (place, other) = (public(name), quote(&format!("kept_{oid}_{name}")));
+    let (place, other) = (
+        namespace.qualify(name),
+        quote(&format!("kept_{oid}_{name}")),
+    );
     let rename = format!("ALTER {kind} {place} RENAME TO {other}");
     if kind == "INDEX" {
         // Its schema is that of its table.
@@ -59,11 +68,11 @@ pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), S
     session
         .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT}"))
         .await?;
-    free_names(session, oid).await?;
+    free_names(session, namespace, oid).await?;
     let mut from = place;
     if is_taken {
         session.run(&rename).await?;
-        from = format!("public.{other}");
+        from = format!("{}.{other}", quote(namespace.name()));
     }
     session
         .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT}"))
@@ -73,13 +82,16 @@ pub(super) async fn make_room(session: &mut Session, name: &str) -> Result<(), S
 /// Whether views, foreign keys or functions of other programs use a table.
 pub(super) async fn has_dependents(
     session: &mut Session,
+    namespace: Namespace,
     table: &str,
 ) -> Result<bool, StorageError> {
     let sql = "SELECT EXISTS (SELECT FROM pg_depend AS d JOIN pg_class AS c ON c.oid = d.refobjid \
-               WHERE c.relnamespace = 'public'::regnamespace AND c.relname = $1::text \
+               WHERE c.relnamespace = to_regnamespace(quote_ident($2::text)) AND c.relname = $1::text \
                AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n')";
     let named = Parameter::bytes(table.as_bytes().to_vec());
-    let rows = session.fetch(sql, vec![named]).await?;
+    let rows = session
+        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
+        .await?;
     match rows.first() {
         Some(row) => Ok(row.try_get(0)?),
         None => Ok(false),
@@ -88,7 +100,11 @@ pub(super) async fn has_dependents(
 
 /// Renames the indexes and sequences that move with a table, if objects that were
 /// moved earlier have their names.
-async fn free_names(session: &mut Session, table: i64) -> Result<(), StorageError> {
+async fn free_names(
+    session: &mut Session,
+    namespace: Namespace,
+    table: i64,
+) -> Result<(), StorageError> {
     let sql = "SELECT c.relname::text, c.relkind::text, c.oid::int8 FROM pg_class AS c \
                WHERE (c.oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = $1::int8::oid) \
                OR c.relkind = 'S' AND c.oid IN (SELECT objid FROM pg_depend \
@@ -100,7 +116,10 @@ async fn free_names(session: &mut Session, table: i64) -> Result<(), StorageErro
         let (name, kind, oid): (&str, &str, i64) =
             (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
         let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
-        let (place, other) = (public(name), quote(&format!("kept_{oid}_{name}")));
+        let (place, other) = (
+            namespace.qualify(name),
+            quote(&format!("kept_{oid}_{name}")),
+        );
         let rename = format!("ALTER {kind} {place} RENAME TO {other}");
         session.run(&rename).await?;
     }
@@ -128,7 +147,7 @@ pub async fn replica(
 }
 
 /// The data cluster whose rows a database has, and the tables of other programs
-/// in the schema `public`. Fails if it cannot be a replica.
+/// by their flat names. Fails if it cannot be a replica.
 pub async fn describe(
     config: &Config,
     runtime: &Runtime,
@@ -137,10 +156,11 @@ pub async fn describe(
     privileges::check(&mut session).await?;
     let (cluster, schema) = replica(&mut session).await?.unzip();
     let own = schema.iter().flat_map(|schema| schema.tables.values());
-    let own: Vec<String> = own.map(|table| table.name.clone()).collect();
-    let sql = "SELECT relname::text FROM pg_class \
-               WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'p', 'f', 'v', 'm') \
-               ORDER BY relname";
+    let own: Vec<String> = own.map(|table| table.flat_name().into_owned()).collect();
+    let sql = "SELECT CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname \
+               FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace \
+               WHERE nspname !~ '^(pg_.*|information_schema|pyql|pyql_kept)$' \
+               AND relkind IN ('r', 'p', 'f', 'v', 'm') ORDER BY 1";
     let rows = session.fetch(sql, Vec::new()).await?;
     let names = rows.iter().map(|row| Ok(row.try_get(0)?));
     let names: Result<Vec<String>, StorageError> = names.collect();

@@ -5,7 +5,7 @@ use super::session::Session;
 use super::values::{Parameter, receive_row};
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 use crate::types::{Row, row_bytes};
 
 /// The maximum number of rows that are read or written by one statement.
@@ -83,7 +83,7 @@ pub(super) fn select(table: &Table, after: Option<&Row>, limit: u64) -> (String,
     let sql = format!(
         "SELECT {} FROM {} {condition} ORDER BY {order} LIMIT $1::int8",
         all_names(table),
-        public(&table.name)
+        table.qualified()
     );
     (sql, parameters)
 }

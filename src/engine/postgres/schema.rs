@@ -6,10 +6,11 @@
 //! others are enforced by side tables in the schema `pyql`, which have the same
 //! contents as those of an embedded replica.
 
-use crate::catalog::schema::{Column, Index, IndexKey, PrimaryKey, Table};
+use crate::catalog::schema::{Column, Index, IndexKey, Namespace, PrimaryKey, Table};
 use crate::engine::sqlite::schema::has_side_table;
+use crate::plan::function::string::quote_literal;
 use crate::types::id::{ColumnId, ObjectId};
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 use crate::types::settings::{Io, Settings};
 use crate::types::{Type, Value, text};
 
@@ -61,7 +62,7 @@ pub(super) fn add_primary_key(table: &Table) -> Option<String> {
     };
     Some(format!(
         "ALTER TABLE {} ADD CONSTRAINT {} PRIMARY KEY ({})",
-        public(&table.name),
+        table.qualified(),
         quote(&name),
         names(table, columns)
     ))
@@ -98,7 +99,7 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
         "CREATE {}INDEX {} ON {} ({})",
         if unique { "UNIQUE " } else { "" },
         quote(&index.name),
-        public(&table.name),
+        table.qualified(),
         columns.join(", "),
     ))
 }
@@ -128,10 +129,28 @@ pub(super) fn literal(value: &Value, ty: &Type) -> String {
     format!("'{}'::{ty}", text.replace('\'', "''"))
 }
 
+/// Other programs may have a schema of this name, which is then shared with them.
+pub(super) fn create_namespace(namespace: Namespace) -> String {
+    format!("CREATE SCHEMA IF NOT EXISTS {}", quote(namespace.name()))
+}
+
+/// The statement that drops a schema, unless other programs own or use it. `public` stays.
+pub(super) fn drop_namespace(namespace: Namespace) -> String {
+    if namespace == Namespace::Public {
+        return String::new();
+    }
+    let block = format!(
+        "BEGIN DROP SCHEMA IF EXISTS {}; \
+         EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END",
+        quote(namespace.name())
+    );
+    format!("DO {}", quote_literal(&block))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::schema::{IndexColumn, Namespace};
+    use crate::catalog::schema::IndexColumn;
     use crate::types::id::TableId;
 
     fn table() -> Table {
@@ -168,7 +187,7 @@ mod tests {
     fn tables_look_as_declared() {
         let table = table();
         assert_eq!(
-            create_table(&table, &public(&table.name)),
+            create_table(&table, &table.qualified()),
             "CREATE TABLE public.\"A \"\"b\"\"\" (\"id\" bigint NOT NULL, \
              \"Name\" character varying(20) COLLATE \"C\", \"price\" numeric)"
         );

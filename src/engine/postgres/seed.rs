@@ -15,6 +15,7 @@ use super::rows::{FIRST_ROWS, fitting};
 use super::schema::joined;
 use super::session::Session;
 use super::values::receive;
+use crate::catalog::schema::Namespace;
 use crate::engine::existing::{Existing, Table};
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
@@ -109,8 +110,8 @@ impl Seed {
     pub async fn finish(mut self) -> Result<(), StorageError> {
         self.session.run(privileges::CREATE).await?;
         for name in &self.names {
-            privileges::save(&mut self.session, name).await?;
-            make_room(&mut self.session, name).await?;
+            privileges::save(&mut self.session, Namespace::Public, name).await?;
+            make_room(&mut self.session, Namespace::Public, name).await?;
         }
         self.session.run("COMMIT").await
     }

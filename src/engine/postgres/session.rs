@@ -58,7 +58,7 @@ SET synchronous_commit = off;";
 
 /// Statements with one of these words use tables, side tables or cursors that a schema
 /// change may replace. The server adapts all others by itself.
-const CHANGING: [&str; 4] = ["public.", "pyql.unique_", "pyql_rows_", "seed"];
+const CHANGING: [&str; 5] = ["public.", "\".\"", "pyql.unique_", "pyql_rows_", "seed"];
 
 /// About so many bytes may be on their way when the server has sent its last row.
 const SOCKET_BYTES: usize = 1 << 20;

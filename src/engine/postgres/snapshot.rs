@@ -17,7 +17,6 @@ use crate::runtime::Runtime;
 use crate::types::compare::is_equal;
 use crate::types::fetch::{Condition, Found, Wanted, Which};
 use crate::types::id::{Index, TableId};
-use crate::types::name::public;
 use crate::types::{Row, row_bytes};
 
 /// The size of the rows that are returned at once, in bytes, unless a single page
@@ -150,7 +149,7 @@ impl Snapshot {
         let mut asked: Vec<&mut Wanted> = wanted.iter_mut().filter(|it| it.or_all).collect();
         let sql = "SELECT pg_relation_size($1::text::regclass)";
         for wanted in &asked {
-            let name = public(&self.table(wanted.table)?.name).into_bytes();
+            let name = self.table(wanted.table)?.qualified().into_bytes();
             let name = vec![Parameter::bytes(name)];
             self.session.queue(sql, name).await?;
         }

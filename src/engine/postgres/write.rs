@@ -12,7 +12,7 @@ use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{EntryChanges, TableChanges};
 use crate::engine::sqlite::schema::key_columns;
-use crate::types::name::{public, quote};
+use crate::types::name::quote;
 use crate::types::{Row, Type};
 
 /// From this number on, rows are copied. That takes three more round trips than INSERT.
@@ -24,7 +24,7 @@ pub(super) async fn write(
     changes: &TableChanges,
 ) -> Result<(), StorageError> {
     let table = &changes.table;
-    let name = public(&table.name);
+    let name = table.qualified();
     if changes.emptied {
         session.exclude_snapshots().await?;
         let sides = changes.entries.iter().map(|it| side_table(it.index));

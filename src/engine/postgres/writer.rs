@@ -31,7 +31,6 @@ use crate::engine::sqlite::position::LogPosition;
 use crate::engine::sqlite::writer::{Change, Portion};
 use crate::runtime::Runtime;
 use crate::types::id::{ClusterId, Index, SchemaVersion, TableId};
-use crate::types::name::public;
 use crate::types::piece::{Pieces, changes};
 use crate::types::write::{Applied, Outcome, Write};
 
@@ -465,7 +464,7 @@ impl Writer {
                 continue;
             };
             for table in tables.iter().filter_map(|id| schema.table(*id)) {
-                let rows = count(&mut self.session, &public(&table.name)).await?;
+                let rows = count(&mut self.session, &table.qualified()).await?;
                 self.partial.set_count(table.id, rows);
             }
         }

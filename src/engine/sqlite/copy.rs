@@ -90,7 +90,7 @@ pub(super) fn copy_from(
 pub(super) fn count_rows(source: &Connection, schema: &Schema) -> Result<u64, StorageError> {
     let mut rows = 0;
     for table in schema.tables.values() {
-        let count = format!("SELECT count(*) FROM {}", super::quote(&table.name));
+        let count = format!("SELECT count(*) FROM {}", super::quote(&table.flat_name()));
         let count: i64 = source.query_row(&count, [], |row| row.get(0))?;
         rows += count.unsigned_abs();
     }

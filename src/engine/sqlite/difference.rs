@@ -57,9 +57,9 @@ pub fn find(
         compared: 0,
     };
     for table in schema.tables.values() {
-        let same = own_schema
-            .table(table.id)
-            .is_some_and(|known| known.name == table.name && known.columns == table.columns);
+        let same = own_schema.table(table.id).is_some_and(|known| {
+            known.flat_name() == table.flat_name() && known.columns == table.columns
+        });
         if same {
             search.compare(table, &own, &agreed, Side::Own)?;
             search.compare(table, &agreed, &own, Side::Agreed)?;
@@ -95,7 +95,7 @@ impl Search<'_> {
         let all = format!(
             "SELECT {} FROM {}",
             super::schema::all_names(table),
-            quote(&table.name)
+            quote(&table.flat_name())
         );
         let mut rows = one.prepare(&all)?;
         let names = super::schema::names(table, &super::schema::key_columns(table));
@@ -140,7 +140,7 @@ impl Search<'_> {
         found.bytes += bytes;
         found.kept.push(Difference {
             noticed: self.noticed,
-            table: table.name.clone(),
+            table: table.flat_name().into_owned(),
             held,
             agreed,
         });

@@ -47,7 +47,7 @@ impl Snapshot {
     /// Whether a table is so small that one request for all rows is faster than many for
     /// some.
     pub fn is_small(&self, table: TableId) -> Result<bool, StorageError> {
-        let name = quote(&self.table(table)?.name);
+        let name = quote(&self.table(table)?.flat_name());
         let more = format!("SELECT EXISTS (SELECT 1 FROM {name} LIMIT 1 OFFSET {SMALL_ROWS})");
         let more: bool = self.connection.query_row(&more, [], |row| row.get(0))?;
         Ok(!more)
@@ -155,7 +155,7 @@ fn select(
         true => String::new(),
         false => format!("WHERE {}", terms.join(" AND ")),
     };
-    let (columns, name) = (all_names(table), quote(&table.name));
+    let (columns, name) = (all_names(table), quote(&table.flat_name()));
     Ok(format!(
         "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
     ))

@@ -199,7 +199,7 @@ impl Pinned {
     /// must have exactly one entry for each row. The numbers of entries in the
     /// side tables are returned.
     fn count_entries(&self, table: &Table) -> Result<Vec<i64>, StorageError> {
-        let name = super::quote(&table.name);
+        let name = super::quote(&table.flat_name());
         // SQLite would run a bare count(*) on the smallest index, even with
         // INDEXED BY.
         let count = |from: &str| {
@@ -254,7 +254,7 @@ impl Pinned {
             let index = super::quote(&super::schema::index_name(index.id));
             let sql = format!(
                 "SELECT 1 FROM {} INDEXED BY {index} WHERE {}",
-                super::quote(&table.name),
+                super::quote(&table.flat_name()),
                 conditions.join(" AND ")
             );
             lookups.push(Lookup {
@@ -329,7 +329,7 @@ pub(super) fn select(table: &Table, piece: &Piece) -> String {
     let mut sql = format!(
         "SELECT {} FROM {} NOT INDEXED",
         super::schema::all_names(table),
-        super::quote(&table.name)
+        super::quote(&table.flat_name())
     );
     if let Some(after) = &piece.after {
         let marks = vec!["?"; after.len()].join(", ");

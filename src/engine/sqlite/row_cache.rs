@@ -105,11 +105,11 @@ impl RowCache {
         let before = writer.of(changing)?.schema.clone();
         let differs = |id: &TableId| before.tables.get(id) != schema.tables.get(id);
         for (_, table) in before.tables.iter().filter(|(id, _)| differs(id)) {
-            let drop = format!("DROP TABLE {}", quote(&table.name));
+            let drop = format!("DROP TABLE {}", quote(&table.flat_name()));
             writer.database.run(&drop)?;
         }
         for (_, table) in schema.tables.iter().filter(|(id, _)| differs(id)) {
-            let create = create_table(table, schema, &table.name, None);
+            let create = create_table(table, schema, &table.flat_name(), None);
             writer.database.run(&create)?;
             for index in &table.indexes {
                 if let Some(sql) = create_index(table, index) {
@@ -174,7 +174,7 @@ impl Writer {
         let Some(table) = self.schema.table(outdated.table) else {
             return Ok(());
         };
-        let name = quote(&table.name);
+        let name = quote(&table.flat_name());
         if outdated.all {
             self.database.execute(&format!("DELETE FROM {name}"), [])?;
         }
@@ -199,7 +199,7 @@ impl Writer {
         // A row may be found by several searches.
         let sql = format!(
             "INSERT OR REPLACE INTO {} VALUES ({marks})",
-            quote(&table.name)
+            quote(&table.flat_name())
         );
         let mut insert = self.database.prepare(&sql)?;
         for row in &found.rows {

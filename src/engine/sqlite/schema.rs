@@ -49,7 +49,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
 pub fn check_storable(schema: &Schema) -> Result<()> {
     let mut tables = HashSet::new();
     for table in schema.tables.values() {
-        let lower = table.name.to_ascii_lowercase();
+        let lower = table.flat_name().to_ascii_lowercase();
         let is_reserved = lower.starts_with("sqlite_") || lower.starts_with("_pyql_");
         if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
@@ -143,7 +143,7 @@ fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
     format!(
         ", FOREIGN KEY ({}) REFERENCES {} ({}) DEFERRABLE INITIALLY DEFERRED",
         names(table, &key.columns),
-        quote(&parent.name),
+        quote(&parent.flat_name()),
         names(parent, &key.parent_columns),
     )
 }
@@ -166,7 +166,7 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
         "CREATE {}INDEX {} ON {} ({})",
         if unique { "UNIQUE " } else { "" },
         quote(&index_name(index.id)),
-        quote(&table.name),
+        quote(&table.flat_name()),
         columns.join(", "),
     ))
 }

@@ -88,7 +88,7 @@ impl Builder {
         position::store(&database, standing)?;
         position::store_schema(&database, schema)?;
         for table in schema.tables.values() {
-            database.run(&create_table(table, schema, &table.name, None))?;
+            database.run(&create_table(table, schema, &table.flat_name(), None))?;
         }
         let file = std::fs::File::open(path);
         Ok(Builder {
@@ -101,7 +101,7 @@ impl Builder {
     /// Inserts rows, which should come in the order of their keys.
     pub fn add(&mut self, table: &Table, rows: &[Row]) -> Result<(), StorageError> {
         let marks = format!("({})", vec!["?"; table.columns.len()].join(", "));
-        let name = super::quote(&table.name);
+        let name = super::quote(&table.flat_name());
         let together = (INSERT_VALUES / table.columns.len().max(1)).max(1);
         let (most, rest) = rows.split_at(rows.len() - rows.len() % together);
         for (rows, count) in [(most, together), (rest, 1)] {

@@ -39,6 +39,7 @@ pub(super) fn protocol_violation(message: impl Into<String>) -> Error {
 /// Appends an ErrorResponse message. `severity` is ERROR or FATAL.
 pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
     let Report {
+        schema,
         state,
         message,
         detail,
@@ -60,7 +61,9 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
             put_field(out, b'R', "RevalidateCachedQuery");
         }
         let position = position.map(|position| position.to_string());
-        let schema = table.as_ref().map(|_| "public".to_owned());
+        let schema = table
+            .as_ref()
+            .map(|_| schema.as_deref().unwrap_or("public").to_owned());
         let optional = [
             (b'D', detail),
             (b'H', hint),

@@ -259,6 +259,7 @@ mod tests {
             message: message.to_owned(),
             detail: None,
             table: None,
+            schema: None,
             column: None,
             constraint: None,
         };

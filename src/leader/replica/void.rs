@@ -148,6 +148,7 @@ fn void_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
             message: format!("no replica can apply the transaction: {message}"),
             detail: None,
             table: None,
+            schema: None,
             column: None,
             constraint: None,
         }),

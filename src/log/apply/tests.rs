@@ -298,6 +298,7 @@ fn a_schema_change_applies_once_and_to_one_version() {
     use crate::catalog::change::SchemaChange;
     use crate::catalog::schema::Sequence;
     let sequence = |number| Sequence {
+        namespace: Default::default(),
         id: ObjectId(number),
         name: format!("s{number}"),
         ty: crate::types::Type::Int8,

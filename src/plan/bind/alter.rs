@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::alter_constraint::has_constraint;
 use super::define::{Definer, TABLE_RELATION};
-use super::naming;
 use super::scope::Clause;
 use super::sequence::next_value_text;
 use super::table::Draft;
@@ -36,6 +35,7 @@ impl Definer<'_> {
             }
             return Err(self.unknown_relation(&alter.path));
         };
+        self.enter(table.namespace);
         for action in &alter.actions {
             self.alter_action(table.id, action)?;
         }
@@ -192,8 +192,9 @@ impl Definer<'_> {
         let text = match (&column.identity, &column.default) {
             (Some(identity), _) => {
                 let sequence = self.schema.sequences.get(&identity.sequence);
-                let name = sequence.map_or("", |sequence| sequence.name.as_str());
-                next_value_text(name)
+                next_value_text(
+                    sequence.ok_or_else(|| Error::internal("an identity without a sequence"))?,
+                )
             }
             (None, Some(text)) => text.clone(),
             (None, None) => return Ok(Expression::constant(Value::Null, column.ty.clone())),
@@ -361,7 +362,7 @@ impl Definer<'_> {
 
     fn rename_table(&mut self, table: &Arc<Table>, name: &Name) -> Result<()> {
         self.not_reserved(name)?;
-        if naming::relation_exists(&self.schema, &name.text) {
+        if self.is_taken(&name.text) {
             return Err(Error::new(
                 SqlState::DUPLICATE_TABLE,
                 format!("relation \"{}\" already exists", name.text),

@@ -50,7 +50,7 @@ impl Definer<'_> {
         }
         let id = self.object();
         let sequence_name = self.identity_name(options, &table.name, &column.name)?;
-        let mut sequence = new_sequence(id, &sequence_name, column.ty.clone());
+        let mut sequence = new_sequence(id, self.namespace, &sequence_name, column.ty.clone());
         sequence.owner = Some((table.id, column.id));
         self.set_options(&mut sequence, options, true)?;
         self.change(SchemaChange::CreateSequence(sequence))?;

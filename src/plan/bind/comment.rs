@@ -1,11 +1,12 @@
-//! COMMENT ON for tables, columns, indexes, sequences, constraints, schema
-//! `public` and the data cluster.
+//! COMMENT ON for tables, columns, indexes, sequences, constraints, schemas
+//! and the data cluster.
 
 use super::define::Definer;
+use super::dotted;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{CommentTarget, Namespace, PrimaryKey, Table};
+use crate::catalog::schema::{CommentTarget, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::syntax::{Comment, CommentObject, Name, Path};
+use crate::plan::syntax::{Comment, CommentObject, Path};
 use crate::types::id::ObjectId;
 
 impl Definer<'_> {
@@ -18,7 +19,9 @@ impl Definer<'_> {
             CommentObject::Index => CommentTarget::Relation(self.index_of(&comment.path)?),
             CommentObject::Sequence => CommentTarget::Relation(self.sequence_of(&comment.path)?),
             CommentObject::Constraint(table) => self.constraint_of(table, &comment.path)?,
-            CommentObject::Schema => self.commented_schema(&comment.path)?,
+            CommentObject::Schema => {
+                CommentTarget::of_namespace(self.own_namespace(&dotted(&comment.path))?)
+            }
             CommentObject::Database => self.commented_database(&comment.path)?,
         };
         self.change(SchemaChange::Comment {
@@ -29,23 +32,17 @@ impl Definer<'_> {
     }
 
     fn own(&self, path: &Path) -> Result<Table> {
-        let (name, schema) = named(path);
-        let is_public = self.is_in_public(schema);
-        let table = self.schema.table_named(Namespace::Public, name);
-        match table.filter(|_| is_public) {
-            Some(table) => Ok(Table::clone(table)),
-            None => {
-                let is_other = self.schema.sequence_named(name).is_some()
-                    || self
-                        .schema
-                        .tables
-                        .values()
-                        .any(|t| index_named(t, name).is_some());
-                Err(match is_other && is_public {
-                    true => wrong_kind(name, "a table"),
-                    false => missing(SqlState::UNDEFINED_TABLE, "relation", path),
-                })
-            }
+        let table = self
+            .table(path)?
+            .ok_or_else(|| self.is_not(path, "a table"))?;
+        Ok(Table::clone(&table))
+    }
+
+    /// The error if a path names no relation of the wanted kind.
+    fn is_not(&self, path: &Path, wanted: &str) -> Error {
+        match self.locate(path) {
+            Some((_, name)) => wrong_kind(name, wanted),
+            None => self.unknown_relation(path),
         }
     }
 
@@ -70,34 +67,20 @@ impl Definer<'_> {
     }
 
     fn index_of(&self, path: &Path) -> Result<ObjectId> {
-        let (name, schema) = named(path);
-        let public = self.is_in_public(schema);
-        let mut tables = self.schema.tables.values().filter(|_| public);
-        match tables.find_map(|table| index_named(table, name)) {
-            Some(id) => Ok(id),
-            None if public && self.schema.table_named(Namespace::Public, name).is_some() => {
-                Err(wrong_kind(name, "an index"))
-            }
-            None => Err(missing(SqlState::UNDEFINED_TABLE, "relation", path)),
-        }
+        self.find_index(path)
+            .map(|(_, index)| index)
+            .ok_or_else(|| self.is_not(path, "an index"))
     }
 
     fn sequence_of(&self, path: &Path) -> Result<ObjectId> {
-        let (name, schema) = named(path);
-        let public = self.is_in_public(schema);
-        let found = self.schema.sequence_named(name);
-        match found.filter(|sequence| public && !sequence.hidden) {
-            Some(sequence) => Ok(sequence.id),
-            None if public && self.schema.table_named(Namespace::Public, name).is_some() => {
-                Err(wrong_kind(name, "a sequence"))
-            }
-            None => Err(missing(SqlState::UNDEFINED_TABLE, "relation", path)),
-        }
+        self.find_sequence(path)
+            .map(|it| it.id)
+            .ok_or_else(|| self.is_not(path, "a sequence"))
     }
 
     fn constraint_of(&self, table: &Path, path: &Path) -> Result<CommentTarget> {
         let table = self.own(table)?;
-        let (name, _) = named(path);
+        let name = &*dotted(path);
         let mut indexes = table.indexes.iter().filter(|index| index.constraint);
         let mut keys = table.foreign_keys.iter();
         let mut checks = table.checks.iter();
@@ -124,50 +107,14 @@ impl Definer<'_> {
         })
     }
 
-    fn commented_schema(&self, path: &Path) -> Result<CommentTarget> {
-        match named(path).0 {
-            "public" => Ok(CommentTarget::Schema),
-            name @ ("pg_catalog" | "information_schema" | "pyql") => Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("must be owner of schema {name}"),
-            )),
-            _ => Err(missing(SqlState::INVALID_SCHEMA_NAME, "schema", path)),
-        }
-    }
-
     /// Comments are part of a data cluster's schema, so that only the session's
     /// own data cluster can get one.
     fn commented_database(&self, path: &Path) -> Result<CommentTarget> {
-        match named(path).0 == &*self.binding.context.database {
+        match dotted(path) == *self.binding.context.database {
             true => Ok(CommentTarget::Database),
             false => Err(Error::unsupported("COMMENT on another database")),
         }
     }
-}
-
-/// Returns the name, and the schema if the path has one.
-fn named(path: &Path) -> (&str, Option<&Name>) {
-    match path.as_slice() {
-        [.., schema, name] => (&name.text, Some(schema)),
-        [name] => (&name.text, None),
-        [] => ("", None),
-    }
-}
-
-fn index_named(table: &Table, name: &str) -> Option<ObjectId> {
-    match &table.key {
-        PrimaryKey::Declared { id, name: key, .. } if key == name => return Some(*id),
-        _ => {}
-    }
-    let mut indexes = table.indexes.iter();
-    indexes
-        .find(|index| index.name == name)
-        .map(|index| index.id)
-}
-
-fn missing(state: SqlState, what: &str, path: &Path) -> Error {
-    let name = super::dotted(path);
-    Error::new(state, format!("{what} \"{name}\" does not exist"))
 }
 
 fn wrong_kind(name: &str, wanted: &str) -> Error {

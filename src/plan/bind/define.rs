@@ -44,7 +44,9 @@ pub(super) struct Definer<'a> {
     /// computes their values in existing rows.
     pub(super) replaced: HashMap<ColumnId, Expression>,
     pub(super) next_object: u32,
-    /// The names in use, collected when they are first needed.
+    /// The namespace of the object that is created or altered.
+    pub(super) namespace: Namespace,
+    /// The names in use there, collected when they are first needed.
     pub(super) names: Option<Names>,
 }
 
@@ -63,6 +65,7 @@ impl Binder<'_> {
             replaced: HashMap::new(),
             next_object: self.binding.schema.next_object,
             names: None,
+            namespace: Namespace::Public,
         };
         let tag = match statement {
             Statement::CreateTable(create) => definer.create_table(create)?,
@@ -97,6 +100,7 @@ impl Binder<'_> {
                 options,
                 rename,
             } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
+            Statement::Namespace(statement) => definer.namespace_statement(statement)?,
             Statement::Drop(drop) => definer.drop_relations(drop)?,
             Statement::Comment(comment) => definer.comment(comment)?,
             _ => return Err(Error::unsupported("this statement")),
@@ -148,7 +152,20 @@ impl<'a> Definer<'a> {
     /// since.
     pub(super) fn names(&mut self) -> &mut Names {
         let schema = &self.schema;
-        self.names.get_or_insert_with(|| Names::of(schema))
+        self.names
+            .get_or_insert_with(|| Names::of(schema, self.namespace))
+    }
+
+    /// Lets the following names be those of a namespace.
+    pub(super) fn enter(&mut self, namespace: Namespace) {
+        if namespace != self.namespace {
+            (self.namespace, self.names) = (namespace, None);
+        }
+    }
+
+    /// Whether a relation of any kind has this name in the current namespace.
+    pub(super) fn is_taken(&self, name: &str) -> bool {
+        self.schema.relation_named(self.namespace, name).is_some()
     }
 
     pub(super) fn object(&mut self) -> ObjectId {
@@ -236,26 +253,24 @@ impl<'a> Definer<'a> {
         }
     }
 
-    /// Whether a name refers to schema `public`, given the schema in front of
-    /// it, if any.
-    pub(super) fn is_in_public(&self, schema: Option<&Name>) -> bool {
-        match schema {
-            Some(schema) => schema.text == "public",
-            None => names::is_visible(Namespace::Public, self.binding.context),
-        }
+    /// Finds the namespace and name of a relation in the working copy.
+    pub(super) fn locate<'p>(&self, path: &'p [Name]) -> Option<(Namespace, &'p str)> {
+        self.binder(None, Clause::Default, |binder| binder.locate(path))
+            .ok()?
     }
 
     /// Whether the schema of temporary tables is the first one in
     /// `search_path`.
     fn creates_temporary(&self) -> bool {
         let mut path = self.binding.context.settings.search_path.iter();
-        let first = path.find(|name| *name == "pg_temp" || names::namespace_named(name).is_some());
+        let first =
+            path.find(|name| *name == "pg_temp" || self.schema.namespace_named(name).is_some());
         first.is_some_and(|name| name == "pg_temp")
     }
 
-    /// Checks the name of a new object. It must be in schema `public` and must
-    /// not have this system's prefix.
-    pub(super) fn new_name<'n>(&self, path: &'n [Name]) -> Result<&'n Name> {
+    /// Checks the name of a new object. It must not have this system's prefix. Enters
+    /// the namespace in which the object is created.
+    pub(super) fn new_name<'n>(&mut self, path: &'n [Name]) -> Result<&'n Name> {
         let Some((name, qualifiers)) = path.split_last() else {
             return Err(Error::internal("a definition without a name"));
         };
@@ -273,9 +288,9 @@ impl<'a> Definer<'a> {
             qualifiers => self.binder(None, Clause::Default, |b| b.namespace(qualifiers))?,
         };
         match namespace {
-            Some(Namespace::Public) => {}
+            Some(namespace) if !namespace.is_system() => self.enter(namespace),
             Some(other) => {
-                let schema = names::namespace_name(other);
+                let schema = other.name();
                 return Err(Error::new(
                     SqlState::INSUFFICIENT_PRIVILEGE,
                     format!("permission denied for schema {schema}"),
@@ -330,7 +345,7 @@ impl<'a> Definer<'a> {
         };
         let binder = Binder::new(&binding, self.text, &[]);
         match binder.find_table(&path)? {
-            Some(table) if table.namespace != Namespace::Public => Err(Error::new(
+            Some(table) if table.namespace.is_system() => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{}\" is a system catalog", table.name),
             )),

@@ -5,7 +5,7 @@ use super::constraint::is_unique;
 use super::define::Definer;
 use super::sequence::users_of;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::PrimaryKey;
+use crate::catalog::schema::{Namespace, PrimaryKey, Sequence};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::deparse::identifier;
 use crate::plan::function::names;
@@ -30,6 +30,15 @@ impl Definer<'_> {
                     self.drop_sequence(path, drop)?;
                 }
                 "DROP SEQUENCE"
+            }
+            DropKind::Schema => {
+                for path in &drop.paths {
+                    match self.schema.namespace_named(&super::dotted(path)) {
+                        Some(namespace) => self.drop_namespace(namespace, drop.cascade)?,
+                        None => self.nothing_there("schema", path, drop)?,
+                    }
+                }
+                "DROP SCHEMA"
             }
             DropKind::UnsupportedObject(what) => {
                 for path in &drop.paths {
@@ -58,7 +67,6 @@ impl Definer<'_> {
                 }
                 false
             }
-            "schema" => names::namespace_named(&name).is_some(),
             "extension" => matches!(name.as_str(), "plpgsql" | "pyql" | "uuid-ossp"),
             _ => names::type_named(&name).is_some(),
         };
@@ -72,7 +80,13 @@ impl Definer<'_> {
     /// Reports that there is no object with this name: as a notice with IF
     /// EXISTS, otherwise as an error.
     fn nothing_there(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
-        let name = super::dotted(path);
+        let (what, name) = match path.as_slice() {
+            [.., schema, _] if self.schema.namespace_named(&schema.text).is_none() => {
+                ("schema", schema.text.clone())
+            }
+            [.., name] if what != "type" => (what, name.text.clone()),
+            _ => (what, super::dotted(path)),
+        };
         if drop.if_exists {
             self.notices
                 .push(format!("{what} \"{name}\" does not exist, skipping"));
@@ -130,34 +144,33 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// Drops the foreign keys of remaining tables that refer to this one.
+    /// Drops the foreign keys and defaults of remaining tables that refer to this one.
     /// Without CASCADE, they are an error.
     fn drop_referring(&mut self, id: TableId, going: &[TableId], cascade: bool) -> Result<()> {
         let table = self.current(id)?;
+        let what = format!("table {}", self.shown(table.namespace, &table.name));
+        for sequence in self.owned_sequences(id).iter().filter(|it| !it.hidden) {
+            self.drop_defaults(sequence, going, &what, cascade)?;
+        }
         let referring: Vec<(TableId, String, ObjectId, String)> = self
             .schema
             .children_of(id)
             .filter(|(child, _)| child.id == id || !going.contains(&child.id))
             .filter(|(child, _)| child.id != id)
-            .map(|(child, key)| (child.id, child.name.clone(), key.id, key.name.clone()))
+            .map(|(child, key)| {
+                (
+                    child.id,
+                    self.shown(child.namespace, &child.name),
+                    key.id,
+                    key.name.clone(),
+                )
+            })
             .collect();
         if !referring.is_empty() && !cascade {
             let lines = referring.iter().map(|(_, child, _, key)| {
-                format!(
-                    "constraint {key} on table {child} depends on table {}",
-                    table.name
-                )
+                format!("constraint {key} on table {child} depends on {what}")
             });
-            let details: Vec<String> = lines.collect();
-            return Err(Error::new(
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!(
-                    "cannot drop table {} because other objects depend on it",
-                    table.name
-                ),
-            )
-            .detail(details.join("\n"))
-            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            return Err(has_dependents(&what, &lines.collect::<Vec<_>>()));
         }
         for (child, name, constraint, key) in referring {
             self.notices
@@ -228,7 +241,14 @@ impl Definer<'_> {
             .schema
             .children_of(parent)
             .filter(|(_, key)| !is_unique(&table, &key.parent_columns))
-            .map(|(child, key)| (child.id, child.name.clone(), key.id, key.name.clone()))
+            .map(|(child, key)| {
+                (
+                    child.id,
+                    self.shown(child.namespace, &child.name),
+                    key.id,
+                    key.name.clone(),
+                )
+            })
             .collect();
         if orphaned.is_empty() {
             return Ok(());
@@ -237,13 +257,7 @@ impl Definer<'_> {
             let lines = orphaned.iter().map(|(_, child, _, key)| {
                 format!("constraint {key} on table {child} depends on {what}")
             });
-            let details: Vec<String> = lines.collect();
-            return Err(Error::new(
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!("cannot drop {what} because other objects depend on it"),
-            )
-            .detail(details.join("\n"))
-            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            return Err(has_dependents(what, &lines.collect::<Vec<_>>()));
         }
         for (child, name, constraint, key) in orphaned {
             self.notices
@@ -292,47 +306,58 @@ impl Definer<'_> {
                 }
             }
         }
-        let users = users_of(self.schema.tables.values(), &sequence);
-        if !users.is_empty() && !drop.cascade {
-            let lines = users.iter().map(|(table, column)| {
-                format!(
-                    "default value for column {column} of table {table} depends on sequence {}",
-                    sequence.name
-                )
-            });
-            let details: Vec<String> = lines.collect();
-            return Err(Error::new(
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!(
-                    "cannot drop sequence {} because other objects depend on it",
-                    sequence.name
-                ),
-            )
-            .detail(details.join("\n"))
-            .hint("Use DROP ... CASCADE to drop the dependent objects too."));
-        }
-        for (table, column) in users {
-            self.notices.push(format!(
-                "drop cascades to default value for column {column} of table {table}"
-            ));
-            let found = self
-                .schema
-                .tables
-                .values()
-                .find(|known| known.name == table);
-            let Some(id) =
-                found.and_then(|table| Some((table.id, table.column_named(&column)?.1.id)))
-            else {
-                continue;
-            };
+        let what = format!(
+            "sequence {}",
+            self.shown(sequence.namespace, &sequence.name)
+        );
+        self.drop_defaults(&sequence, &[], &what, drop.cascade)?;
+        self.change(SchemaChange::DropSequence(sequence.id))
+    }
+
+    /// Drops the defaults of remaining tables that use a sequence, which goes with the
+    /// object `what`. Without CASCADE, they are an error.
+    fn drop_defaults(
+        &mut self,
+        sequence: &Sequence,
+        going: &[TableId],
+        what: &str,
+        cascade: bool,
+    ) -> Result<()> {
+        let mut details = Vec::new();
+        let users = users_of(&self.schema, sequence);
+        for (table, place) in users.iter().filter(|(table, _)| !going.contains(&table.id)) {
+            let (column, of) = (
+                &table.columns[*place],
+                self.shown(table.namespace, &table.name),
+            );
+            let default = format!("default value for column {} of table {of}", column.name);
+            let name = self.shown(sequence.namespace, &sequence.name);
+            details.push(format!("{default} depends on sequence {name}"));
+            self.notices.push(format!("drop cascades to {default}"));
             self.change(SchemaChange::SetDefault {
-                table: id.0,
-                column: id.1,
+                table: table.id,
+                column: column.id,
                 default: None,
             })?;
         }
-        self.change(SchemaChange::DropSequence(sequence.id))
+        match cascade || details.is_empty() {
+            true => Ok(()),
+            false => Err(has_dependents(what, &details)),
+        }
     }
+
+    /// The name of a relation in messages.
+    pub(super) fn shown(&self, namespace: Namespace, name: &str) -> String {
+        names::shown_name(namespace, name, self.binding.context)
+    }
+}
+
+/// The error for dropping an object without CASCADE. Each detail names a dependent one.
+pub(super) fn has_dependents(what: &str, details: &[String]) -> Error {
+    let message = format!("cannot drop {what} because other objects depend on it");
+    Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .detail(details.join("\n"))
+        .hint("Use DROP ... CASCADE to drop the dependent objects too.")
 }
 
 /// Returns the command tag.
@@ -342,7 +367,6 @@ fn dropped(what: &str) -> &'static str {
         "materialized view" => "DROP MATERIALIZED VIEW",
         "type" => "DROP TYPE",
         "domain" => "DROP DOMAIN",
-        "schema" => "DROP SCHEMA",
         _ => "DROP EXTENSION",
     }
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::constraint::no_order;
 use super::define::{Definer, TABLE_RELATION};
-use super::naming::{self, joined};
+use super::naming::joined;
 use super::scope::Clause;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, PrimaryKey, Table};
+use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -23,9 +23,10 @@ impl Definer<'_> {
         let Some(table) = self.table(&create.table)? else {
             return Err(self.unknown_relation(&create.table));
         };
+        self.enter(table.namespace);
         self.method(create)?;
         if let Some(name) = &create.name
-            && naming::relation_exists(&self.schema, &name.text)
+            && self.is_taken(&name.text)
         {
             return self.already_there(name, create.if_not_exists, TAG);
         }
@@ -168,8 +169,9 @@ impl Definer<'_> {
             }
             return Err(self.unknown_relation(path));
         };
+        self.enter(self.current(table)?.namespace);
         self.not_reserved(name)?;
-        if naming::relation_exists(&self.schema, &name.text) {
+        if self.is_taken(&name.text) {
             return self.already_there(name, false, TAG);
         }
         self.change(SchemaChange::RenameIndex {
@@ -182,20 +184,15 @@ impl Definer<'_> {
 
     /// Finds an index or primary key by name. Returns its table and its id.
     pub(super) fn find_index(&self, path: &Path) -> Option<(TableId, ObjectId)> {
-        let (name, qualifiers) = path.split_last()?;
-        if !self.is_in_public(qualifiers.last()) {
-            return None;
-        }
-        self.schema.tables.values().find_map(|table| {
-            if let PrimaryKey::Declared { id, name: key, .. } = &table.key
-                && *key == name.text
-            {
-                return Some((table.id, *id));
-            }
-            let mut indexes = table.indexes.iter();
-            let found = indexes.find(|index| index.name == name.text)?;
-            Some((table.id, found.id))
-        })
+        let (namespace, name) = self.locate(path)?;
+        self.schema
+            .tables
+            .values()
+            .filter(|it| it.namespace == namespace)
+            .find_map(|table| {
+                let found = table.relations().skip(1).find(|index| index.name == name)?;
+                Some((table.id, ObjectId(found.oid)))
+            })
     }
 }
 

@@ -2,13 +2,12 @@
 //! `'t'::regclass`.
 
 use super::Binder;
-use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::Strength;
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::function::registry;
+use crate::plan::function::{names, registry};
 use crate::plan::parse;
-use crate::plan::syntax::{Name, Path, Place};
+use crate::plan::syntax::Place;
 use crate::types::{Numeric, Type, Value};
 
 impl Binder<'_> {
@@ -98,13 +97,8 @@ impl Binder<'_> {
                     parse::parse_type(text).map_err(|e| e.with_position(self.position(place)))?;
                 self.type_name(&name)?.oid()
             }
-            (Err(_), _) => namespace_oid(text).ok_or_else(|| {
-                self.error(
-                    SqlState::INVALID_SCHEMA_NAME,
-                    place,
-                    format!("schema \"{text}\" does not exist"),
-                )
-            })?,
+            (Err(_), _) => names::schema_oid(text, self.binding.context)
+                .map_err(|error| error.with_position(self.position(place)))?,
         };
         let value = Value::Int(i64::from(oid));
         Ok(Some(Expression::constant(value, to.clone())))
@@ -116,10 +110,10 @@ impl Binder<'_> {
             Error::new(SqlState::INVALID_NAME, "invalid name syntax")
                 .with_position(self.position(place))
         })?;
-        if let Some(table) = self.find_table(&path)? {
-            return Ok(table.id.0);
-        }
-        self.other_relation(&path)?.ok_or_else(|| {
+        let found = self.locate(&path)?.and_then(|(namespace, name)| {
+            self.definitions(namespace).relation_named(namespace, name)
+        });
+        found.map(|relation| relation.oid).ok_or_else(|| {
             self.error(
                 SqlState::UNDEFINED_TABLE,
                 place,
@@ -127,45 +121,4 @@ impl Binder<'_> {
             )
         })
     }
-
-    /// Finds the oid of a sequence or index.
-    fn other_relation(&self, path: &Path) -> Result<Option<u32>> {
-        let Some((Name { text, .. }, qualifiers)) = path.split_last() else {
-            return Ok(None);
-        };
-        let is_public = match qualifiers {
-            [] => self.finds_public(),
-            _ => self.namespace(qualifiers)? == Some(Namespace::Public),
-        };
-        if !is_public {
-            return Ok(None);
-        }
-        let schema = self.binding.schema;
-        if let Some(sequence) = schema.sequence_named(text) {
-            return Ok(Some(sequence.id.0));
-        }
-        Ok(schema.tables.values().find_map(|table| {
-            if let crate::catalog::schema::PrimaryKey::Declared { id, name, .. } = &table.key
-                && name == text
-            {
-                return Some(id.0);
-            }
-            let mut indexes = table.indexes.iter();
-            indexes
-                .find(|index| index.name == *text)
-                .map(|index| index.id.0)
-        }))
-    }
-}
-
-/// Returns the oid of a namespace. Those of PostgreSQL's own namespaces are
-/// fixed.
-fn namespace_oid(name: &str) -> Option<u32> {
-    Some(match name {
-        "pg_catalog" => 11,
-        "public" => 2200,
-        "information_schema" => 13_000,
-        "pyql" => 13_001,
-        _ => return None,
-    })
 }

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Namespace, PrimaryKey, Schema, Table};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
 
 /// The names in use during a DDL statement. They are collected once, since a
@@ -21,12 +21,18 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Collects the names in a schema.
-    pub(super) fn of(schema: &Schema) -> Names {
+    /// Collects the names in a namespace.
+    pub(super) fn of(schema: &Schema, namespace: Namespace) -> Names {
         let mut names = Names::default();
-        let sequences = schema.sequences.values();
-        names.relations.extend(sequences.map(|it| it.name.clone()));
-        schema.tables.values().for_each(|it| names.add_table(it));
+        let relations = schema.relations().filter(|it| *it.namespace == namespace);
+        names
+            .relations
+            .extend(relations.map(|it| it.name.to_owned()));
+        let tables = schema
+            .tables
+            .values()
+            .filter(|it| it.namespace == namespace);
+        tables.for_each(|it| names.add_table(it));
         names
     }
 
@@ -145,20 +151,6 @@ fn clip(text: &str, mut length: usize) -> &str {
         length -= 1;
     }
     &text[..length]
-}
-
-/// Whether there is a table, index or sequence with this name. They share one
-/// namespace.
-pub(super) fn relation_exists(schema: &Schema, name: &str) -> bool {
-    schema
-        .sequences
-        .values()
-        .any(|sequence| sequence.name == name)
-        || schema.tables.values().any(|table| {
-            table.name == name
-                || table.indexes.iter().any(|index| index.name == name)
-                || matches!(&table.key, PrimaryKey::Declared { name: key, .. } if key == name)
-        })
 }
 
 /// Joins column names for the name of an index or foreign key.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::catalog::schema::{Namespace, Table};
+use crate::catalog::schema::Table;
 use crate::plan::expression::Expression;
 use crate::plan::query::{CommonTableId, OutputColumn, RelationId};
 use crate::plan::syntax::{Place, WindowSpec};
@@ -181,7 +181,7 @@ pub(super) enum ReferenceResult {
 impl Item {
     /// Returns the item for a stored relation.
     pub(super) fn table(table: &Arc<Table>, relation: RelationId, alias: Option<&str>) -> Item {
-        let user = table.namespace == Namespace::Public;
+        let user = !table.namespace.is_system();
         let column = |(place, column): (usize, &crate::catalog::schema::Column)| ItemColumn {
             name: column.name.clone(),
             expression: Expression::column(relation, place, column.ty.clone()),

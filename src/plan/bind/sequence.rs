@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use super::define::Definer;
-use super::naming;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Namespace, Sequence, Table};
+use crate::catalog::schema::{Namespace, Schema, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::deparse;
+use crate::plan::function::names::stored_name;
 use crate::plan::parse::literal;
 use crate::plan::syntax::{Name, Path, SequenceOption};
 use crate::types::Type;
@@ -25,11 +24,11 @@ impl Definer<'_> {
     ) -> Result<&'static str> {
         const TAG: &str = "CREATE SEQUENCE";
         let name = self.new_name(path)?;
-        if naming::relation_exists(&self.schema, &name.text) {
+        if self.is_taken(&name.text) {
             return self.already_there(name, if_not_exists, TAG);
         }
         let id = self.object();
-        let mut sequence = new_sequence(id, &name.text, Type::Int8);
+        let mut sequence = new_sequence(id, self.namespace, &name.text, Type::Int8);
         self.set_options(&mut sequence, options, true)?;
         self.change(SchemaChange::CreateSequence(sequence))?;
         Ok(TAG)
@@ -50,7 +49,14 @@ impl Definer<'_> {
         let Some(path) = named else {
             return Ok(self.names().new_relation(table, column, "seq"));
         };
-        let name = self.new_name(path)?;
+        let of_table = self.namespace;
+        let name = match path.as_slice() {
+            [name] => self.not_reserved(name).map(|()| name)?,
+            path => self.new_name(path)?,
+        };
+        if self.namespace != of_table {
+            return Err(apart_from_table());
+        }
         if !self.names().take_relation(&name.text) {
             return Err(duplicate(name));
         }
@@ -93,11 +99,12 @@ impl Definer<'_> {
             }
             return Err(self.unknown_relation(path));
         };
+        self.enter(found.namespace);
         let mut sequence = found.as_ref().clone();
         self.set_options(&mut sequence, options, false)?;
         if let Some(name) = rename {
             self.not_reserved(name)?;
-            if naming::relation_exists(&self.schema, &name.text) {
+            if self.is_taken(&name.text) {
                 return self.already_there(name, false, TAG);
             }
             sequence.name.clone_from(&name.text);
@@ -108,14 +115,12 @@ impl Definer<'_> {
         Ok(TAG)
     }
 
-    /// Replaces the definition of a sequence. If it is renamed, the defaults
+    /// Replaces the definition of a sequence. If it is renamed or moved, the defaults
     /// that refer to it are changed as well.
-    fn redefine(&mut self, before: &Sequence, sequence: Sequence) -> Result<()> {
-        let renamed = before.name != sequence.name;
+    pub(super) fn redefine(&mut self, before: &Sequence, sequence: Sequence) -> Result<()> {
+        let (old, new) = (regclass_text(before), regclass_text(&sequence));
         let mut defaults = Vec::new();
-        if renamed {
-            let old = regclass_text(&before.name);
-            let new = regclass_text(&sequence.name);
+        if old != new {
             for table in self.schema.tables.values() {
                 for column in &table.columns {
                     let Some(text) = &column.default else {
@@ -140,10 +145,11 @@ impl Definer<'_> {
     }
 
     pub(super) fn find_sequence(&self, path: &Path) -> Option<Arc<Sequence>> {
-        let (name, qualifiers) = path.split_last()?;
-        let public = self.is_in_public(qualifiers.last());
-        let found = self.schema.sequence_named(&name.text)?;
-        Some(Arc::clone(found)).filter(|sequence| public && !sequence.hidden)
+        let (namespace, name) = self.locate(path)?;
+        self.schema
+            .sequence_named(namespace, name)
+            .cloned()
+            .filter(|sequence| !sequence.hidden)
     }
 
     /// Sets the options of a sequence and checks that they are consistent.
@@ -237,6 +243,9 @@ impl Definer<'_> {
         let Some(table) = self.table(table_path)? else {
             return Err(self.unknown_relation(table_path));
         };
+        if table.namespace != self.namespace {
+            return Err(apart_from_table());
+        }
         match table.column_named(&column.text) {
             Some((_, found)) => Ok((table.id, found.id)),
             None => Err(Error::new(
@@ -262,7 +271,7 @@ impl Definer<'_> {
         let sequence = Sequence {
             owner: Some((table, column)),
             hidden: true,
-            ..new_sequence(id, &sequence_name, Type::Int8)
+            ..new_sequence(id, self.namespace, &sequence_name, Type::Int8)
         };
         let column = crate::catalog::schema::Column {
             id: column,
@@ -289,16 +298,22 @@ fn named_by_identity(sequence: &Sequence) -> Result<()> {
     }
 }
 
+fn apart_from_table() -> Error {
+    let message = "sequence must be in same schema as table it is linked to";
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
 fn duplicate(name: &Name) -> Error {
     let message = format!("relation \"{}\" already exists", name.text);
     Error::new(SqlState::DUPLICATE_TABLE, message)
 }
 
 /// Returns a sequence that starts at 1 and counts up.
-pub(super) fn new_sequence(id: ObjectId, name: &str, ty: Type) -> Sequence {
+pub(super) fn new_sequence(id: ObjectId, namespace: Namespace, name: &str, ty: Type) -> Sequence {
     let (_, max) = limits(&ty);
     Sequence {
         id,
+        namespace,
         name: name.to_owned(),
         ty,
         start: 1,
@@ -312,13 +327,13 @@ pub(super) fn new_sequence(id: ObjectId, name: &str, ty: Type) -> Sequence {
 }
 
 /// Returns the default expression that takes the next value of a sequence.
-pub(super) fn next_value_text(sequence: &str) -> String {
+pub(super) fn next_value_text(sequence: &Sequence) -> String {
     format!("nextval({})", regclass_text(sequence))
 }
 
 /// Returns the constant by which stored expressions refer to a sequence.
-fn regclass_text(sequence: &str) -> String {
-    let name = literal(&deparse::identifier(sequence));
+fn regclass_text(sequence: &Sequence) -> String {
+    let name = literal(&stored_name(sequence.namespace, &sequence.name));
     format!("{name}::regclass")
 }
 
@@ -370,19 +385,17 @@ fn check_bounds(sequence: &Sequence) -> Result<()> {
     Ok(())
 }
 
-/// Finds the columns whose default refers to a sequence. Returns the names of
-/// the tables and columns.
-pub(super) fn users_of<'t>(
-    tables: impl Iterator<Item = &'t Arc<Table>>,
-    sequence: &Sequence,
-) -> Vec<(String, String)> {
-    let name = literal(&deparse::identifier(&sequence.name));
-    let mut users = Vec::new();
-    for table in tables.filter(|table| table.namespace == Namespace::Public) {
-        for column in &table.columns {
-            let default = column.default.as_ref();
-            if default.is_some_and(|text| text.contains(&name)) {
-                users.push((table.name.clone(), column.name.clone()));
+/// Finds the columns whose default refers to a sequence, each with its position.
+pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>, usize)> {
+    let (name, mut users) = (regclass_text(sequence), Vec::new());
+    for table in schema.tables.values() {
+        for (place, column) in table.visible() {
+            if column
+                .default
+                .as_ref()
+                .is_some_and(|text| text.contains(&name))
+            {
+                users.push((table.clone(), place));
             }
         }
     }

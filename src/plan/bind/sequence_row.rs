@@ -10,13 +10,9 @@ impl Binder<'_> {
     /// alias. The row comes from `pyql.sequences`. Fails if there is no such
     /// sequence.
     pub(super) fn sequence_row(&self, path: &Path) -> Result<(Query, Alias)> {
-        let named = path.split_last().and_then(|(name, qualifiers)| {
-            let public = match qualifiers.last() {
-                Some(schema) => schema.text == "public",
-                None => self.finds_public(),
-            };
-            let sequence = self.binding.schema.sequence_named(&name.text)?;
-            (public && !sequence.hidden).then_some((name, sequence.id))
+        let named = self.locate(path)?.and_then(|(namespace, name)| {
+            let sequence = self.binding.schema.sequence_named(namespace, name)?;
+            (!sequence.hidden).then_some((path.last()?, sequence.id))
         });
         let Some((name, id)) = named else {
             return Err(self.unknown_relation(path));

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use super::define::Definer;
-use super::naming;
 use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence, next_value_text};
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Identity, IndexKey, Namespace, PrimaryKey, Sequence, Table};
+use crate::catalog::schema::{Column, Identity, IndexKey, PrimaryKey, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::query::Query;
@@ -46,7 +45,7 @@ impl Definer<'_> {
     pub(super) fn create_table(&mut self, create: &CreateTable) -> Result<&'static str> {
         const TAG: &str = "CREATE TABLE";
         let name = self.new_name(&create.path)?;
-        if naming::relation_exists(&self.schema, &name.text) {
+        if self.is_taken(&name.text) {
             return self.already_there(name, create.if_not_exists, TAG);
         }
         let mut draft = self.draft(&name.text);
@@ -69,7 +68,7 @@ impl Definer<'_> {
         Draft {
             table: Arc::new(Table {
                 id: TableId(self.object().0),
-                namespace: Namespace::Public,
+                namespace: self.namespace,
                 name: name.to_owned(),
                 columns: Vec::new(),
                 next_column: 1,
@@ -122,7 +121,7 @@ impl Definer<'_> {
         draft.edit().next_column += 1;
         if serial.is_some() {
             let sequence = self.own_sequence(draft, &column, &[])?;
-            column.default = Some(next_value_text(&sequence.name));
+            column.default = Some(next_value_text(&sequence));
             draft.sequences.push(sequence);
         }
         self.column_constraints(draft, &mut column, definition)?;
@@ -271,7 +270,7 @@ impl Definer<'_> {
     ) -> Result<Sequence> {
         let id = self.object();
         let name = self.identity_name(options, &draft.table.name, &column.name)?;
-        let mut sequence = new_sequence(id, &name, column.ty.clone());
+        let mut sequence = new_sequence(id, self.namespace, &name, column.ty.clone());
         sequence.owner = Some((draft.table.id, column.id));
         self.set_options(&mut sequence, options, true)?;
         Ok(sequence)
@@ -349,6 +348,7 @@ impl Definer<'_> {
                     sequence = Sequence {
                         id: sequence.id,
                         name: sequence.name,
+                        namespace: sequence.namespace,
                         owner: sequence.owner,
                         ..model.as_ref().clone()
                     };
@@ -466,7 +466,7 @@ impl Definer<'_> {
     ) -> Result<&'static str> {
         const TAG: &str = "CREATE TABLE AS";
         let name = self.new_name(&create.path)?;
-        if naming::relation_exists(&self.schema, &name.text) {
+        if self.is_taken(&name.text) {
             return self.already_there(name, create.if_not_exists, TAG);
         }
         if create.columns.len() > query.columns.len() {

@@ -19,6 +19,7 @@ pub fn not_null(table: &Table, column: &Column, row: &[Value], io: Io<'_>) -> Er
     Error::new(SqlState::NOT_NULL_VIOLATION, message)
         .detail(failing_row(table, row, io))
         .table(&table.name)
+        .schema(table.namespace.name())
         .column(&column.name)
 }
 
@@ -31,6 +32,7 @@ pub fn check(table: &Table, constraint: &str, row: &[Value], io: Io<'_>) -> Erro
     Error::new(SqlState::CHECK_VIOLATION, message)
         .detail(failing_row(table, row, io))
         .table(&table.name)
+        .schema(table.namespace.name())
         .constraint(constraint)
 }
 
@@ -41,6 +43,7 @@ pub fn duplicate(table: &Table, constraint: &str, key: &str) -> Error {
     Error::new(SqlState::UNIQUE_VIOLATION, message)
         .detail(format!("Key {key} already exists."))
         .table(&table.name)
+        .schema(table.namespace.name())
         .constraint(constraint)
 }
 
@@ -50,6 +53,7 @@ pub fn not_unique(table: &Table, index: &str, key: &str) -> Error {
     Error::new(SqlState::UNIQUE_VIOLATION, message)
         .detail(format!("Key {key} is duplicated."))
         .table(&table.name)
+        .schema(table.namespace.name())
         .constraint(index)
 }
 
@@ -74,6 +78,7 @@ fn child_error(child: &Table, constraint: &str, detail: String) -> Error {
     Error::new(SqlState::FOREIGN_KEY_VIOLATION, message)
         .detail(detail)
         .table(&child.name)
+        .schema(child.namespace.name())
         .constraint(constraint)
 }
 

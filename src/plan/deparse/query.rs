@@ -3,8 +3,9 @@
 use std::fmt::Write;
 
 use super::{Deparser, Named, identifier};
-use crate::catalog::schema::{Namespace, Table};
+use crate::catalog::schema::Table;
 use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::function::names::stored_name;
 use crate::plan::query::{
     Body, Distinct, From, JoinKind, LockStrength, LockWait, OutputColumn, Query, RelationId,
     Select, SetOperator, SortBy, SortKey,
@@ -371,13 +372,7 @@ impl Deparser<'_> {
 }
 
 fn qualified(table: &Table) -> String {
-    let name = identifier(&table.name);
-    match table.namespace {
-        Namespace::Public => name,
-        Namespace::PgCatalog => format!("pg_catalog.{name}"),
-        Namespace::InformationSchema => format!("information_schema.{name}"),
-        Namespace::Pyql => format!("pyql.{name}"),
-    }
+    stored_name(table.namespace, &table.name)
 }
 
 /// Returns the names of columns, with numbers appended to make them unique.

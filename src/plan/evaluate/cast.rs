@@ -106,7 +106,7 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
             names::relation_oid(text, context)?.ok_or_else(|| names::unknown_relation(text))?
         }
         Type::Regtype => names::type_oid(text)?,
-        Type::Regnamespace => names::schema_oid(text)?,
+        Type::Regnamespace => names::schema_oid(text, context)?,
         Type::Regprocedure => names::procedure_oid(text)?,
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
         _ => names::function_oid(text)?,
@@ -120,7 +120,7 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
     match ty {
         Type::Regclass => names::relation_name(oid, context),
         Type::Regtype => names::type_name_of(oid),
-        Type::Regnamespace => names::schema_name(oid),
+        Type::Regnamespace => names::schema_name(oid, context),
         Type::Regprocedure => names::procedure_name(oid),
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
         _ => names::function_name(oid),

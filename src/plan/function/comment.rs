@@ -58,12 +58,13 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
     Ok(match catalog {
         "pg_class" => comment(call, CommentTarget::Relation(ObjectId(oid))),
         "pg_constraint" => comment(call, CommentTarget::Constraint(ObjectId(oid))),
-        "pg_namespace" if oid == names::namespace_oid(Namespace::Public) => {
-            match comment(call, CommentTarget::Schema) {
-                Value::Null => Value::text(names::PUBLIC_COMMENT),
-                said => said,
-            }
+        "pg_namespace" if oid != Namespace::Public.oid() => {
+            comment(call, CommentTarget::Namespace(oid))
         }
+        "pg_namespace" => match comment(call, CommentTarget::Schema) {
+            Value::Null => Value::text(names::PUBLIC_COMMENT),
+            said => said,
+        },
         _ => Value::Null,
     })
 }

@@ -227,8 +227,8 @@ pub fn default(context: &Context, column: &Column) -> Option<String> {
 
 /// How the default of a column that draws from a sequence begins, as shown to a
 /// session that finds the sequence by its name.
-pub fn next_value(sequence: &str) -> String {
-    let name = quote_identifier(sequence).replace('\'', "''");
+pub fn next_value(sequence: &crate::catalog::schema::Sequence) -> String {
+    let name = names::stored_name(sequence.namespace, &sequence.name).replace('\'', "''");
     format!("nextval('{name}'")
 }
 
@@ -344,7 +344,8 @@ fn index_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         };
         return Ok(Value::text(key));
     }
-    let bare = is_pretty && names::is_visible(index.table.namespace, call.context);
+    let bare =
+        is_pretty && names::is_visible(index.table.namespace, &index.table.name, call.context);
     Ok(Value::text(index.definition(bare)))
 }
 
@@ -363,7 +364,7 @@ impl Shown<'_> {
             quote_identifier(self.name),
             match bare {
                 true => String::new(),
-                false => format!("{}.", names::namespace_name(self.table.namespace)),
+                false => format!("{}.", quote_identifier(self.table.namespace.name())),
             },
             quote_identifier(&self.table.name),
             columns.join(", ")
@@ -506,6 +507,6 @@ fn serial_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut sequences = schema.sequences.values();
     let owned = sequences.find(|sequence| sequence.owner == Some((table.id, column.id)));
     Ok(owned.map_or(Value::Null, |sequence| {
-        Value::text(format!("public.{}", quote_identifier(&sequence.name)))
+        Value::text(names::full_name(sequence.namespace, &sequence.name))
     }))
 }

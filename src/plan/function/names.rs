@@ -9,31 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::catalog::User;
-use crate::catalog::schema::{Namespace, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Namespace, Relation};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
 use crate::types::Type;
 use crate::types::id::UserId;
-
-/// Returns `pg_namespace.oid` of a schema. That of schema `pyql` is below the
-/// range for user objects.
-pub const fn namespace_oid(namespace: Namespace) -> u32 {
-    match namespace {
-        Namespace::PgCatalog => 11,
-        Namespace::Public => 2200,
-        Namespace::InformationSchema => 13_000,
-        Namespace::Pyql => 13_001,
-    }
-}
-
-pub const fn namespace_name(namespace: Namespace) -> &'static str {
-    match namespace {
-        Namespace::PgCatalog => "pg_catalog",
-        Namespace::Public => "public",
-        Namespace::InformationSchema => "information_schema",
-        Namespace::Pyql => "pyql",
-    }
-}
 
 /// The role that owns the system relations.
 pub const SYSTEM_ROLE: u32 = 10;
@@ -66,17 +46,15 @@ pub fn role_name(oid: u32, users: &BTreeMap<UserId, Arc<User>>) -> Option<&str> 
 /// The description of schema `public` until COMMENT ON changes it.
 pub const PUBLIC_COMMENT: &str = "standard public schema";
 
-const NAMESPACES: [Namespace; 4] = [
-    Namespace::PgCatalog,
-    Namespace::Public,
-    Namespace::InformationSchema,
-    Namespace::Pyql,
-];
+/// The schemas in which the unqualified names in stored expressions are looked up.
+pub const STORED_PATH: [Namespace; 2] = [Namespace::PgCatalog, Namespace::Public];
 
-/// Whether objects in a schema are found without a qualifier. Some tools set an
-/// empty `search_path`, so that all names are printed with their schema.
-pub fn is_visible(namespace: Namespace, context: &Context) -> bool {
-    namespace == Namespace::PgCatalog || search_path(context).contains(&namespace)
+/// Whether a relation is found without a qualifier: its schema is searched, and no earlier
+/// one has the name. Some tools set an empty `search_path`, so that all names are printed
+/// with their schema.
+pub fn is_visible(namespace: Namespace, name: &str, context: &Context) -> bool {
+    let finds = |it: &Namespace| *it == namespace || find_relation(context, *it, name).is_some();
+    searched(context).into_iter().find(finds) == Some(namespace)
 }
 
 /// Returns the schemas in which an unqualified name is looked up, in this
@@ -93,7 +71,14 @@ pub fn searched(context: &Context) -> Vec<Namespace> {
 pub fn search_path(context: &Context) -> Vec<Namespace> {
     let names = context.settings.search_path.iter();
     let mut found = Vec::new();
-    for namespace in names.filter_map(|name| namespace_named(name)) {
+    let names = names.map(|name| {
+        if name == "$user" {
+            &*context.user
+        } else {
+            name
+        }
+    });
+    for namespace in names.filter_map(|name| context.schema.namespace_named(name)) {
         if !found.contains(&namespace) {
             found.push(namespace);
         }
@@ -144,51 +129,10 @@ pub(super) fn split_name(text: &str) -> Result<Vec<String>> {
     }
 }
 
-/// The schema and name of a relation.
-struct Relation<'a> {
-    namespace: Namespace,
-    name: &'a str,
-}
-
-fn relation_of(schema: &Schema, oid: u32) -> Option<Relation<'_>> {
-    for table in schema.tables.values() {
-        let name = if table.id.0 == oid {
-            Some(table.name.as_str())
-        } else {
-            index_name(table, oid)
-        };
-        if let Some(name) = name {
-            return Some(Relation {
-                namespace: table.namespace,
-                name,
-            });
-        }
-    }
-    let mut sequences = schema.sequences.values();
-    sequences
-        .find(|sequence| sequence.id.0 == oid)
-        .map(|sequence| Relation {
-            namespace: Namespace::Public,
-            name: &sequence.name,
-        })
-}
-
-fn index_name(table: &Table, oid: u32) -> Option<&str> {
-    if let PrimaryKey::Declared { id, name, .. } = &table.key
-        && id.0 == oid
-    {
-        return Some(name);
-    }
-    let mut indexes = table.indexes.iter();
-    indexes
-        .find(|index| index.id.0 == oid)
-        .map(|index| index.name.as_str())
-}
-
 fn relation_with(oid: i64, context: &Context) -> Option<Relation<'_>> {
     let oid = u32::try_from(oid).ok()?;
     let mut schemas = context.schemas().into_iter();
-    schemas.find_map(|schema| relation_of(schema, oid))
+    schemas.find_map(|schema| schema.relations().find(|it| it.oid == oid))
 }
 
 /// Returns the name of a relation as regclass prints it, or the oid as text if
@@ -199,28 +143,45 @@ pub fn relation_name(oid: i64, context: &Context) -> String {
     }
     match relation_with(oid, context) {
         None => oid.to_string(),
-        Some(relation) => shown_name(relation.namespace, relation.name, context),
+        Some(relation) => shown_name(*relation.namespace, relation.name, context),
     }
 }
 
 /// Returns a name, qualified with its schema if that is not in the search path.
-pub(super) fn shown_name(namespace: Namespace, name: &str, context: &Context) -> String {
-    let name = quote_identifier(name);
-    match is_visible(namespace, context) {
-        true => name,
-        false => format!("{}.{name}", namespace_name(namespace)),
+pub fn shown_name(namespace: Namespace, name: &str, context: &Context) -> String {
+    match is_visible(namespace, name, context) {
+        true => quote_identifier(name),
+        false => full_name(namespace, name),
+    }
+}
+
+/// Returns a name with its schema, each quoted if necessary.
+pub fn full_name(namespace: Namespace, name: &str) -> String {
+    format!(
+        "{}.{}",
+        quote_identifier(namespace.name()),
+        quote_identifier(name)
+    )
+}
+
+/// Returns the name by which stored expressions refer to an object.
+pub fn stored_name(namespace: Namespace, name: &str) -> String {
+    match namespace {
+        Namespace::Public => quote_identifier(name),
+        other => full_name(other, name),
     }
 }
 
 /// Whether a relation is found without a qualifier. Returns `None` if it does
 /// not exist.
 pub(super) fn relation_is_visible(oid: i64, context: &Context) -> Option<bool> {
-    relation_with(oid, context).map(|relation| is_visible(relation.namespace, context))
+    relation_with(oid, context)
+        .map(|relation| is_visible(*relation.namespace, relation.name, context))
 }
 
 /// Returns the schema of a relation.
 pub(super) fn relation_namespace(oid: i64, context: &Context) -> Option<Namespace> {
-    relation_with(oid, context).map(|relation| relation.namespace)
+    relation_with(oid, context).map(|relation| *relation.namespace)
 }
 
 /// Returns the oid of the table, index or sequence that a regclass literal
@@ -232,9 +193,7 @@ pub fn relation_oid(text: &str, context: &Context) -> Result<Option<u32>> {
 /// Returns the oid of the table, index or sequence that a stored expression
 /// names. The search path has no effect on names in stored expressions.
 pub fn stored_relation_oid(text: &str, context: &Context) -> Result<Option<u32>> {
-    find_relation_named(text, context, |_| {
-        vec![Namespace::PgCatalog, Namespace::Public]
-    })
+    find_relation_named(text, context, |_| STORED_PATH.to_vec())
 }
 
 fn find_relation_named(
@@ -251,7 +210,7 @@ fn find_relation_named(
     let parts = split_name(text)?;
     let (namespaces, name): (Vec<Namespace>, &str) = match parts.as_slice() {
         [name] => (searched(context), name),
-        [schema, name] | [_, schema, name] => match namespace_named(schema) {
+        [schema, name] | [_, schema, name] => match context.schema.namespace_named(schema) {
             Some(namespace) => (vec![namespace], name),
             None => return Err(unknown_schema(schema)),
         },
@@ -268,27 +227,12 @@ fn find_relation_named(
 }
 
 fn find_relation(context: &Context, namespace: Namespace, name: &str) -> Option<u32> {
-    for schema in [&context.schema, &context.system] {
-        if let Some(table) = schema.table_named(namespace, name) {
-            return Some(table.id.0);
-        }
-        let tables = schema.tables.values();
-        for table in tables.filter(|table| table.namespace == namespace) {
-            match &table.key {
-                PrimaryKey::Declared { id, name: key, .. } if key == name => return Some(id.0),
-                _ => {}
-            }
-            if let Some(index) = table.indexes.iter().find(|index| index.name == name) {
-                return Some(index.id.0);
-            }
-        }
-        if namespace == Namespace::Public
-            && let Some(sequence) = schema.sequence_named(name)
-        {
-            return Some(sequence.id.0);
-        }
-    }
-    None
+    let schema = if namespace.is_system() {
+        &context.system
+    } else {
+        &context.schema
+    };
+    schema.relation_named(namespace, name).map(|it| it.oid)
 }
 
 pub fn unknown_relation(text: &str) -> Error {
@@ -299,39 +243,35 @@ pub fn unknown_relation(text: &str) -> Error {
     )
 }
 
-pub(super) fn unknown_schema(name: &str) -> Error {
+pub fn unknown_schema(name: &str) -> Error {
     Error::new(
         SqlState::INVALID_SCHEMA_NAME,
         format!("schema \"{name}\" does not exist"),
     )
 }
 
-pub fn namespace_named(name: &str) -> Option<Namespace> {
-    NAMESPACES
-        .into_iter()
-        .find(|namespace| namespace_name(*namespace) == name)
-}
-
 /// Returns the oid of the schema that a regnamespace literal names.
-pub fn schema_oid(text: &str) -> Result<u32> {
+pub fn schema_oid(text: &str, context: &Context) -> Result<u32> {
     if let Ok(oid) = text.trim().parse() {
         return Ok(oid);
     }
     let parts = split_name(text)?;
     let name = parts.join(".");
-    let namespace = namespace_named(&name).ok_or_else(|| unknown_schema(&name))?;
-    Ok(namespace_oid(namespace))
+    let namespace = context.schema.namespace_named(&name);
+    Ok(namespace.ok_or_else(|| unknown_schema(&name))?.oid())
 }
 
 /// Returns the schema with this oid.
-pub(super) fn namespace_with(oid: i64) -> Option<Namespace> {
-    let mut namespaces = NAMESPACES.into_iter();
-    namespaces.find(|namespace| i64::from(namespace_oid(*namespace)) == oid)
+pub(super) fn namespace_with(oid: i64, context: &Context) -> Option<Namespace> {
+    context
+        .schema
+        .namespaces()
+        .find(|it| i64::from(it.oid()) == oid)
 }
 
-pub fn schema_name(oid: i64) -> String {
-    let found = namespace_with(oid);
-    found.map_or_else(|| oid.to_string(), |found| namespace_name(found).to_owned())
+pub fn schema_name(oid: i64, context: &Context) -> String {
+    let found = namespace_with(oid, context);
+    found.map_or_else(|| oid.to_string(), |found| quote_identifier(found.name()))
 }
 
 /// Returns the oid of the function that a regproc literal names. Fails unless

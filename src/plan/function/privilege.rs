@@ -8,7 +8,7 @@
 use super::arguments::text;
 use super::definition::{Definition, scalar};
 use super::{Call, names};
-use crate::catalog::schema::{Namespace, Table};
+use crate::catalog::schema::Table;
 use crate::catalog::{Catalog, Cluster, SYSTEM_NAMES, User, UserKind};
 use crate::error::{Error, Result, SqlState};
 use crate::types::Value;
@@ -251,7 +251,7 @@ fn relation(call: &Call<'_>, argument: &Value) -> Result<i64> {
 
 fn relation_holders<'a>(call: &Call<'a>, oid: i64) -> Option<Holders<'a>> {
     Some(match names::relation_namespace(oid, call.context)? {
-        Namespace::Public => users_of_database(call),
+        namespace if !namespace.is_system() => users_of_database(call),
         _ => Holders::Everybody(&["SELECT"]),
     })
 }
@@ -317,15 +317,15 @@ fn on_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn on_schema(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
     let namespace = match &object[0] {
-        Value::Int(oid) => names::namespace_with(*oid),
+        Value::Int(oid) => names::namespace_with(*oid, call.context),
         name => {
             let name = text(name)?;
-            let found = names::namespace_named(name);
+            let found = call.context.schema.namespace_named(name);
             Some(found.ok_or_else(|| names::unknown_schema(name))?)
         }
     };
     let holders = namespace.map(|namespace| match namespace {
-        Namespace::Public => users_of_database(call),
+        namespace if !namespace.is_system() => users_of_database(call),
         _ => Holders::Everybody(USAGE),
     });
     answer(grantee, holders, privileges, SCHEMA)

@@ -106,7 +106,7 @@ const SESSION: &[Definition] = &[
 ];
 
 fn schema(namespace: Namespace) -> Value {
-    Value::text(names::namespace_name(namespace))
+    Value::text(namespace.name())
 }
 
 fn sleep(_: &Call<'_>, _: &[Value]) -> Result<Value> {

@@ -9,6 +9,9 @@ impl Parser<'_> {
         let if_exists = self.if_exists();
         self.take_keyword("only");
         let path = self.path()?;
+        if self.take_keywords(&["set", "schema"]) {
+            return self.set_schema("ALTER TABLE", path, if_exists);
+        }
         let actions = if self.take_keyword("rename") {
             vec![self.rename()?]
         } else {
@@ -274,6 +277,9 @@ impl Parser<'_> {
     pub(super) fn alter_sequence(&mut self) -> Result<Statement> {
         let if_exists = self.if_exists();
         let path = self.path()?;
+        if self.take_keywords(&["set", "schema"]) {
+            return self.set_schema("ALTER SEQUENCE", path, if_exists);
+        }
         let mut rename = None;
         let mut options = Vec::new();
         if self.take_keywords(&["rename", "to"]) {

@@ -122,6 +122,8 @@ impl Parser<'_> {
         }
         let (name, value) = if self.take_keywords(&["time", "zone"]) {
             ("timezone".to_owned(), self.time_zone()?)
+        } else if !self.mark_ahead(1, ".") && self.take_keyword("schema") {
+            ("search_path".to_owned(), self.setting_value()?)
         } else if self.take_keyword("names") {
             let value = match self.token(0) {
                 Token::End => SettingValue::Default,

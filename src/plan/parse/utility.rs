@@ -207,12 +207,7 @@ impl Parser<'_> {
                 self.create_user()
             }
             Some("extension") => self.create_extension(),
-            Some("schema") if self.are_keywords(&["schema", "if", "not", "exists", "public"]) => {
-                self.at += 5;
-                Ok(Statement::Nothing {
-                    tag: "CREATE SCHEMA",
-                })
-            }
+            Some("schema") => self.create_schema(),
             Some(_) => self.refused_object("CREATE"),
             None => self.unexpected(),
         }
@@ -406,6 +401,7 @@ impl Parser<'_> {
                 }))
             }
             Some("database") => self.alter_database(),
+            Some("schema") => self.alter_schema(),
             Some(_) => self.refused_object("ALTER"),
             None => self.unexpected(),
         }
@@ -450,7 +446,7 @@ impl Parser<'_> {
             }
             Some("type") => DropKind::UnsupportedObject("type"),
             Some("domain") => DropKind::UnsupportedObject("domain"),
-            Some("schema") => DropKind::UnsupportedObject("schema"),
+            Some("schema") => DropKind::Schema,
             Some("extension") => DropKind::UnsupportedObject("extension"),
             Some(_) => return self.refused_object("DROP"),
             None => return self.unexpected(),

@@ -46,7 +46,7 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
         for column in shown.columns() {
             let mut row = vec![
                 catalog(view),
-                Value::text(names::namespace_name(shown.table.namespace)),
+                Value::text(shown.table.namespace.name()),
                 Value::text(shown.table.name.as_str()),
                 Value::text(column.name.as_str()),
                 Value::Int(column.id.0.into()),

@@ -9,15 +9,13 @@ use crate::catalog::schema::{Action, Column, IndexKey, Table};
 use crate::types::id::ColumnId;
 use crate::types::{Row, Value};
 
-/// The catalog and schema of all constraints, which are in schema public.
-fn public(view: &CatalogView) -> [Value; 2] {
-    [catalog(view), Value::text("public")]
-}
-
-/// The catalog, schema and name of a table or constraint.
-fn named(view: &CatalogView, name: &str) -> Row {
-    let [catalog, schema] = public(view);
-    vec![catalog, schema, Value::text(name)]
+/// The catalog, schema and name of a table or of one of its constraints.
+fn named(view: &CatalogView, table: &Table, name: &str) -> Row {
+    vec![
+        catalog(view),
+        Value::text(table.namespace.name()),
+        Value::text(name),
+    ]
 }
 
 pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
@@ -37,8 +35,8 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         let mut add = |name: &str, kind: &str, deferrable, deferred, nulls: Option<bool>| {
-            let mut row = named(view, name);
-            row.extend(named(view, &shown.table.name));
+            let mut row = named(view, shown.table, name);
+            row.extend(named(view, shown.table, &shown.table.name));
             row.extend([
                 Value::text(kind),
                 yes_or_no(deferrable),
@@ -94,7 +92,7 @@ pub(crate) fn checks(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for check in &shown.table.checks {
-            let mut row = named(view, &check.name);
+            let mut row = named(view, shown.table, &check.name);
             row.push(Value::text(format!(
                 "({})",
                 view.shown(&check.expression, shown.table)
@@ -102,7 +100,7 @@ pub(crate) fn checks(view: &CatalogView) -> Rows {
             rows.push(row);
         }
         for column in shown.columns().filter(|column| column.not_null) {
-            let mut row = named(view, &not_null_name(shown, column));
+            let mut row = named(view, shown.table, &not_null_name(shown, column));
             row.push(Value::text(format!("{} IS NOT NULL", column.name)));
             rows.push(row);
         }
@@ -186,8 +184,8 @@ pub(crate) fn key_columns(view: &CatalogView) -> Rows {
         for key in keys(view, shown.table) {
             for (place, id) in key.columns.iter().enumerate() {
                 let of_parent = key.parent.as_ref().and_then(|parent| parent.places[place]);
-                let mut row = named(view, key.name);
-                row.extend(named(view, &shown.table.name));
+                let mut row = named(view, shown.table, key.name);
+                row.extend(named(view, shown.table, &shown.table.name));
                 row.extend([
                     name_of(shown.table, *id),
                     number(place),
@@ -215,9 +213,9 @@ pub(crate) fn column_usage(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         let mut add = |table: &Table, id: ColumnId, name: &str| {
-            let mut row = named(view, &table.name);
+            let mut row = named(view, table, &table.name);
             row.push(name_of(table, id));
-            row.extend(named(view, name));
+            row.extend(named(view, shown.table, name));
             rows.push(row);
         };
         for key in keys(view, shown.table) {
@@ -253,8 +251,8 @@ pub(crate) fn table_usage(view: &CatalogView) -> Rows {
                 .parent
                 .as_ref()
                 .map_or(shown.table, |parent| parent.table);
-            let mut row = named(view, &table.name);
-            row.extend(named(view, key.name));
+            let mut row = named(view, table, &table.name);
+            row.extend(named(view, shown.table, key.name));
             rows.push(row);
         }
     }
@@ -277,10 +275,13 @@ pub(crate) fn referential(view: &CatalogView) -> Rows {
     for shown in object::tables(view) {
         for key in &shown.table.foreign_keys {
             let index = object::referenced_index(&view.schema, key);
-            let mut row = named(view, &key.name);
+            let mut row = named(view, shown.table, &key.name);
             // A unique index that belongs to no constraint is not named here.
-            match index.filter(|index| index.constraint) {
-                Some(index) => row.extend(named(view, index.name)),
+            match index
+                .filter(|index| index.constraint)
+                .zip(view.schema.table(key.parent))
+            {
+                Some((index, parent)) => row.extend(named(view, parent, index.name)),
                 None => row.extend([Value::Null, Value::Null, Value::Null]),
             }
             row.extend([

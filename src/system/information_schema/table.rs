@@ -1,12 +1,11 @@
 //! Schemas, tables, views, sequences and privileges on them.
 
 use super::super::CatalogView;
-use super::super::object::{self, DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use super::super::object::{self};
 use super::super::relation::Rows;
 use super::super::value::yes_or_no;
 use super::catalog;
 use crate::catalog::schema::Namespace;
-use crate::plan::function::names;
 use crate::types::{Type, Value};
 
 pub(crate) fn catalog_name(view: &CatalogView) -> Rows {
@@ -21,22 +20,16 @@ pub(crate) fn enabled_roles(view: &CatalogView) -> Rows {
 }
 
 pub(crate) fn schemata(view: &CatalogView) -> Rows {
-    let schemas = [
-        (Namespace::PgCatalog, SYSTEM_ROLE),
-        (Namespace::Public, DATABASE_OWNER_ROLE),
-        (Namespace::InformationSchema, SYSTEM_ROLE),
-        (Namespace::Pyql, SYSTEM_ROLE),
-    ];
-    let row = |(namespace, owner)| {
+    let row = |(namespace, owner): (Namespace, u32)| {
         vec![
             catalog(view),
-            Value::text(names::namespace_name(namespace)),
+            Value::text(namespace.name()),
             Value::text(view.role_name(owner)),
         ]
     };
     Rows::new(
         &["catalog_name", "schema_name", "schema_owner"],
-        schemas.map(row).to_vec(),
+        object::namespaces(view).map(row).collect(),
     )
 }
 
@@ -52,7 +45,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
     let row = |shown: object::Shown<'_>| {
         vec![
             catalog(view),
-            Value::text(names::namespace_name(shown.table.namespace)),
+            Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
             Value::text(if shown.kind == 'v' {
                 "VIEW"
@@ -84,7 +77,7 @@ pub(crate) fn views(view: &CatalogView) -> Rows {
         let no = || yes_or_no(false);
         vec![
             catalog(view),
-            Value::text(names::namespace_name(shown.table.namespace)),
+            Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
             Value::text("NONE"),
             no(),
@@ -127,7 +120,7 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
         let text = |number: i64| Value::text(number.to_string());
         vec![
             catalog(view),
-            Value::text("public"),
+            Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),
             Value::text(sequence.ty.to_string()),
             Value::Int(bits),
@@ -178,7 +171,7 @@ pub(crate) fn privileges(view: &CatalogView) -> Rows {
                 Value::text(view.role_name(shown.owner)),
                 Value::text(grantee),
                 catalog(view),
-                Value::text(names::namespace_name(shown.table.namespace)),
+                Value::text(shown.table.namespace.name()),
                 Value::text(shown.table.name.as_str()),
                 Value::text(*privilege),
                 yes_or_no(view.user.id == view.cluster.owner && !shown.is_system()),

@@ -7,7 +7,6 @@ use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
 use crate::catalog::schema::{Column, IndexKey, Namespace, Sequence};
-use crate::plan::function::names;
 use crate::types::{Row, Type, Value};
 
 const HEAP: u32 = 2;
@@ -32,7 +31,6 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             rows.push(what.row(shown.namespace(), shown.owner, 0.0, Value::Null));
         }
     }
-    let public = names::namespace_oid(Namespace::Public);
     let sequence_access = access::relation(view, 'S');
     for sequence in object::sequences(&view.schema) {
         let what = Class {
@@ -42,7 +40,12 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             method: 0,
             natts: 3,
         };
-        rows.push(what.row(public, view.owner(), 1.0, sequence_access.clone()));
+        rows.push(what.row(
+            sequence.namespace.oid(),
+            view.owner(),
+            1.0,
+            sequence_access.clone(),
+        ));
     }
     Rows::new(CLASS_COLUMNS, rows)
 }
@@ -346,16 +349,10 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
 }
 
 pub(crate) fn namespaces(view: &CatalogView) -> Rows {
-    let schemas = [
-        (Namespace::PgCatalog, object::SYSTEM_ROLE),
-        (Namespace::Public, object::DATABASE_OWNER_ROLE),
-        (Namespace::InformationSchema, object::SYSTEM_ROLE),
-        (Namespace::Pyql, object::SYSTEM_ROLE),
-    ];
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
-            oid(names::namespace_oid(namespace)),
-            Value::text(names::namespace_name(namespace)),
+            oid(namespace.oid()),
+            Value::text(namespace.name()),
             oid(owner),
             match namespace {
                 Namespace::Public => access::schema_public(view),
@@ -364,7 +361,7 @@ pub(crate) fn namespaces(view: &CatalogView) -> Rows {
         ]
     };
     let columns = &["oid", "nspname", "nspowner", "nspacl"];
-    Rows::new(columns, schemas.map(row).to_vec())
+    Rows::new(columns, object::namespaces(view).map(row).collect())
 }
 
 /// Column numbers as an int2[].

@@ -175,7 +175,7 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
     }
     rows.extend(default_dependencies(view));
     let extended = |class, object| dependency((class, object), EXTENSION_CLASS, EXTENSION, 0, 'e');
-    let schema = names::namespace_oid(Namespace::Pyql);
+    let schema = Namespace::Pyql.oid();
     rows.push(extended(NAMESPACE, schema));
     let own = object::relations(view).filter(|shown| shown.namespace() == schema);
     rows.extend(own.map(|shown| extended(CLASS, shown.oid())));

@@ -164,7 +164,7 @@ impl Described<'_> {
         let mut row = vec![
             oid(self.oid),
             Value::text(self.name),
-            oid(names::namespace_oid(self.namespace)),
+            oid(self.namespace.oid()),
             oid(SYSTEM_ROLE),
             oid(INTERNAL),
             Value::Float(1.0),
@@ -231,7 +231,7 @@ pub(crate) fn operators(_: &CatalogView) -> Rows {
         vec![
             oid(oids::operator(&function)),
             Value::text(symbol),
-            oid(names::namespace_oid(Namespace::PgCatalog)),
+            oid(Namespace::PgCatalog.oid()),
             oid(SYSTEM_ROLE),
             letter(if left == 0 { 'l' } else { 'b' }),
             oid(left),

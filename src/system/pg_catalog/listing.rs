@@ -23,7 +23,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
         let keyed = !shown.table.foreign_keys.is_empty()
             || (!shown.is_system() && view.schema.children_of(shown.table.id).next().is_some());
         vec![
-            Value::text(names::namespace_name(shown.table.namespace)),
+            Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
             Value::text(view.role_name(shown.owner)),
             Value::Bool(!object::indexes(shown.table).is_empty()),
@@ -46,7 +46,8 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
             CommentTarget::Relation(id) => (id.0, CLASS, 0),
             CommentTarget::Column(table, column) => (table.0, CLASS, column.0),
             CommentTarget::Constraint(id) => (id.0, CONSTRAINT, 0),
-            CommentTarget::Schema => (names::namespace_oid(Namespace::Public), NAMESPACE, 0),
+            CommentTarget::Schema => (Namespace::Public.oid(), NAMESPACE, 0),
+            CommentTarget::Namespace(oid) => (*oid, NAMESPACE, 0),
             CommentTarget::Database => return None,
         };
         Some(vec![
@@ -57,8 +58,9 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
         ])
     };
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
-    if !view.schema.comments.contains_key(&CommentTarget::Schema) {
-        let public = oid(names::namespace_oid(Namespace::Public));
+    if !view.schema.is_public_dropped && !view.schema.comments.contains_key(&CommentTarget::Schema)
+    {
+        let public = oid(Namespace::Public.oid());
         let text = Value::text(names::PUBLIC_COMMENT);
         rows.push(vec![public, oid(NAMESPACE), Value::Int(0), text]);
     }
@@ -83,7 +85,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
         for index in object::indexes(shown.table) {
             let definition = definitions::index(&view.context, index.id);
             rows.push(vec![
-                Value::text(names::namespace_name(shown.table.namespace)),
+                Value::text(shown.table.namespace.name()),
                 Value::text(shown.table.name.as_str()),
                 Value::text(index.name),
                 optional(definition.as_deref()),
@@ -106,7 +108,7 @@ fn counted<'a>(tables: impl Iterator<Item = object::Shown<'a>>) -> Rows {
     let row = |shown: object::Shown<'_>| {
         vec![
             oid(shown.oid()),
-            Value::text(names::namespace_name(shown.table.namespace)),
+            Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
         ]
     };
@@ -132,7 +134,7 @@ pub(crate) fn user_indexes(view: &CatalogView) -> Rows {
             vec![
                 oid(shown.oid()),
                 oid(index.id.0),
-                Value::text(names::namespace_name(shown.table.namespace)),
+                Value::text(shown.table.namespace.name()),
                 Value::text(shown.table.name.as_str()),
                 Value::text(index.name),
             ]
@@ -160,7 +162,7 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
         let counter = view.cluster.counters.get(&sequence.id);
         let called = counter.filter(|counter| counter.is_called);
         vec![
-            Value::text("public"),
+            Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),
             Value::text(view.role_name(view.owner())),
             Value::Int(sequence.ty.oid().into()),
@@ -182,7 +184,7 @@ pub(crate) fn views(view: &CatalogView) -> Rows {
     let views = object::relations(view).filter(|shown| shown.kind == 'v');
     let row = |shown: object::Shown<'_>| {
         vec![
-            Value::text(names::namespace_name(shown.table.namespace)),
+            Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
             Value::text(view.role_name(shown.owner)),
         ]

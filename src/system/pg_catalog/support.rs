@@ -8,7 +8,7 @@ use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
 use crate::catalog::schema::Namespace;
 use crate::plan::coerce::{self, Strength};
-use crate::plan::function::names::{self, TABLESPACES};
+use crate::plan::function::names::TABLESPACES;
 use crate::types::{Row, Value};
 
 const BTREE: u32 = 403;
@@ -94,7 +94,7 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
         vec![
             oid(number),
             Value::text(name),
-            oid(names::namespace_oid(Namespace::PgCatalog)),
+            oid(Namespace::PgCatalog.oid()),
             oid(SYSTEM_ROLE),
             letter(provider),
             Value::Bool(true),
@@ -114,9 +114,9 @@ pub(crate) fn extensions(_: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &["oid", "extname", "extowner", "extnamespace", "extversion"];
     let row = vec![
         oid(EXTENSION),
-        Value::text(names::namespace_name(Namespace::Pyql)),
+        Value::text(Namespace::Pyql.name()),
         oid(SYSTEM_ROLE),
-        oid(names::namespace_oid(Namespace::Pyql)),
+        oid(Namespace::Pyql.oid()),
         Value::text(env!("CARGO_PKG_VERSION")),
     ];
     Rows::new(COLUMNS, vec![row])

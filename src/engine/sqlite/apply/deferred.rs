@@ -66,7 +66,7 @@ impl DeferredUniques {
                 .collect();
             let sql = format!(
                 "SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET 1",
-                quote(&table.table.name),
+                quote(&table.table.flat_name()),
                 same.join(" AND ")
             );
             let parameters = params_from_iter(values.iter().map(values::encode));
@@ -97,7 +97,7 @@ fn check_all(database: &Database, table: &StoredTable, unique: &Unique) -> Done<
     let sql = format!(
         "SELECT {} FROM {} {nulls} GROUP BY {} HAVING count(*) > 1 LIMIT 1",
         all.join(", "),
-        quote(&table.table.name),
+        quote(&table.table.flat_name()),
         columns.join(", ")
     );
     let read = |row: &rusqlite::Row<'_>| Ok(crate::engine::sqlite::stored_row(row, &table.table));

@@ -160,6 +160,7 @@ impl From<Error> for Stop {
             return Stop::Storage(error.to_string());
         }
         Stop::Refused(Box::new(Failure {
+            schema: None,
             state: report.state.0,
             message: report.message.clone(),
             detail: report.detail.clone(),

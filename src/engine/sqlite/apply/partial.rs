@@ -95,7 +95,7 @@ impl Partial {
                 columns: Vec::new(),
                 ..Table::clone(table)
             };
-            let create = create_table(table, &schema, &table.name, Some(&unfilled));
+            let create = create_table(table, &schema, &table.flat_name(), Some(&unfilled));
             connection.execute_batch(&create)?;
             for index in &table.indexes {
                 if let Some(sql) = create_index(table, index) {
@@ -268,7 +268,7 @@ impl Partial {
         }
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         let names = crate::engine::sqlite::schema::all_names(&table.table);
-        let sql = format!("SELECT {names} FROM {}", quote(&table.table.name));
+        let sql = format!("SELECT {names} FROM {}", quote(&table.table.flat_name()));
         let mut statement = self.database.prepare(&sql)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {

@@ -114,7 +114,7 @@ impl Running<'_> {
         let mut rows = 0_u64;
         for id in tables {
             let table = self.table(*id)?;
-            let name = crate::engine::sqlite::quote(&table.table.name);
+            let name = crate::engine::sqlite::quote(&table.table.flat_name());
             rows += self.database.execute(&format!("DELETE FROM {name}"), [])? as u64;
             if let Some((searches, _)) = self.tables.searches() {
                 rows += searches.empty(*id);

@@ -101,7 +101,11 @@ pub(in crate::engine::sqlite) fn fill(
 ) -> Result<(), StorageError> {
     let failed = |error: Error| StorageError::failed(error.to_string());
     let entries = SideEntries::new(index, table, schema).map_err(failed)?;
-    let select = format!("SELECT {} FROM {}", all_names(table), quote(&table.name));
+    let select = format!(
+        "SELECT {} FROM {}",
+        all_names(table),
+        quote(&table.flat_name())
+    );
     let insert = format!(
         "INSERT INTO {} VALUES (?1, ?2)",
         quote(&side_table_name(index.id))

@@ -117,7 +117,7 @@ impl StoredTable {
     pub(super) fn new(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<StoredTable> {
         let key = table.key_positions();
         let by_key = conditions(table, &key, 1);
-        let (name, columns) = (quote(&table.name), all_names(table));
+        let (name, columns) = (quote(&table.flat_name()), all_names(table));
         let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
         for check in &table.checks {
@@ -184,7 +184,7 @@ impl StoredTable {
             .collect();
         let text: Arc<str> = Arc::from(format!(
             "UPDATE {} SET {} WHERE {}",
-            quote(&self.table.name),
+            quote(&self.table.flat_name()),
             set.join(", "),
             conditions(&self.table, &self.key, places.len() + 1),
         ));

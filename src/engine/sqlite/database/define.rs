@@ -9,10 +9,12 @@ use crate::types::id::ColumnId;
 /// Returns the statement that creates a table of the schema.
 pub(in crate::engine::sqlite) fn create_table(name: &str, schema: &Schema) -> Result<String> {
     let mut tables = schema.tables.values();
-    let table = tables.find(|table| table.name == name).ok_or_else(|| {
-        let message = format!("table {name} was not found");
-        Error::new(SqlState::UNDEFINED_TABLE, message)
-    })?;
+    let table = tables
+        .find(|table| table.flat_name() == name)
+        .ok_or_else(|| {
+            let message = format!("table {name} was not found");
+            Error::new(SqlState::UNDEFINED_TABLE, message)
+        })?;
     let key = table.primary_key().unwrap_or_default();
     let mut items = Vec::new();
     for (_, column) in table.visible() {
@@ -90,7 +92,7 @@ fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> Option<Strin
     Some(format!(
         "FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {} ON UPDATE {}{}",
         names(table, &key.columns),
-        quote(&parent.name),
+        quote(&parent.flat_name()),
         names(parent, &key.parent_columns),
         words(key.on_delete),
         words(key.on_update),

@@ -33,7 +33,7 @@ mod window;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::catalog::schema::{Namespace, Table};
+use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::{scope, spend};
 use crate::plan::expression::Expression;
@@ -267,13 +267,11 @@ pub fn quoted(name: &str) -> String {
 
 /// The name under which a relation is stored.
 pub fn stored_name(table: &Table) -> String {
-    let schema = match table.namespace {
-        Namespace::Public => return format!("main.{}", quoted(&table.name)),
-        Namespace::Pyql => "pyql",
-        Namespace::PgCatalog => "pg_catalog",
-        Namespace::InformationSchema => "information_schema",
-    };
-    quoted(&format!("{schema}.{}", table.name))
+    let name = quoted(&table.flat_name());
+    match table.namespace.is_system() {
+        true => name,
+        false => format!("main.{name}"),
+    }
 }
 
 fn alias(relation: RelationId) -> String {

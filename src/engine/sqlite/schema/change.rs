@@ -67,9 +67,8 @@ impl Step<'_> {
         match change {
             SchemaChange::CreateTable(table) => self.create(table.id),
             SchemaChange::DropTable(id) => self.drop_table(*id),
-            SchemaChange::RenameTable { table, name } => {
-                let old = quote(&self.table_before(*table)?.name);
-                self.sql(&format!("ALTER TABLE {old} RENAME TO {}", quote(name)))
+            SchemaChange::RenameTable { table, .. } | SchemaChange::SetNamespace { table, .. } => {
+                self.rename(*table)
             }
             SchemaChange::RenameColumn {
                 table,
@@ -80,7 +79,7 @@ impl Step<'_> {
                 let column = names(table, &[*column]);
                 self.sql(&format!(
                     "ALTER TABLE {} RENAME COLUMN {column} TO {}",
-                    quote(&table.name),
+                    quote(&table.flat_name()),
                     quote(name)
                 ))
             }
@@ -122,6 +121,8 @@ impl Step<'_> {
             | SchemaChange::CreateSequence(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::CreateNamespace(_)
+            | SchemaChange::DropNamespace(_)
             | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
@@ -129,14 +130,23 @@ impl Step<'_> {
 
     fn create(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
-        self.sql(&create_table(table, self.after, &table.name, None))?;
+        self.sql(&create_table(table, self.after, &table.flat_name(), None))?;
         self.create_indexes(table)
+    }
+
+    /// Renames a table in two steps, since SQLite refuses a name that differs only in case.
+    fn rename(&self, id: TableId) -> Result<(), StorageError> {
+        let old = quote(&self.table_before(id)?.flat_name());
+        let new = quote(&self.table_after(id)?.flat_name());
+        self.sql(&format!(
+            "ALTER TABLE {old} RENAME TO {REBUILT}; ALTER TABLE {REBUILT} RENAME TO {new}"
+        ))
     }
 
     fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
         self.drop_side_tables(table)?;
-        self.sql(&format!("DROP TABLE {}", quote(&table.name)))
+        self.sql(&format!("DROP TABLE {}", quote(&table.flat_name())))
     }
 
     /// Adds a column with the same constant in all rows. The rows are not
@@ -150,7 +160,7 @@ impl Step<'_> {
         }
         self.sql(&format!(
             "ALTER TABLE {} ADD COLUMN {definition}",
-            quote(&table.name)
+            quote(&table.flat_name())
         ))
     }
 
@@ -161,7 +171,8 @@ impl Step<'_> {
         let (table, connection) = (self.table_after(id)?, self.database.connection());
         let own = "type = 'table' AND name = ?1";
         let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
-        let mut sql: String = connection.query_row(&select, [&table.name], |row| row.get(0))?;
+        let mut sql: String =
+            connection.query_row(&select, [&table.flat_name()], |row| row.get(0))?;
         let end = sql
             .rfind(')')
             .ok_or_else(|| StorageError::failed("a table without columns"))?;
@@ -173,7 +184,8 @@ impl Step<'_> {
             connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
             connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
             let update = format!("UPDATE sqlite_schema SET sql = ?2 WHERE {own}");
-            self.database.execute(&update, [&table.name, &sql])?;
+            self.database
+                .execute(&update, [&*table.flat_name(), &sql])?;
             // With another version, all connections read the definitions again, and this one
             // once more after a rollback.
             self.sql(&format!(
@@ -202,7 +214,7 @@ impl Step<'_> {
             all_names(new),
             places.join(", ")
         );
-        let select = format!("SELECT {} FROM {}", all_names(old), quote(&old.name));
+        let select = format!("SELECT {} FROM {}", all_names(old), quote(&old.flat_name()));
         let mut statement = self.database.connection().prepare(&select)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
@@ -231,7 +243,7 @@ impl Step<'_> {
             "INSERT INTO {REBUILT} ({}) SELECT {} FROM {}",
             all_names(new),
             sources.join(", "),
-            quote(&old.name)
+            quote(&old.flat_name())
         ))?;
         self.take_place(old, new)
     }
@@ -243,10 +255,10 @@ impl Step<'_> {
 
     fn take_place(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
         self.drop_side_tables(old)?;
-        self.sql(&format!("DROP TABLE {}", quote(&old.name)))?;
+        self.sql(&format!("DROP TABLE {}", quote(&old.flat_name())))?;
         self.sql(&format!(
             "ALTER TABLE {REBUILT} RENAME TO {}",
-            quote(&new.name)
+            quote(&new.flat_name())
         ))?;
         self.create_indexes(new)
     }

@@ -330,6 +330,7 @@ fn keys_may_be_hidden_and_declared() {
         table: TABLE,
         hidden,
         sequence: Sequence {
+            namespace: Default::default(),
             id: ObjectId(300),
             name: "t__pyql_key_seq".to_owned(),
             ty: Type::Int8,

@@ -87,7 +87,11 @@ fn is_damaged(path: &Path) -> bool {
 /// renamed with them instead.
 fn drop_tables(connection: &Connection) -> Result<(), StorageError> {
     let schema = position::load_schema(connection)?;
-    let own: Vec<&String> = schema.tables.values().map(|table| &table.name).collect();
+    let own: Vec<_> = schema
+        .tables
+        .values()
+        .map(|table| table.flat_name())
+        .collect();
     let is_own = |name: &str| own.iter().any(|own| own.eq_ignore_ascii_case(name));
     for name in names(connection, &["index"])? {
         if name.starts_with(OWN) && !stays(&name) {

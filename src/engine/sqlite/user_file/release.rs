@@ -55,9 +55,9 @@ impl Writer {
 fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), StorageError> {
     let table = schema.table(old.id);
     let table = table.ok_or_else(|| StorageError::failed(format!("no table {}", old.name)))?;
-    let name = quote(&table.name);
+    let name = quote(&table.flat_name());
     connection.execute_batch(&format!("ALTER TABLE {name} RENAME TO {OLD}"))?;
-    connection.execute_batch(&create_table(&table.name, schema).map_err(failed)?)?;
+    connection.execute_batch(&create_table(&table.flat_name(), schema).map_err(failed)?)?;
     let marks = vec!["?"; table.visible().count()].join(", ");
     let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({marks})"))?;
     let mut select = connection.prepare(&format!("SELECT {} FROM {OLD}", all_names(old)))?;
@@ -132,7 +132,7 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
 
 /// Whether SQLite's numbers can represent all values of a numeric column.
 fn fits(connection: &Connection, table: &Table, column: &Column) -> Result<bool, StorageError> {
-    let (column, table) = (quote(&column.name), quote(&table.name));
+    let (column, table) = (quote(&column.name), quote(&table.flat_name()));
     let sql = format!("SELECT {column} FROM {table} WHERE {column} IS NOT NULL");
     let mut statement = connection.prepare(&sql)?;
     let mut rows = statement.query([])?;

@@ -3,7 +3,6 @@
 use rusqlite::{Connection, OptionalExtension};
 
 use super::KEPT;
-use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Schema;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::SchemaWork;
@@ -16,16 +15,17 @@ pub(in crate::engine::sqlite) fn make_room_for(
     work: &SchemaWork<'_>,
     schema: &Schema,
 ) -> Result<(), StorageError> {
-    let steps = work.steps();
+    let (steps, mut after) = (work.steps(), schema.clone());
     for change in steps.iter().flat_map(|step| step.changes) {
-        let name = match change {
-            SchemaChange::CreateTable(table) => &table.name,
-            SchemaChange::RenameTable { name, .. } => name,
-            _ => continue,
+        after
+            .apply_one(change)
+            .map_err(|error| StorageError::failed(error.to_string()))?;
+        let Some(table) = change.table().and_then(|id| after.table(id)) else {
+            continue;
         };
-        let mut own = schema.tables.values();
-        if !own.any(|table| table.name.eq_ignore_ascii_case(name)) {
-            make_room(connection, name)?;
+        let (name, mut own) = (table.flat_name(), schema.tables.values());
+        if !own.any(|table| table.flat_name().eq_ignore_ascii_case(&name)) {
+            make_room(connection, &name)?;
         }
     }
     Ok(())

@@ -1,0 +1,139 @@
+//! Runs the scripts in `objects/` with psql, on a real PostgreSQL and on a data cluster with
+//! a SQLite and a PostgreSQL replica. Both must print the same, and no replica may fail.
+//!
+//! With `PYQL_TEST_ALL`, they also run on a PostgreSQL replica alone, what they leave is
+//! copied to a SQLite file, and its dump is restored. `SLT` selects scripts by name.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::alone::consists_of;
+use super::{Place, answer, run};
+use crate::nodes::PASSWORD;
+
+/// The number of lines that are shown of a difference.
+const SHOWN_LINES: usize = 200;
+
+pub(crate) async fn objects_match() -> Vec<String> {
+    let (place, mut wrong) = (Place::start().await, Vec::new());
+    run(
+        &place.database("postgres").await,
+        "CREATE USER admin SUPERUSER",
+    )
+    .await;
+    let chosen = std::env::var("SLT").unwrap_or_default();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/objects");
+    for entry in directory.read_dir().expect("the scripts are there") {
+        let script = entry.expect("it can be listed").path();
+        let name = script
+            .file_stem()
+            .and_then(|it| it.to_str())
+            .expect("a plain name");
+        if chosen.split(',').any(|part| name.contains(part)) {
+            let began = std::time::Instant::now();
+            let compared = compare(&place, &format!("of_{name}"), &script).await;
+            wrong.extend(compared.err().map(|it| format!("{name}: {it}")));
+            println!("{:6.2} s {name}", began.elapsed().as_secs_f64());
+        }
+    }
+    wrong
+}
+
+async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String> {
+    place.create(name, "").await;
+    let (expected, node) = (psql(place.port(), name, script), place.node.pg);
+    let (replica, alone, restored) = (
+        format!("{name}_replica"),
+        format!("{name}_alone"),
+        format!("{name}_restored"),
+    );
+    place.create(&replica, "").await;
+    let _program = place.join_as(&replica, name, &[]).await?;
+    place.is_in_sync(name).await?;
+    same(place, "mixed", &expected, &psql(node, name, script))?;
+    let failed = "SELECT reason FROM pyql.replicas WHERE state <> 'in_sync'";
+    same(
+        place,
+        "replicas",
+        "",
+        &answer(&place.client(name).await, failed).await,
+    )?;
+    if crate::cluster::has_logged("SQLSTATE") {
+        return Err("the PostgreSQL replica has failed".to_owned());
+    }
+    if std::env::var_os("PYQL_TEST_ALL").is_none() {
+        return Ok(());
+    }
+    place.create(&alone, "").await;
+    let _program = place.join(&alone, &["--no-embedded"]).await?;
+    consists_of(&place.client(&alone).await, "postgres in_sync").await;
+    same(place, "alone", &expected, &psql(node, &alone, script))?;
+    place.create_file(name, "");
+    let file = format!("sqlite:{}", place.file(name).display());
+    let _program = place.join_at(&file, name, &alone, &[]).await?;
+    place.is_in_sync(&alone).await?;
+    let (dumped, path) = (dump(node, name), place.directory.path().join("dump.sql"));
+    std::fs::write(&path, format!("\\set ECHO errors\n{dumped}")).expect("it can be written");
+    run(
+        &place.client("pyql").await,
+        &format!("CREATE DATABASE {restored}"),
+    )
+    .await;
+    match psql(node, &restored, &path) {
+        printed if printed.contains("ERROR") => Err(format!("restoring: {printed}")),
+        _ => same(place, "restored", &dumped, &dump(node, &restored)),
+    }
+}
+
+fn psql(port: u16, database: &str, script: &Path) -> String {
+    let flags = "--no-psqlrc --echo-all --no-align --set VERBOSITY=terse";
+    client(
+        port,
+        database,
+        &format!("psql {flags} < '{}'", script.display()),
+    )
+}
+
+/// The dump without comments and without the random keys of `\restrict`.
+fn dump(port: u16, database: &str) -> String {
+    client(
+        port,
+        database,
+        "pg_dump | grep -v -e '^--' -e '^.\\(un\\)\\?restrict '",
+    )
+}
+
+/// What a command prints, with its errors in between.
+fn client(port: u16, database: &str, command: &str) -> String {
+    let output = Command::new("sh")
+        .args(["-c", &format!("exec 2>&1; {command}")])
+        .envs([
+            ("PGHOST", "127.0.0.1"),
+            ("PGUSER", "admin"),
+            ("PGPASSWORD", PASSWORD),
+            ("PGDATABASE", database),
+            ("PGTZ", "UTC"),
+        ])
+        .env("PGPORT", port.to_string())
+        .output();
+    String::from_utf8_lossy(&output.expect("there is a shell").stdout).into_owned()
+}
+
+fn same(place: &Place, what: &str, expected: &str, found: &str) -> Result<(), String> {
+    if expected == found {
+        return Ok(());
+    }
+    let files = [("expected", expected), ("found", found)].map(|(name, text)| {
+        let path = place.directory.path().join(name);
+        std::fs::write(&path, text).expect("it can be written");
+        path
+    });
+    let output = Command::new("diff")
+        .arg("-U2")
+        .args(files)
+        .output()
+        .expect("there is a diff");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let lines: Vec<&str> = text.lines().skip(2).take(SHOWN_LINES).collect();
+    Err(format!("{what}\n{}", lines.join("\n")))
+}

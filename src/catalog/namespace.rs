@@ -1,0 +1,131 @@
+//! The schemas of SQL, in which tables and other objects have their names. They are called
+//! namespaces here, since a `Schema` is all definitions of a data cluster.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::name::quote;
+
+/// The maximum length of a name in bytes, as in PostgreSQL.
+const NAME_BYTES_MAX: usize = 63;
+
+/// A namespace with its name, so that an engine knows from a table alone where it is.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub enum Namespace {
+    #[default]
+    Public,
+    /// The system's own relations, such as `pyql.nodes`.
+    Pyql,
+    PgCatalog,
+    InformationSchema,
+    /// Any other one that CREATE SCHEMA has made.
+    Created {
+        oid: u32,
+        name: ShortName,
+    },
+}
+
+impl Namespace {
+    pub const SYSTEM: [Namespace; 3] = [
+        Namespace::PgCatalog,
+        Namespace::InformationSchema,
+        Namespace::Pyql,
+    ];
+
+    /// A namespace for users' objects. `public` always has the same oid.
+    pub fn new(oid: u32, name: &str) -> Namespace {
+        match name {
+            "public" => Namespace::Public,
+            name => Namespace::Created {
+                oid,
+                name: name.to_owned().into(),
+            },
+        }
+    }
+
+    pub const fn oid(&self) -> u32 {
+        match self {
+            Namespace::PgCatalog => 11,
+            Namespace::Public => 2200,
+            Namespace::InformationSchema => 13_000,
+            Namespace::Pyql => 13_001,
+            Namespace::Created { oid, .. } => *oid,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        match self {
+            Namespace::PgCatalog => "pg_catalog",
+            Namespace::Public => "public",
+            Namespace::InformationSchema => "information_schema",
+            Namespace::Pyql => "pyql",
+            Namespace::Created { name, .. } => name.as_str(),
+        }
+    }
+
+    /// Whether its relations are computed by the node, and cannot be changed.
+    pub fn is_system(&self) -> bool {
+        Namespace::SYSTEM.contains(self)
+    }
+
+    /// The name of one of its objects where there are no namespaces, as in a SQLite file:
+    /// `sales.orders`, or only `orders` in `public`.
+    pub fn flatten<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        match self {
+            Namespace::Public => Cow::Borrowed(name),
+            other => Cow::Owned(format!("{}.{name}", other.name())),
+        }
+    }
+
+    /// The quoted name of one of its objects, with its own in front.
+    pub fn qualify(&self, name: &str) -> String {
+        match self {
+            Namespace::Public => format!("public.{}", quote(name)),
+            other => format!("{}.{}", quote(other.name()), quote(name)),
+        }
+    }
+}
+
+/// A name that is copied without allocating. Longer texts are cut off.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct ShortName {
+    bytes: [u8; NAME_BYTES_MAX],
+    length: u8,
+}
+
+impl ShortName {
+    fn as_str(&self) -> &str {
+        str::from_utf8(&self.bytes[..self.length.into()]).expect("it was cut between characters")
+    }
+}
+
+impl From<String> for ShortName {
+    fn from(text: String) -> ShortName {
+        let (mut bytes, length) = (
+            [0; NAME_BYTES_MAX],
+            text.floor_char_boundary(NAME_BYTES_MAX),
+        );
+        bytes[..length].copy_from_slice(&text.as_bytes()[..length]);
+        ShortName {
+            bytes,
+            length: length as u8,
+        }
+    }
+}
+
+impl From<ShortName> for String {
+    fn from(name: ShortName) -> String {
+        name.as_str().to_owned()
+    }
+}
+
+impl fmt::Debug for ShortName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_str().fmt(f)
+    }
+}
