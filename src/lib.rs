@@ -110,6 +110,9 @@
 //!   whose result differs from the majority's is taken out of sync and
 //!   repaired.
 
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
 pub mod auth;
 pub mod catalog;
 pub mod cli;

@@ -23,14 +23,14 @@ pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
         };
         join(&place, "--tables=t").await?;
         // Its foreign key has followed the old table.
-        let again =
-            "DROP TABLE u; CREATE TABLE u (id int PRIMARY KEY, t int); INSERT INTO u VALUES (5, 2)";
-        match name {
-            "server" => run(&place.database(name).await, again).await,
-            _ => drop(place.create_file(name, again)),
-        }
         join(&place, "--tables=t,u").await?;
         check(&place.client(name).await, &BOTH, &mut wrong).await;
+        check(
+            &place.client(name).await,
+            &[("DELETE FROM t", "23503")],
+            &mut wrong,
+        )
+        .await;
         // The nodes are lost, and the database has the last copy of the rows.
         let report = join(&successor, "--tables=ALL")
             .await

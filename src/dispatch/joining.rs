@@ -190,6 +190,13 @@ impl Dispatch {
         }
     }
 
+    /// Whether a result of [`Dispatch::seed`] is in use for a database.
+    pub fn is_bringing(&self, database: uuid::Uuid) -> bool {
+        self.seeds
+            .get(&database)
+            .is_some_and(|seed| seed.strong_count() > 0)
+    }
+
     /// The endpoint of a replica that a program serves.
     pub(super) fn to_program(
         &self,

@@ -107,7 +107,7 @@ impl Seed {
             .seed(self.id, request)
             .await
             .map_err(|fault| match fault {
-                Fault::Unreachable(_) => {
+                Fault::Unreachable(_) | Fault::Locked { .. } => {
                     Error::unavailable(cannot_join(&self.program, &fault).message())
                 }
                 fault => cannot_join(&self.program, &fault),

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{REPLANS_MAX, Session};
 use crate::catalog::arrival::{Names, hidden_name};
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Arrival, Schema};
+use crate::catalog::schema::{Arrival, Namespace, Schema};
 use crate::dispatch::seed::Seed;
 use crate::endpoint::message::SeedTables;
 use crate::error::{Error, Result, SqlState};
@@ -81,6 +81,16 @@ impl Session {
                 "the endpoint was removed",
             ));
         };
+        if let Some(name) = tables
+            .names
+            .iter()
+            .find(|it| schema.table_named(Namespace::Public, it).is_some())
+        {
+            let message = format!(
+                "the data cluster has got a table {name} meanwhile; with the option replace the database's is kept aside"
+            );
+            return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
+        }
         // The same statements create their relations in the same order.
         let (defined, _) = self.define(schema, &tables.before, |oid| oid >= schema.next_object)?;
         Ok(relations

@@ -3,6 +3,7 @@
 //!
 //! The caller has checked that the user may change the data cluster's replicas.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -16,7 +17,9 @@ use crate::dispatch::joining::{Applicant, has_table, known_replica, refuse_clash
 use crate::dispatch::seed::Seed;
 use crate::endpoint::message::Description;
 use crate::error::{Error, Kind, Result, SqlState};
-use crate::leader::refused::cancelled;
+use crate::leader::refused::{cancelled, dropped};
+use crate::types::digest::Digest;
+use crate::types::id::ClusterId;
 
 /// A database that joins a data cluster.
 pub struct Joining {
@@ -51,25 +54,19 @@ pub async fn join(
         }
         found => found?,
     };
-    if let Some(Arrival::Named(_)) = arrivals.get(&found.database)
-        && found.cluster.is_none()
-    {
-        let seed = dispatch.seed(cluster, &joining.applicant, &found)?;
-        let moved = move_old_tables(cluster, &seed, &found, &joining.applicant);
-        joining
-            .cancel
-            .run_until_cancelled(moved)
-            .await
-            .ok_or_else(cancelled)??;
-        joining.tables = Some(Vec::new());
-        found = dispatch.examine(cluster, &joining.applicant).await?;
+    let mut notes = Vec::new();
+    if let Some(Arrival::Named(brought)) = arrivals.get(&found.database) {
+        if found.cluster.is_none() {
+            joining.tables = Some(Vec::new());
+        } else {
+            notes.extend(brought.keys().map(|name| interrupted_note(name)));
+        }
     }
     let is_known = known_replica(cluster, found.database).is_some();
     if let Some(other) = found.cluster.filter(|it| *it != cluster.id && !is_known) {
         dispatch.release_from(other, &joining.applicant).await?;
         found = dispatch.examine(cluster, &joining.applicant).await?;
     }
-    let mut notes = Vec::new();
     if is_known || found.cluster.is_some() {
         // A program repeats its request at each start. Only named tables that are not
         // the replica's are new.
@@ -85,32 +82,68 @@ pub async fn join(
             refuse_clash(cluster, &found)?;
         }
         let seed = dispatch.seed(cluster, &joining.applicant, &found)?;
-        let taken = bring(open()?, &seed, &joining).await;
-        if taken.as_ref().is_err_and(is_final)
-            && let Err(error) = open()?.end_arrival(found.database).await
-        {
-            tracing::warn!(%error, "the tables of a failed join stay until the next attempt");
-        }
-        notes.extend(taken?);
-        // What is left of the tables was moved out of the way.
-        joining.applicant.replace = true;
+        notes.extend(bring_or_discard(open, &seed, &joining).await?);
         // Copying them may have taken hours.
         found = dispatch.examine(cluster, &joining.applicant).await?;
     }
-    let applicant = &joining.applicant;
+    notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
+    Ok(notes)
+}
+
+/// Makes the database a replica, once the data cluster has the tables that it brings.
+async fn finish(
+    dispatch: &Arc<Dispatch>,
+    user: &Arc<User>,
+    cluster: ClusterId,
+    joining: &Joining,
+    mut found: Description,
+) -> Result<Vec<String>> {
+    let cluster = &dispatch
+        .catalog()
+        .cluster(cluster)
+        .cloned()
+        .ok_or_else(dropped)?;
+    let (applicant, arrival) = (
+        &joining.applicant,
+        cluster.schema.arrivals.get(&found.database),
+    );
+    let mut notes = Vec::new();
+    if let (Some(Arrival::Named(brought)), None) = (arrival, found.cluster) {
+        let left = found
+            .tables
+            .extract_if(.., |name| brought.contains_key(name))
+            .collect();
+        let seed = dispatch.seed(cluster, applicant, &found)?;
+        let moved = move_old_tables(cluster, &seed, (left, brought), applicant.replace);
+        notes = joining
+            .cancel
+            .run_until_cancelled(moved)
+            .await
+            .ok_or_else(cancelled)??;
+    }
     dispatch.add_program(cluster, applicant, &found).await?;
     if let Some(embedded) = joining.embedded {
         dispatch.set_embedded(cluster, embedded).await?;
     }
     // A replica's program may only tell its address while a client brings its tables.
-    let current = dispatch.catalog().cluster(cluster.id).cloned();
-    if current.is_some_and(|it| it.schema.arrivals.contains_key(&found.database))
-        && let Ok(_alone) = dispatch.seed(cluster, applicant, &found)
-        && let Err(error) = async { open()?.end_arrival(found.database).await }.await
+    if arrival.is_some()
+        && !dispatch.is_bringing(found.database)
+        && let Err(error) = async {
+            open(dispatch, user, cluster)?
+                .end_arrival(found.database)
+                .await
+        }
+        .await
     {
         tracing::warn!(%error, "a join is recorded as unfinished until the next one");
     }
     Ok(notes)
+}
+
+fn interrupted_note(table: &str) -> String {
+    format!(
+        "the join was interrupted: what other programs wrote to table {table} after that is only in the kept table"
+    )
 }
 
 /// Removes a database from the data cluster, also one whose join is unfinished.
@@ -121,6 +154,11 @@ pub async fn remove(
     database: uuid::Uuid,
 ) -> Result<()> {
     if cluster.schema.arrivals.contains_key(&database) {
+        if dispatch.is_bringing(database) {
+            let message =
+                "the database is bringing tables: cancel the join or stop its program first";
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
         open(dispatch, user, cluster)?.end_arrival(database).await?;
         if known_replica(cluster, database).is_none() {
             return Ok(());
@@ -142,9 +180,21 @@ fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result
     Ok(session)
 }
 
-/// Whether no other attempt follows a failure, so that the copied rows are of no use.
-fn is_final(error: &Error) -> bool {
-    !matches!(error.kind(), Kind::Unavailable | Kind::OutcomeUnknown)
+/// Like [`bring`]. Drops what has arrived after a failure, unless another attempt can resume.
+async fn bring_or_discard(
+    open: impl Fn() -> Result<Session>,
+    seed: &Seed,
+    joining: &Joining,
+) -> Result<Vec<String>> {
+    let taken = bring(open()?, seed, joining).await;
+    let is_final =
+        |error: &Error| !matches!(error.kind(), Kind::Unavailable | Kind::OutcomeUnknown);
+    if taken.as_ref().is_err_and(is_final)
+        && let Err(error) = open()?.end_arrival(seed.database).await
+    {
+        tracing::warn!(%error, "the tables of a failed join stay until the next attempt");
+    }
+    taken
 }
 
 /// Copies the tables that the data cluster lacks, and moves the old ones out of the way.
@@ -175,10 +225,9 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
         }
     };
     session.close().await;
-    if let Err(error) = seed.close(taken.is_ok()).await {
-        // If the data cluster has the tables, the old ones are moved when the
-        // database is filled.
-        tracing::warn!(%error, "the tables of a database that joins");
+    if let (Err(error), Ok(())) = (seed.close(taken.is_ok()).await, &taken) {
+        // Other programs can write to the old tables again. The next attempt checks that.
+        return Err(Error::unavailable(error.message()));
     }
     taken
         .map(|()| tables.notes)
@@ -189,25 +238,25 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
         })
 }
 
-/// Completes an attempt that ended after the data cluster had got the tables. Fails with
-/// 42P07 if other programs have written to the old ones since, unless they may be replaced.
+/// Moves the old tables that are `left` because an attempt ended after the data cluster had
+/// got them. Fails with 42P07 if they no longer have the rows that were `brought`; with
+/// `replace`, returns a note about that.
 async fn move_old_tables(
     cluster: &Cluster,
     seed: &Seed,
-    found: &Description,
-    applicant: &Applicant,
-) -> Result<()> {
-    let Some(Arrival::Named(brought)) = cluster.schema.arrivals.get(&seed.database) else {
-        return Ok(());
-    };
-    let mut left = found.tables.clone();
-    left.retain(|name| brought.contains_key(name));
+    (left, brought): (Vec<String>, &BTreeMap<String, Digest>),
+    replace: bool,
+) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
     if left.is_empty() {
-        return Ok(());
+        return Ok(notes);
     }
     let tables = seed.open(left, cluster.schema.clone()).await?;
     for (place, name) in tables.names.iter().enumerate() {
-        if !applicant.replace && brought.get(name) != Some(&seed.digest(place).await?) {
+        if brought.get(name) == Some(&seed.digest(place).await?) {
+            continue;
+        }
+        if !replace {
             seed.close(false).await?;
             let message = format!(
                 "table {name} was changed after the data cluster had got its rows; with the option replace \
@@ -215,7 +264,8 @@ async fn move_old_tables(
             );
             return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
         }
+        notes.push(interrupted_note(name));
     }
     seed.seal().await?;
-    seed.close(true).await
+    seed.close(true).await.map(|()| notes)
 }

@@ -50,8 +50,8 @@ impl Bringing {
         }
     }
 
-    /// Any failure unlocks the tables. After [`Fault::Unreachable`] another attempt may
-    /// succeed.
+    /// Any failure unlocks the tables. After [`Fault::Unreachable`] or [`Fault::Locked`],
+    /// another attempt may succeed.
     pub(super) async fn answer(
         &self,
         database: &dyn UserDatabase,
@@ -94,6 +94,9 @@ impl Bringing {
                 Err(error) if open.seed.is_lost().await => {
                     Err(Fault::Unreachable(error.to_string()))
                 }
+                Err(StorageError::Locked { message, change }) => {
+                    Err(Fault::Locked { message, change })
+                }
                 Err(error) => Err(failed(error)),
             },
         }
@@ -105,11 +108,14 @@ impl Bringing {
         let names = |change: &SchemaChange| matches!(change, SchemaChange::Arrival { database, state: Some(Arrival::Named(_)) } if *database == own);
         let is_last =
             |entry: &Content| matches!(entry, Content::Schema(it) if it.changes.iter().any(names));
-        if entries.iter().any(is_last)
-            && let Some(open) = self.open.lock().await.take_if(|open| open.is_sealed)
+        if !entries.iter().any(is_last) {
+            return;
+        }
+        let mut current = self.open.lock().await;
+        if let Some(open) = current.take_if(|open| open.is_sealed)
             && let Err(error) = open.seed.finish().await
         {
-            tracing::warn!(%error, "the old tables are moved when the entry is applied");
+            tracing::error!(%error, "the old tables were unlocked; later writes are only in the kept ones");
         }
     }
 

@@ -50,8 +50,10 @@ WHERE c.relnamespace = 'public'::regnamespace
 ORDER BY c.relname";
 
 /// Constraints, except exclusions, with their columns and those of the parent.
+/// A foreign key that has followed a kept table refers to the one that has replaced it.
 const CONSTRAINTS: &str = "
-SELECT t.relname::text, k.conname::text, k.contype::text, pg_get_constraintdef(k.oid),
+SELECT t.relname::text, k.conname::text, k.contype::text,
+    regexp_replace(pg_get_constraintdef(k.oid), '^(FOREIGN KEY .* REFERENCES )pyql_kept[.]', '\\1public.'),
     ARRAY(SELECT a.attname::text FROM unnest(k.conkey) WITH ORDINALITY AS n (number, place)
         JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = n.number ORDER BY n.place),
     p.relname::text,

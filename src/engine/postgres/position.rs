@@ -67,8 +67,9 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
         .await?;
     match rows.first().map(|row| row.try_get(0)).transpose()? {
         Some(LAYOUT) => Ok(()),
-        other => Err(StorageError::failed(format!(
-            "the database has layout {other:?}, this version reads {LAYOUT}"
+        None => Err(missing("position")),
+        Some(other) => Err(StorageError::failed(format!(
+            "the database has layout {other}, this version reads {LAYOUT}"
         ))),
     }
 }

@@ -132,9 +132,12 @@ async fn lock(session: &mut Session, tables: &[String], mode: &str) -> Result<()
         .run(&format!("LOCK TABLE {tables} IN {mode} MODE"))
         .await
     {
-        Err(StorageError::Locked { .. }) => Err(StorageError::failed(format!(
-            "another session has used its tables for {LOCK_MAX}: end that transaction first"
-        ))),
+        Err(StorageError::Locked { change, .. }) => Err(StorageError::Locked {
+            message: format!(
+                "another session has used its tables for {LOCK_MAX}: end that transaction first"
+            ),
+            change,
+        }),
         locked => locked,
     }
 }

@@ -21,6 +21,9 @@ use crate::types::Type;
 pub(super) use token::after_name;
 use token::{Token, tokens};
 
+/// What the names of tables begin with that were in the way of a replica's.
+pub(super) const KEPT: &str = "_pyql_kept_";
+
 /// SQLite's tables that hold the content of a virtual table.
 const SHADOW: &str = "shadow";
 
@@ -278,6 +281,18 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// The table that has replaced a kept one, whose name may end with a number. Other
+    /// names are returned as they are.
+    fn successor(&self, table: String) -> Result<String, StorageError> {
+        let Some(name) = table.strip_prefix(KEPT) else {
+            return Ok(table);
+        };
+        let sql = "SELECT name FROM pragma_table_list WHERE schema = ?2 \
+                   AND (name = ?1 OR name || '_' = rtrim(?1, '0123456789')) ORDER BY name";
+        let mut found = self.rows(sql, params![name, self.schema], |row| row.get(0))?;
+        Ok(found.pop().unwrap_or(table))
+    }
+
     fn add_foreign_keys(
         &self,
         table: &mut Table,
@@ -299,6 +314,7 @@ impl Reader<'_> {
         for parts in parts.chunk_by(|a, b| a.id == b.id) {
             let first = &parts[0];
             let (parent, parent_columns) = self.parent(parts)?;
+            let parent = self.successor(parent)?;
             let columns: Vec<String> = parts.iter().map(|part| part.from.clone()).collect();
             let (on_delete, on_update) = (action(&first.on_delete), action(&first.on_update));
             table.constraints.push(Constraint {

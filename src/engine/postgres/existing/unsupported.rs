@@ -88,7 +88,7 @@ FROM pg_constraint k
 JOIN pg_class c ON c.oid = k.conrelid
 JOIN pg_class p ON p.oid = k.confrelid
 JOIN pg_namespace n ON n.oid = p.relnamespace
-WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname <> 'public'
+WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname NOT IN ('public', 'pyql_kept')
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname, 'existing rows were not checked',
     'Check them: ALTER TABLE … VALIDATE CONSTRAINT ….'

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
+use super::existing::KEPT;
 use super::file::{BUSY_TIMEOUT, beside};
 use super::{StorageError, position};
 use crate::catalog::schema::Schema;
@@ -30,7 +31,6 @@ pub use seed::Seed;
 
 /// The tables that are not the replica's. They stay when it ends or is replaced.
 const IDENTITY: &str = "_pyql_identity";
-const KEPT: &str = "_pyql_kept_";
 
 /// The prefix of the names of pyql's own tables.
 const OWN: &str = "_pyql_";
