@@ -64,7 +64,6 @@ pub fn copy_out(
 pub struct Builder {
     database: Database,
     schema: Arc<Schema>,
-    file: std::fs::File,
 }
 
 impl Builder {
@@ -76,7 +75,7 @@ impl Builder {
     ) -> Result<Builder, StorageError> {
         let connection = Connection::open(path)?;
         // The file needs no journal, because it is used only once it is
-        // complete and synced.
+        // complete.
         connection.execute_batch(&format!(
             "PRAGMA page_size = {PAGE_BYTES}; PRAGMA journal_mode = OFF; \
              PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF;"
@@ -90,11 +89,9 @@ impl Builder {
         for table in schema.tables.values() {
             database.run(&create_table(table, schema, &table.flat_name(), None))?;
         }
-        let file = std::fs::File::open(path);
         Ok(Builder {
             database,
             schema: Arc::clone(schema),
-            file: file.map_err(|error| StorageError::failed(format!("files: {error}")))?,
         })
     }
 
@@ -123,7 +120,7 @@ impl Builder {
         Ok(())
     }
 
-    /// Creates the indexes, and syncs the file.
+    /// Creates the indexes. The file is only sent on, so it need not be synced.
     pub fn finish(self) -> Result<(), StorageError> {
         for table in self.schema.tables.values() {
             for index in &table.indexes {
@@ -136,10 +133,7 @@ impl Builder {
                 }
             }
         }
-        self.database.run("COMMIT")?;
-        drop(self.database);
-        let synced = self.file.sync_all();
-        synced.map_err(|error| StorageError::failed(format!("files: {error}")))
+        Ok(self.database.run("COMMIT")?)
     }
 }
 
