@@ -92,6 +92,8 @@ async fn replaces(place: &Place) -> Result<Vec<String>, String> {
     .await;
     check(&client, &BOTH, &mut wrong).await;
     wrong.extend(place.differences("clash", &["t", "u"]).await);
+    let granted = "SELECT has_table_privilege('weak', 't', 'SELECT'), has_table_privilege('weak', 'u', 'SELECT')";
+    check(&database, &[(granted, "t t")], &mut wrong).await;
     Ok(wrong)
 }
 

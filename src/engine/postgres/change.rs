@@ -61,6 +61,7 @@ async fn create(
     schema: &Arc<Schema>,
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
+    privileges::save(session, table.namespace, &table.name).await?;
     make_room(session, table.namespace, &table.name).await?;
     session
         .run(&create_table(table, &table.qualified()))
@@ -237,6 +238,7 @@ impl Step<'_> {
 
     async fn rename_table(&mut self, id: TableId, name: &str) -> Result<(), StorageError> {
         let namespace = self.table_after(id)?.namespace;
+        privileges::save(self.session, namespace, name).await?;
         make_room(self.session, namespace, name).await?;
         self.alter(id, &format!("RENAME TO {}", quote(name)))
             .await?;

@@ -137,8 +137,9 @@ async fn replace(
         .await?;
     session.exclude_snapshots().await?;
     for table in source.schema.tables.values() {
-        // If the stored schema was lost, the old tables count as those of other programs.
-        if old.is_none_or(|old| old.table(table.id).is_some_and(|it| it.name == table.name)) {
+        // A table that was dropped and made again in the meantime inherits no privileges.
+        let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));
+        if earlier.is_none_or(|it| it.id == table.id) {
             privileges::save(session, table.namespace, &table.name).await?;
         }
         drop_entries(session, table).await?;
