@@ -117,6 +117,14 @@ impl Schema {
             SchemaChange::DropNamespace(namespace) => {
                 self.created_namespaces.remove(namespace);
             }
+            SchemaChange::Extension {
+                name,
+                state: Some(extension),
+            } => {
+                self.use_object(extension.id);
+                self.extensions.insert(name.clone(), extension.clone());
+            }
+            SchemaChange::Extension { name, state: None } => drop(self.extensions.remove(name)),
             SchemaChange::SetNamespace { table, namespace } => {
                 self.table_mut(*table)?.namespace = *namespace
             }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::extension::Extension;
 use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
 };
@@ -141,6 +142,11 @@ pub enum SchemaChange {
         on: CommentTarget,
         text: Option<String>,
     },
+    /// Creates or changes an extension; `None` drops it.
+    Extension {
+        name: String,
+        state: Option<Extension>,
+    },
     /// Records how far the tables of a database have come; `None` ends its join.
     Arrival {
         database: uuid::Uuid,
@@ -190,6 +196,7 @@ impl SchemaChange {
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
             | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }
     }

@@ -8,6 +8,8 @@ mod apply;
 pub mod arrival;
 mod certificate;
 pub mod change;
+pub mod extension;
+pub mod index_method;
 mod namespace;
 mod naming;
 pub mod schema;

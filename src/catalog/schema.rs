@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::extension::{AVAILABLE, Available, Extension};
+use super::index_method::{ChosenClass, IndexMethod, OperatorClass, Parameters};
 pub use super::namespace::Namespace;
 use crate::types::Type;
 use crate::types::digest::Digest;
@@ -36,6 +38,9 @@ pub struct Schema {
     /// The unfinished joins of databases that bring tables, by the databases' uuids.
     #[serde(default)]
     pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
+    /// The extensions that users have created, by name.
+    #[serde(default)]
+    pub extensions: BTreeMap<String, Extension>,
 }
 
 /// How far the tables have come that a database brings; see [`super::arrival`].
@@ -164,6 +169,28 @@ pub struct IndexOptions {
     /// The columns of INCLUDE, which are shown in the catalogs and have no
     /// other effect.
     pub include: Vec<ColumnId>,
+    #[serde(default)]
+    pub method: IndexMethod,
+    /// For each column its operator class, unless that is the default. May be empty.
+    #[serde(default)]
+    pub classes: Vec<Option<ChosenClass>>,
+    #[serde(default)]
+    pub parameters: Parameters,
+}
+
+impl Index {
+    /// The operator class of each column.
+    pub fn classes(&self, table: &Table) -> impl Iterator<Item = Option<&'static OperatorClass>> {
+        let method = self.options.method;
+        let columns = self.columns.iter().enumerate();
+        columns.map(
+            move |(at, column)| match (self.options.classes.get(at), &column.key) {
+                (Some(Some(chosen)), _) => method.class_named(&chosen.name),
+                (_, IndexKey::Column(id)) => method.default_class(&table.column(*id)?.ty),
+                (_, IndexKey::Expression(_, ty)) => method.default_class(ty),
+            },
+        )
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -312,6 +339,26 @@ impl Schema {
             .find(|it| it.name == name && *it.namespace == namespace)
     }
 
+    /// The extensions that exist, those of the system included.
+    pub fn all_extensions(&self) -> impl Iterator<Item = (&'static Available, Extension)> {
+        let found = |it: &Available| {
+            it.permanent()
+                .or_else(|| self.extensions.get(it.name).cloned())
+        };
+        AVAILABLE
+            .iter()
+            .filter_map(move |it| Some((it, found(it)?)))
+    }
+
+    /// The namespace of a function, operator or operator class that may belong to an
+    /// extension. `None` if that extension was not created.
+    pub fn namespace_of(&self, extension: Option<&str>) -> Option<Namespace> {
+        match extension {
+            Some(name) => Some(self.extensions.get(name)?.namespace),
+            None => Some(Namespace::PgCatalog),
+        }
+    }
+
     /// The foreign keys that refer to `parent`, each with its table.
     pub fn children_of(&self, parent: TableId) -> impl Iterator<Item = (&Arc<Table>, &ForeignKey)> {
         self.tables.values().flat_map(move |table| {
@@ -378,6 +425,13 @@ impl Table {
             PrimaryKey::Hidden { column, .. } => self.position(*column).into_iter().collect(),
             PrimaryKey::None => Vec::new(),
         }
+    }
+
+    /// The indexes that do not exist only in the catalogs.
+    pub fn built_indexes(&self) -> impl Iterator<Item = &Index> {
+        self.indexes
+            .iter()
+            .filter(|it| it.options.method.is_built())
     }
 
     /// The columns of the declared primary key, which may be deferrable.

@@ -6,6 +6,7 @@
 //! tree.
 
 mod clause;
+mod extension;
 mod namespace;
 mod write;
 
@@ -13,8 +14,10 @@ use super::statement::{
     AdminStatement, ExplainFormat, SessionStatement, TransactionStatement as Transaction,
 };
 use super::statement::{CopyFormat, CopyHeader};
+use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
+pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
 pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Update};
 
@@ -348,6 +351,7 @@ pub struct Lock {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
+    Extension(ExtensionStatement),
     Namespace(NamespaceStatement),
     Empty,
     Query(Box<Query>),
@@ -407,8 +411,7 @@ pub enum Statement {
         tag: &'static str,
         tables: Vec<Path>,
     },
-    /// A statement that is accepted without effect, such as CREATE EXTENSION
-    /// plpgsql.
+    /// A statement that is accepted without effect.
     Nothing {
         tag: &'static str,
     },
@@ -558,6 +561,9 @@ pub struct CreateIndex {
     pub include: Vec<Name>,
     pub filter: Option<Expr>,
     pub method: Option<Name>,
+    /// For each column the operator class that it names.
+    pub classes: Vec<Option<(Path, Parameters)>>,
+    pub parameters: Parameters,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -656,6 +662,7 @@ pub struct Drop {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropKind {
+    Extension,
     Schema,
     Table,
     Index,

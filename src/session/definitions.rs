@@ -1,7 +1,7 @@
 //! The definitions of all settings.
 
 use super::definition::{
-    Definition, Kind, MOST, READ_ONLY_TIME, TIME, definition, number, reported, tablespaces,
+    Definition, Kind, MOST, READ_ONLY_TIME, TIME, definition, number, real, reported, tablespaces,
 };
 use super::quantity::Unit;
 use super::tuning::TUNING;
@@ -322,9 +322,62 @@ static DEFINITIONS: &[Definition] = &[
     ),
 ];
 
+/// Settings that dumps of other versions of PostgreSQL begin with.
+static OF_DUMPS: &[Definition] = &[
+    definition(
+        "array_nulls",
+        "on",
+        Kind::Fixed,
+        "NULL in an array literal is a null value.",
+    ),
+    definition(
+        "default_with_oids",
+        "off",
+        Kind::Fixed,
+        "Rows have no oids.",
+    ),
+    definition(
+        "default_toast_compression",
+        "pglz",
+        Kind::Words(&["pglz", "lz4"]),
+        "Accepted, without effect.",
+    ),
+    definition(
+        "transform_null_equals",
+        "off",
+        Kind::Fixed,
+        "A comparison with NULL is null.",
+    ),
+];
+
+static OF_EXTENSIONS: &[Definition] = &[
+    definition(
+        "pg_trgm.similarity_threshold",
+        "0.3",
+        real(Unit::Nothing, 0.0, 1.0),
+        "Least similarity for the operator %.",
+    ),
+    definition(
+        "pg_trgm.strict_word_similarity_threshold",
+        "0.5",
+        real(Unit::Nothing, 0.0, 1.0),
+        "Least similarity for the operator <<%.",
+    ),
+    definition(
+        "pg_trgm.word_similarity_threshold",
+        "0.6",
+        real(Unit::Nothing, 0.0, 1.0),
+        "Least similarity for the operator <%.",
+    ),
+];
+
 /// Returns all settings.
 pub(super) fn all() -> impl Iterator<Item = &'static Definition> {
-    DEFINITIONS.iter().chain(TUNING)
+    DEFINITIONS
+        .iter()
+        .chain(TUNING)
+        .chain(OF_DUMPS)
+        .chain(OF_EXTENSIONS)
 }
 
 pub(super) fn find(name: &str) -> Option<&'static Definition> {

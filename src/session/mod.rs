@@ -656,6 +656,7 @@ fn notice_state(message: &str) -> SqlState {
     match what.split(' ').next() {
         Some("relation") => SqlState::DUPLICATE_TABLE,
         Some("column") => SqlState::DUPLICATE_COLUMN,
+        Some("extension") => SqlState::DUPLICATE_OBJECT,
         Some("schema") => SqlState::DUPLICATE_SCHEMA,
         _ => SqlState::SUCCESS,
     }

@@ -83,6 +83,14 @@ impl SessionVariables {
             self.values.insert(name, value);
             return Ok(());
         };
+        if definition.name == "session_authorization" {
+            return match value.is_none_or(|user| user == self.raw(definition.name)) {
+                true => Ok(()),
+                false => Err(Error::unsupported(
+                    "SET SESSION AUTHORIZATION to another user",
+                )),
+            };
+        }
         if definition.is_read_only() {
             return Err(unchangeable(definition));
         }

@@ -2,7 +2,8 @@
 //! users see them.
 
 use crate::catalog::schema::{
-    Column, ForeignKey, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence, Table,
+    Column, ForeignKey, Index, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence,
+    Table,
 };
 pub(crate) use crate::plan::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use crate::types::Type;
@@ -80,6 +81,8 @@ pub(crate) struct ShownIndex<'a> {
     pub(crate) deferrable: bool,
     pub(crate) initially_deferred: bool,
     pub(crate) predicate: Option<&'a str>,
+    /// `None` for the primary key.
+    pub(crate) definition: Option<&'a Index>,
 }
 
 /// The indexes of a table; that of the primary key is first.
@@ -109,6 +112,7 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
             deferrable: false,
             initially_deferred: false,
             predicate: None,
+            definition: None,
         });
     }
     shown.extend(table.indexes.iter().map(|index| ShownIndex {
@@ -123,11 +127,25 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
         deferrable: index.options.deferrable,
         initially_deferred: index.options.initially_deferred,
         predicate: index.predicate.as_deref(),
+        definition: Some(index),
     }));
     shown
 }
 
 impl ShownIndex<'_> {
+    /// The oid of its access method.
+    pub(crate) fn method(&self) -> u32 {
+        self.definition
+            .map(|it| it.options.method)
+            .unwrap_or_default()
+            .oid()
+    }
+
+    /// The oid of the operator class of a key column, unless this is the primary key.
+    pub(crate) fn class(&self, table: &Table, column: usize) -> Option<u32> {
+        Some(self.definition?.classes(table).nth(column)??.oid)
+    }
+
     /// The attnums of the key columns; 0 for an expression.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = i64> {
         self.columns.iter().map(|column| match &column.key {

@@ -232,6 +232,7 @@ impl Step<'_> {
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }

@@ -70,6 +70,12 @@ pub(super) async fn release(
 fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
+    for (name, extension) in &schema.extensions {
+        let (name, namespace) = (quote(name), quote(extension.namespace.name()));
+        statements.push(format!(
+            "CREATE EXTENSION IF NOT EXISTS {name} SCHEMA {namespace}"
+        ));
+    }
     let sequences = schema.sequences.values().filter(|it| !it.hidden);
     for sequence in sequences.clone() {
         let is_used = counters.contains_key(&sequence.id)

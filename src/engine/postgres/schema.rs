@@ -6,6 +6,7 @@
 //! others are enforced by side tables in the schema `pyql`, which have the same
 //! contents as those of an embedded replica.
 
+use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{Column, Index, IndexKey, Namespace, PrimaryKey, Table};
 use crate::engine::sqlite::schema::has_side_table;
 use crate::plan::function::string::quote_literal;
@@ -82,8 +83,11 @@ pub(super) fn key_name(table: &Table) -> String {
 }
 
 /// The CREATE INDEX statement. `None` if the index has other keys than plain
-/// columns.
+/// columns, or a method that is not built.
 pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
+    if !index.options.method.is_built() {
+        return None;
+    }
     let mut columns = Vec::new();
     for part in &index.columns {
         let IndexKey::Column(id) = &part.key else {
@@ -92,6 +96,13 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
         let direction = if part.descending { " DESC" } else { " ASC" };
         let nulls = if part.nulls_first { "FIRST" } else { "LAST" };
         let name = quote(&table.column(*id)?.name);
+        if index.options.method == IndexMethod::Hash {
+            // It has only this column, whose values may be too long for a B-tree.
+            let (index, table) = (quote(&index.name), table.qualified());
+            return Some(format!(
+                "CREATE INDEX {index} ON {table} USING hash ({name})"
+            ));
+        }
         columns.push(format!("{name}{direction} NULLS {nulls}"));
     }
     let unique = index.unique && !index.options.deferrable && !has_side_table(index);

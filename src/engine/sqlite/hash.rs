@@ -236,7 +236,7 @@ impl Pinned {
     /// Prepares a lookup for each index over plain columns.
     fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<Lookup<'a>>, StorageError> {
         let mut lookups = Vec::new();
-        for index in &table.indexes {
+        for index in table.built_indexes() {
             let place = |part: &IndexColumn| match &part.key {
                 IndexKey::Column(id) => table.columns.iter().position(|it| it.id == *id),
                 IndexKey::Expression(..) => None,

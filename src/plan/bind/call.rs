@@ -54,7 +54,7 @@ impl Binder<'_> {
     }
 
     /// Returns the name of the function without its schema, which must be
-    /// `pg_catalog`.
+    /// one that has functions.
     pub(super) fn function_name(&self, call: &Call, place: Place) -> Result<String> {
         match call.name.as_slice() {
             [name] => Ok(name.text.clone()),
@@ -68,6 +68,16 @@ impl Binder<'_> {
                 let message = format!("pyql.{} is a procedure", name.text);
                 let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
                 Err(error.hint("To call a procedure, use CALL."))
+            }
+            [schema, name]
+                if self
+                    .binding
+                    .schema
+                    .extensions
+                    .values()
+                    .any(|it| it.namespace.name() == schema.text) =>
+            {
+                Ok(name.text.clone())
             }
             path => Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,
@@ -91,7 +101,8 @@ impl Binder<'_> {
         let resolved = if call.variadic {
             resolve::variadic_function(name, &types)
         } else {
-            resolve::function(name, &types)
+            let qualifiers = call.name.split_last().map_or(&[][..], |(_, rest)| rest);
+            resolve::function_among(name, &types, &|it| self.finds_function(qualifiers, it))
         };
         resolved.map_err(|error| error.with_position(self.position(place)))
     }

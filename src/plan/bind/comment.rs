@@ -16,6 +16,7 @@ impl Definer<'_> {
                 CommentTarget::Relation(ObjectId(self.own(&comment.path)?.id.0))
             }
             CommentObject::Column => self.commented_column(&comment.path)?,
+            CommentObject::Extension => return self.comment_on_extension(comment),
             CommentObject::Index => CommentTarget::Relation(self.index_of(&comment.path)?),
             CommentObject::Sequence => CommentTarget::Relation(self.sequence_of(&comment.path)?),
             CommentObject::Constraint(table) => self.constraint_of(table, &comment.path)?,

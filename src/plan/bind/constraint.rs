@@ -196,6 +196,7 @@ impl Definer<'_> {
                 deferrable: options.deferrable,
                 initially_deferred: options.initially_deferred,
                 include,
+                ..IndexOptions::default()
             },
         })
     }
@@ -458,6 +459,7 @@ impl NewKey {
                 deferrable: true,
                 initially_deferred: options.initially_deferred,
                 include: self.include,
+                ..IndexOptions::default()
             },
         }
     }

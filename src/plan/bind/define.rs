@@ -102,6 +102,7 @@ impl Binder<'_> {
             } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
             Statement::Namespace(statement) => definer.namespace_statement(statement)?,
             Statement::Drop(drop) => definer.drop_relations(drop)?,
+            Statement::Extension(statement) => definer.extension_statement(statement)?,
             Statement::Comment(comment) => definer.comment(comment)?,
             _ => return Err(Error::unsupported("this statement")),
         };

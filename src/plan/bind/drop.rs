@@ -19,6 +19,7 @@ impl Definer<'_> {
                 self.drop_tables(drop)?;
                 "DROP TABLE"
             }
+            DropKind::Extension => self.drop_extensions(drop)?,
             DropKind::Index => {
                 for path in &drop.paths {
                     self.drop_index(path, drop)?;
@@ -67,7 +68,6 @@ impl Definer<'_> {
                 }
                 false
             }
-            "extension" => matches!(name.as_str(), "plpgsql" | "pyql" | "uuid-ossp"),
             _ => names::type_named(&name).is_some(),
         };
         match brought {
@@ -79,7 +79,7 @@ impl Definer<'_> {
 
     /// Reports that there is no object with this name: as a notice with IF
     /// EXISTS, otherwise as an error.
-    fn nothing_there(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
+    pub(super) fn nothing_there(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
         let (what, name) = match path.as_slice() {
             [.., schema, _] if self.schema.namespace_named(&schema.text).is_none() => {
                 ("schema", schema.text.clone())
@@ -366,7 +366,6 @@ fn dropped(what: &str) -> &'static str {
         "view" => "DROP VIEW",
         "materialized view" => "DROP MATERIALIZED VIEW",
         "type" => "DROP TYPE",
-        "domain" => "DROP DOMAIN",
-        _ => "DROP EXTENSION",
+        _ => "DROP DOMAIN",
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::constraint::no_order;
 use super::define::{Definer, TABLE_RELATION};
 use super::naming::joined;
 use super::scope::Clause;
@@ -14,7 +13,6 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::statement::SchemaCheck;
 use crate::plan::syntax::{CreateIndex, Name, Node, Path, SortItem};
 use crate::plan::visit;
-use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Definer<'_> {
@@ -24,7 +22,7 @@ impl Definer<'_> {
             return Err(self.unknown_relation(&create.table));
         };
         self.enter(table.namespace);
-        self.method(create)?;
+        let method = self.index_method(create)?;
         if let Some(name) = &create.name
             && self.is_taken(&name.text)
         {
@@ -48,16 +46,7 @@ impl Definer<'_> {
             }
             None => None,
         };
-        let mut include = Vec::with_capacity(create.include.len());
-        for name in &create.include {
-            let Some((_, column)) = table.column_named(&name.text) else {
-                return Err(Error::new(
-                    SqlState::UNDEFINED_COLUMN,
-                    format!("column \"{}\" does not exist", name.text),
-                ));
-            };
-            include.push(column.id);
-        }
+        let include = included(create, &table)?;
         let mut index = Index {
             id: self.object(),
             name: String::new(),
@@ -70,11 +59,15 @@ impl Definer<'_> {
                 .map(|filter| self.deparse(filter, Some(&table))),
             options: IndexOptions {
                 include,
+                method,
+                classes: self.operator_classes(create, method, &keys)?,
+                parameters: create.parameters.clone(),
                 ..IndexOptions::default()
             },
         };
         let names = key_names(&table, &index);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
+        self.explain_method(&index);
         if index.unique {
             self.checks.push(SchemaCheck::Unique {
                 table: table.id,
@@ -90,26 +83,6 @@ impl Definer<'_> {
             index,
         })?;
         Ok(TAG)
-    }
-
-    /// Checks the access method. All indexes are B-trees. `hash` is accepted,
-    /// since it gives the same results.
-    fn method(&self, create: &CreateIndex) -> Result<()> {
-        match create
-            .method
-            .as_ref()
-            .map(|name| (name, name.text.as_str()))
-        {
-            None | Some((_, "btree")) => Ok(()),
-            Some((_, "hash")) if !create.unique => Ok(()),
-            Some((_, method @ ("hash" | "gist" | "gin" | "brin" | "spgist"))) => {
-                Err(Error::unsupported(format!("an index by {method}")))
-            }
-            Some((_, method)) => Err(Error::new(
-                SqlState::UNDEFINED_OBJECT,
-                format!("access method \"{method}\" does not exist"),
-            )),
-        }
     }
 
     fn index_column(
@@ -131,9 +104,6 @@ impl Definer<'_> {
             let bound = binder.expression(&item.by)?;
             binder.resolve_unknown(bound, item.by.place)
         })?;
-        if bound.ty == Type::Json {
-            return Err(no_order("json"));
-        }
         let key = match bound.kind {
             ExpressionKind::Column { column, .. } => IndexKey::Column(table.columns[column].id),
             _ => {
@@ -194,6 +164,21 @@ impl Definer<'_> {
                 Some((table.id, ObjectId(found.oid)))
             })
     }
+}
+
+/// Finds the columns of INCLUDE.
+fn included(create: &CreateIndex, table: &Table) -> Result<Vec<ColumnId>> {
+    let mut include = Vec::with_capacity(create.include.len());
+    for name in &create.include {
+        let Some((_, column)) = table.column_named(&name.text) else {
+            return Err(Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{}\" does not exist", name.text),
+            ));
+        };
+        include.push(column.id);
+    }
+    Ok(include)
 }
 
 /// Returns the column names from which the name of an index is generated.

@@ -109,6 +109,7 @@ impl Definer<'_> {
             _ => Namespace::new(old.oid(), name),
         };
         self.create_namespace(new)?;
+        self.move_extensions(old, new)?;
         for member in self.members(old) {
             self.move_object(&member.path(old), new)?;
         }
@@ -130,7 +131,10 @@ impl Definer<'_> {
             self.members(namespace),
             format!("schema {}", namespace.name()),
         );
-        let shown = |it: &Member| format!("{} {}", it.word, self.shown(namespace, &it.name));
+        let shown = |it: &Member| match it.kind {
+            DropKind::Extension => format!("extension {}", it.name),
+            _ => format!("{} {}", it.word, self.shown(namespace, &it.name)),
+        };
         let shown: Vec<String> = members.iter().map(shown).collect();
         if !cascade && !members.is_empty() {
             let details: Vec<String> = shown
@@ -192,6 +196,9 @@ impl Definer<'_> {
                 sequence.namespace,
                 &sequence.name,
             );
+        }
+        for (name, extension) in &self.schema.extensions {
+            add(DropKind::Extension, "extension", extension.namespace, name);
         }
         members
     }

@@ -65,6 +65,7 @@ impl Names {
             | SchemaChange::SetDefault { .. }
             | SchemaChange::SetNotNull { .. }
             | SchemaChange::SetIdentity { .. }
+            | SchemaChange::Extension { .. }
             | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => {}
             _ => return false,

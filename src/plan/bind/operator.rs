@@ -21,7 +21,8 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let Some(left) = left else {
             let operand = self.expression(right)?;
-            let resolved = resolve::operator(symbol, std::slice::from_ref(&operand.ty))
+            let resolved = self
+                .visible_operator(symbol, std::slice::from_ref(&operand.ty))
                 .map_err(|error| prefix_hint(error).with_position(self.position(place)))?;
             return self.call_at(resolved, vec![operand], &[start(right)]);
         };
@@ -77,7 +78,8 @@ impl Binder<'_> {
                     ty: right.ty,
                 };
                 let types = [left.ty.clone(), right.ty.clone()];
-                let resolved = resolve::operator(symbol, &types)
+                let resolved = self
+                    .visible_operator(symbol, &types)
                     .map_err(|error| error.with_position(self.position(place)))?;
                 self.call_at(resolved, vec![left, right], places)
             }
@@ -459,7 +461,8 @@ impl Binder<'_> {
                 ));
             }
         };
-        let resolved = resolve::operator(symbol, &[operand.ty.clone(), element])
+        let resolved = self
+            .visible_operator(symbol, &[operand.ty.clone(), element])
             .map_err(|error| error.with_position(self.position(place)))?;
         if resolved.result != Type::Bool {
             return Err(self.error(

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{IndexKey, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::types::{Row, Type, Value};
@@ -29,7 +30,10 @@ impl EntrySizes {
             PrimaryKey::Declared { name, .. } => Some((name.clone(), table.key_positions())),
             _ => None,
         };
-        let others = table.indexes.iter().map(|index| {
+        let trees = table
+            .built_indexes()
+            .filter(|it| it.options.method != IndexMethod::Hash);
+        let others = trees.map(|index| {
             let columns = index.columns.iter().filter_map(|part| match &part.key {
                 IndexKey::Column(id) => table.position(*id),
                 IndexKey::Expression(..) => None,

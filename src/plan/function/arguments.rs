@@ -31,6 +31,7 @@ getters! {
     timestamp(Timestamp, "a timestamp") -> i64;
     timestamptz(Timestamptz, "a timestamptz") -> i64;
     interval(Interval, "an interval") -> Interval;
+    uuid(Uuid, "a uuid") -> [u8; 16];
 }
 
 /// Returns an int4 argument. The type guarantees that it is in range.

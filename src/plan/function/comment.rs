@@ -57,6 +57,16 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
     };
     Ok(match catalog {
         "pg_class" => comment(call, CommentTarget::Relation(ObjectId(oid))),
+        "pg_extension" => {
+            let found = call
+                .context
+                .schema
+                .all_extensions()
+                .find(|(_, it)| it.id.0 == oid);
+            found
+                .and_then(|(_, it)| it.comment)
+                .map_or(Value::Null, Value::text)
+        }
         "pg_constraint" => comment(call, CommentTarget::Constraint(ObjectId(oid))),
         "pg_namespace" if oid != Namespace::Public.oid() => {
             comment(call, CommentTarget::Namespace(oid))

@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use super::arguments::{boolean, int, text};
 use super::definition::{Definition, scalar};
-use super::string::quote_identifier;
+use super::string::{quote_identifier, quote_literal};
 use super::{Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, shown};
+use crate::catalog::index_method::{ChosenClass, IndexMethod};
 use crate::catalog::schema::{
     Action, Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table,
 };
@@ -118,7 +119,7 @@ pub fn relation_names(stored: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// `pg_am.oid` of B-tree, the only index type.
+/// `pg_am.oid` of B-tree.
 const BTREE: i64 = 403;
 
 /// Returns a property of an index column, as for any B-tree.
@@ -245,6 +246,10 @@ struct Shown<'a> {
     columns: Vec<(String, &'static str)>,
     include: &'a [ColumnId],
     predicate: Option<String>,
+    method: IndexMethod,
+    /// What follows each column for its operator class. May be empty.
+    classes: Vec<String>,
+    parameters: &'a [(String, String)],
 }
 
 fn column_name(table: &Table, id: ColumnId) -> String {
@@ -285,6 +290,9 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
                     .collect(),
                 include,
                 predicate: None,
+                method: IndexMethod::Btree,
+                classes: Vec::new(),
+                parameters: &[],
             });
         }
         let index = table.indexes.iter().find(|index| index.id == id)?;
@@ -310,7 +318,23 @@ fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bo
         };
         (key, order)
     });
+    let method = index.options.method;
+    let class = |chosen: &ChosenClass| {
+        let extension = method.class_named(&chosen.name).and_then(|it| it.extension);
+        let prefix = names::extension_prefix(extension, context);
+        format!(
+            " {prefix}{}{}",
+            chosen.name,
+            parameter_list("", &chosen.parameters)
+        )
+    };
+    let classes = index.options.classes.iter();
     Shown {
+        method,
+        classes: classes
+            .map(|it| it.as_ref().map(class).unwrap_or_default())
+            .collect(),
+        parameters: &index.options.parameters,
         table,
         name: &index.name,
         unique: index.unique,
@@ -356,10 +380,14 @@ impl Shown<'_> {
         let columns: Vec<String> = self
             .columns
             .iter()
-            .map(|(key, order)| format!("{key}{order}"))
+            .enumerate()
+            .map(|(at, (key, order))| {
+                let class = self.classes.get(at).map_or("", String::as_str);
+                format!("{key}{class}{order}")
+            })
             .collect();
         let mut out = format!(
-            "CREATE {}INDEX {} ON {}{} USING btree ({})",
+            "CREATE {}INDEX {} ON {}{} USING {} ({})",
             if self.unique { "UNIQUE " } else { "" },
             quote_identifier(self.name),
             match bare {
@@ -367,12 +395,14 @@ impl Shown<'_> {
                 false => format!("{}.", quote_identifier(self.table.namespace.name())),
             },
             quote_identifier(&self.table.name),
+            self.method.name(),
             columns.join(", ")
         );
         out.push_str(&including(self.table, self.include));
         if self.nulls_not_distinct {
             out.push_str(" NULLS NOT DISTINCT");
         }
+        out.push_str(&parameter_list(" WITH", self.parameters));
         if let Some(predicate) = &self.predicate {
             out.push_str(" WHERE ");
             out.push_str(predicate);
@@ -442,6 +472,19 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
             false => "",
         },
     ))
+}
+
+/// Returns ` (a='1', b=off)` after a word, or an empty text if there are no parameters.
+fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
+    let shown = |(name, value): &(String, String)| match quote_identifier(value) == *value {
+        true => format!("{}={value}", quote_identifier(name)),
+        false => format!("{}={}", quote_identifier(name), quote_literal(value)),
+    };
+    let all: Vec<String> = parameters.iter().map(shown).collect();
+    match all.is_empty() {
+        true => String::new(),
+        false => format!("{word} ({})", all.join(", ")),
+    }
 }
 
 /// Returns ` INCLUDE (a, b)`, or an empty text if there are no such columns.

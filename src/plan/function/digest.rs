@@ -24,13 +24,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("convert_to", "text name -> bytea", convert_to).stable(),
     scalar("convert_from", "bytea name -> text", convert_from).stable(),
     scalar("gen_random_uuid", "-> uuid", random_uuid).volatile(),
-    // A function of the extension uuid-ossp, which TypeORM and other tools
-    // call.
-    scalar("uuid_generate_v4", "-> uuid", random_uuid).volatile(),
 ]];
 
 /// The number of bytes that are hashed between two checks for a cancel request.
-const CHUNK_BYTES: usize = 1 << 18;
+pub(super) const CHUNK_BYTES: usize = 1 << 18;
 
 fn md5(message: &[u8]) -> Result<Value> {
     let mut digest = md5::Md5::default();
@@ -220,7 +217,7 @@ fn convert_from(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::text(text))
 }
 
-fn random_uuid(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+pub(super) fn random_uuid(call: &Call<'_>, _: &[Value]) -> Result<Value> {
     let mut random = call.context.random.lock();
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&random.draw().to_be_bytes());

@@ -13,6 +13,7 @@ mod bits;
 mod comment;
 mod compare;
 mod conversion;
+mod crypto;
 mod datetime;
 mod decimal;
 mod definition;
@@ -44,7 +45,10 @@ mod system;
 mod template;
 #[cfg(test)]
 pub(crate) mod tests;
+mod trigram;
+mod unaccent;
 mod unimplemented;
+mod uuids;
 mod window;
 
 pub use system::SERVER_VERSION;
@@ -77,6 +81,8 @@ pub struct Function {
     /// Whether the result is NULL, without a call, if an argument is NULL.
     pub strict: bool,
     pub body: FunctionBody,
+    /// The extension that must be created before a statement can call it.
+    pub extension: Option<&'static str>,
 }
 
 /// The type of a parameter.

@@ -504,3 +504,13 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
         other => other,
     }
 }
+
+/// Returns the schema with which a member of this extension must be written, followed by
+/// a dot. The text is empty if the search path finds it.
+pub fn extension_prefix(extension: Option<&str>, context: &Context) -> String {
+    let namespace = context.schema.namespace_of(extension);
+    let hidden = namespace.filter(|it| !searched(context).contains(it));
+    hidden.map_or_else(String::new, |it| {
+        format!("{}.", quote_identifier(it.name()))
+    })
+}

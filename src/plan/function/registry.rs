@@ -44,6 +44,14 @@ const TOPICS: &[&[&[Definition]]] = &[
     window::TABLES,
 ];
 
+/// The tables of the extensions, with their names.
+const EXTENSIONS: &[(&str, &[Definition])] = &[
+    ("pg_trgm", super::trigram::TABLE),
+    ("pgcrypto", super::crypto::TABLE),
+    ("unaccent", super::unaccent::TABLE),
+    ("uuid-ossp", super::uuids::TABLE),
+];
+
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::new);
 
 struct Registry {
@@ -97,6 +105,12 @@ impl Registry {
             by_operator: HashMap::new(),
             by_sql_id: HashMap::new(),
         };
+        for (name, table) in EXTENSIONS {
+            registry.functions.extend(table.iter().map(|it| Function {
+                extension: Some(name),
+                ..function(it)
+            }));
+        }
         for (place, function) in registry.functions.iter().enumerate() {
             registry
                 .by_name
@@ -134,6 +148,7 @@ fn function(definition: &Definition) -> Function {
         volatility: definition.volatility,
         strict: definition.strict,
         body: definition.body,
+        extension: None,
     }
 }
 

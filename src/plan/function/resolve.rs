@@ -29,8 +29,21 @@ struct Candidate {
 
 /// Resolves an operator with one argument (prefix) or two.
 pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
+    operator_among(symbol, arguments, &|_| true)
+}
+
+/// Says whether a function can be found by the name that a statement uses.
+type IsVisible<'a> = &'a dyn Fn(&FunctionRef) -> bool;
+
+/// Like [`operator`], among some of them.
+pub fn operator_among(
+    symbol: &str,
+    arguments: &[Type],
+    is_visible: IsVisible<'_>,
+) -> Result<Resolved> {
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
     let candidates: Vec<Candidate> = registry::operators(symbol)
+        .filter(is_visible)
         .filter(|function| function.arguments.len() == arguments.len())
         .map(|function| Candidate {
             function,
@@ -68,8 +81,18 @@ pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
 /// Resolves a function, aggregate, window function or set-returning function by
 /// name.
 pub fn function(name: &str, arguments: &[Type]) -> Result<Resolved> {
+    function_among(name, arguments, &|_| true)
+}
+
+/// Like [`function`], among some of them.
+pub fn function_among(
+    name: &str,
+    arguments: &[Type],
+    is_visible: IsVisible<'_>,
+) -> Result<Resolved> {
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
     let candidates = registry::named(name)
+        .filter(is_visible)
         .filter(|function| conversion::is_possible(function, &arguments))
         .filter_map(|function| candidate(function, arguments.len()))
         .collect();

@@ -442,6 +442,8 @@ impl Printer<'_> {
                 self.push(")");
             }
             (_, arguments) => {
+                let extension = registry::named(name).next().and_then(|it| it.extension);
+                self.push(&names::extension_prefix(extension, self.context));
                 self.push(&quote_identifier(name));
                 self.push("(");
                 let named_from = arguments.len().saturating_sub(call.names.len());

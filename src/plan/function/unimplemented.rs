@@ -3,8 +3,16 @@
 
 /// Names of functions. A `*` at the end matches any suffix.
 const NAMES: &[&str] = &[
-    "currtid2",
+    "armor",
+    "crypt",
     "current_query",
+    "currtid2",
+    "dearmor",
+    "decrypt",
+    "decrypt_iv",
+    "encrypt",
+    "encrypt_iv",
+    "gen_salt",
     "is_normalized",
     "json_populate_record*",
     "json_to_record*",
@@ -25,7 +33,9 @@ const NAMES: &[&str] = &[
     "pg_terminate_backend",
     "pg_timezone_*",
     "pg_try_advisory_*",
+    "pgp_*",
     "plainto_tsquery",
+    "set_limit",
     "setseed",
     "timeofday",
     "to_ascii",

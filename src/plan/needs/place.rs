@@ -70,8 +70,7 @@ pub fn is_ordered_alike(ty: &Type) -> bool {
 /// The columns of the primary key and of each index, as positions.
 pub(super) fn indexes(table: &Table) -> Vec<Vec<usize>> {
     let plain = table
-        .indexes
-        .iter()
+        .built_indexes()
         .filter(|index| index.predicate.is_none());
     let columns = plain.map(|index| {
         let places = index.columns.iter().map_while(|part| match &part.key {

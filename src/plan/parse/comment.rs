@@ -9,16 +9,17 @@ impl Parser<'_> {
     pub(super) fn comment(&mut self) -> Result<Statement> {
         self.expect_keyword("comment")?;
         self.expect_keyword("on")?;
-        const OBJECTS: [&str; 7] = [
+        const OBJECTS: &[&str] = &[
             "table",
             "column",
             "index",
             "sequence",
             "constraint",
+            "extension",
             "schema",
             "database",
         ];
-        let Some(word) = self.take_one_of(&OBJECTS) else {
+        let Some(word) = self.take_one_of(OBJECTS) else {
             return self.unsupported("COMMENT on this kind of object");
         };
         let path = self.path()?;
@@ -28,6 +29,7 @@ impl Parser<'_> {
             "index" => CommentObject::Index,
             "sequence" => CommentObject::Sequence,
             "schema" => CommentObject::Schema,
+            "extension" => CommentObject::Extension,
             "database" => CommentObject::Database,
             _ => {
                 self.expect_keyword("on")?;

@@ -2,13 +2,12 @@
 //! TABLE also uses.
 
 use super::Parser;
-use super::keywords::Class;
 use super::lexer::Token;
 use crate::catalog::schema::Action;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateIndex, CreateTable,
-    CreateTableAs, KeyOptions, LikeOption, Name, Path, Place, Reference, SequenceOption, SortItem,
+    CreateTableAs, KeyOptions, LikeOption, Name, Path, Place, Reference, SequenceOption,
     Statement, TableConstraint, TableConstraintKind, TableElement,
 };
 
@@ -566,9 +565,13 @@ impl Parser<'_> {
         } else {
             None
         };
-        let columns = self.parenthesized(Self::index_column)?;
+        let (columns, classes) = self.parenthesized(Self::index_column)?.into_iter().unzip();
         let include = self.included_columns()?;
         let nulls_not_distinct = self.nulls_not_distinct();
+        let parameters = match self.take_keyword("with") {
+            true => self.kept_parameters()?,
+            false => Vec::new(),
+        };
         self.storage_options()?;
         let filter = self.where_clause()?;
         Ok(Statement::CreateIndex(Box::new(CreateIndex {
@@ -581,27 +584,9 @@ impl Parser<'_> {
             include,
             filter,
             method,
+            classes,
+            parameters,
         })))
-    }
-
-    fn index_column(&mut self) -> Result<SortItem> {
-        let by = self.expression()?;
-        let ordered = matches!(self.word(0), Some("asc" | "desc" | "nulls"));
-        if !ordered && self.is_name() {
-            let class = self.name_of(&[Class::Unreserved, Class::TypeOrFunction])?;
-            // All collations are "C", for which text_pattern_ops and similar
-            // classes have the default order.
-            if !class.text.ends_with("_ops") {
-                return self.unsupported("an operator class");
-            }
-        }
-        let descending = self.take_one_of(&["asc", "desc"]) == Some("desc");
-        let nulls_first = self.nulls_order()?;
-        Ok(SortItem {
-            by,
-            descending,
-            nulls_first,
-        })
     }
 
     /// Parses the options of CREATE or ALTER SEQUENCE, in any order.

@@ -127,10 +127,8 @@ impl Parser<'_> {
         }
         self.at += 2;
         while self.is_name() {
-            let schema = self.name()?;
-            if schema.text != "pg_catalog" {
-                return self.unsupported("an operator of another schema");
-            }
+            // No two schemas have the same operator, so the name selects nothing.
+            self.advance();
             self.expect_mark(".")?;
         }
         let Token::Operator(symbol) = self.token(0) else {

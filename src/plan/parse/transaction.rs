@@ -117,10 +117,11 @@ impl Parser<'_> {
             )));
         }
         let local = self.take_one_of(&["session", "local"]) == Some("local");
-        if self.take_keyword("authorization") {
-            return self.unsupported("SET SESSION AUTHORIZATION");
-        }
-        let (name, value) = if self.take_keywords(&["time", "zone"]) {
+        let is_user =
+            self.take_keyword("authorization") || self.take_keywords(&["session", "authorization"]);
+        let (name, value) = if is_user {
+            ("session_authorization".to_owned(), self.setting_value()?)
+        } else if self.take_keywords(&["time", "zone"]) {
             ("timezone".to_owned(), self.time_zone()?)
         } else if !self.mark_ahead(1, ".") && self.take_keyword("schema") {
             ("search_path".to_owned(), self.setting_value()?)

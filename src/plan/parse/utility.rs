@@ -213,24 +213,6 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses CREATE EXTENSION. Database dumps contain it for plpgsql, which
-    /// PostgreSQL always has. For uuid-ossp, the function that is commonly
-    /// used, uuid_generate_v4, is built in. Other extensions are refused.
-    fn create_extension(&mut self) -> Result<Statement> {
-        self.advance();
-        let quiet = self.if_not_exists();
-        let name = self.name()?.text;
-        if name != "uuid-ossp" && (name != "plpgsql" || !quiet) {
-            return self.unsupported("CREATE EXTENSION");
-        }
-        while !self.at_end() {
-            self.advance();
-        }
-        Ok(Statement::Nothing {
-            tag: "CREATE EXTENSION",
-        })
-    }
-
     /// Refuses CREATE, ALTER or DROP of kinds of objects that are not
     /// supported.
     fn refused_object(&mut self, verb: &str) -> Result<Statement> {
@@ -400,6 +382,7 @@ impl Parser<'_> {
                     admin,
                 }))
             }
+            Some("extension") => self.alter_extension(),
             Some("database") => self.alter_database(),
             Some("schema") => self.alter_schema(),
             Some(_) => self.refused_object("ALTER"),
@@ -447,7 +430,7 @@ impl Parser<'_> {
             Some("type") => DropKind::UnsupportedObject("type"),
             Some("domain") => DropKind::UnsupportedObject("domain"),
             Some("schema") => DropKind::Schema,
-            Some("extension") => DropKind::UnsupportedObject("extension"),
+            Some("extension") => DropKind::Extension,
             Some(_) => return self.refused_object("DROP"),
             None => return self.unexpected(),
         };

@@ -61,6 +61,7 @@ pub struct Comment {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommentObject {
+    Extension,
     Table,
     Column,
     Index,

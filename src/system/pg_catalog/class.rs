@@ -10,7 +10,6 @@ use crate::catalog::schema::{Column, IndexKey, Namespace, Sequence};
 use crate::types::{Row, Type, Value};
 
 const HEAP: u32 = 2;
-const BTREE: u32 = 403;
 
 /// `pg_class.reltuples` of a relation that was never analysed.
 const NEVER_ANALYZED: f64 = -1.0;
@@ -25,7 +24,7 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
                 oid: index.id.0,
                 name: index.name,
                 kind: 'i',
-                method: BTREE,
+                method: index.method(),
                 natts,
             };
             rows.push(what.row(shown.namespace(), shown.owner, 0.0, Value::Null));
@@ -304,11 +303,11 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                         .iter()
                         .map(|(_, ty)| pg_type::described(ty).collation),
                 ),
-                oid_vector(
-                    types[..keys]
-                        .iter()
-                        .map(|(_, ty)| pg_type::operator_class(ty)),
-                ),
+                oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
+                    index
+                        .class(shown.table, at)
+                        .unwrap_or_else(|| pg_type::operator_class(ty))
+                })),
                 int2_vector(index.columns.iter().map(option)),
                 optional(expressions.as_deref()),
                 optional(index.predicate),

@@ -5,7 +5,8 @@ use super::super::object::{self, Shown};
 use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
 use super::class::{self, numbers};
-use super::support::EXTENSION;
+use super::extension::{EXTENSION_CLASS, members};
+use crate::catalog::extension::OWN_EXTENSION;
 use crate::catalog::schema::{Action, ForeignKey, Namespace};
 use crate::plan::function::{definitions, names};
 use crate::plan::procedure::Procedure;
@@ -16,7 +17,6 @@ const CLASS: u32 = 1259;
 const DEFAULT: u32 = 2604;
 const CONSTRAINT: u32 = 2606;
 const NAMESPACE: u32 = 2615;
-const EXTENSION_CLASS: u32 = 3079;
 
 const COLUMNS: &[&str] = &[
     "oid",
@@ -174,14 +174,33 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
         }
     }
     rows.extend(default_dependencies(view));
-    let extended = |class, object| dependency((class, object), EXTENSION_CLASS, EXTENSION, 0, 'e');
+    let extended =
+        |class, object| dependency((class, object), EXTENSION_CLASS, OWN_EXTENSION, 0, 'e');
     let schema = Namespace::Pyql.oid();
     rows.push(extended(NAMESPACE, schema));
     let own = object::relations(view).filter(|shown| shown.namespace() == schema);
     rows.extend(own.map(|shown| extended(CLASS, shown.oid())));
     let procedures = Procedure::ALL.into_iter();
     rows.extend(procedures.map(|procedure| extended(FUNCTION, procedure.oid())));
+    rows.extend(extension_dependencies(view));
     Rows::new(DEPEND_COLUMNS, rows)
+}
+
+fn extension_dependencies(view: &CatalogView) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (name, extension) in &view.schema.extensions {
+        let (id, namespace) = (extension.id.0, extension.namespace.oid());
+        rows.push(dependency(
+            (EXTENSION_CLASS, id),
+            NAMESPACE,
+            namespace,
+            0,
+            'n',
+        ));
+        let members = members(name).into_iter();
+        rows.extend(members.map(|it| dependency(it, EXTENSION_CLASS, id, 0, 'e')));
+    }
+    rows
 }
 
 /// One dependency: the class and oid of an object, and the object that it

@@ -55,8 +55,9 @@ struct Described<'a> {
     result: u32,
 }
 
-pub(crate) fn functions(_: &CatalogView) -> Rows {
-    let own = registry::all().map(|function| described(&function));
+pub(crate) fn functions(view: &CatalogView) -> Rows {
+    let own = registry::all()
+        .filter_map(|it| Some(described(&it, view.schema.namespace_of(it.extension)?)));
     let support = oids::support().iter().map(|function| {
         let arguments = function
             .arguments
@@ -103,7 +104,7 @@ fn called(procedure: Procedure) -> Row {
     row
 }
 
-fn described(function: &Function) -> Row {
+fn described(function: &Function, namespace: Namespace) -> Row {
     let mut arguments: Vec<u32> = function.arguments.iter().map(parameter).collect();
     let mut variadic = 0;
     if function.variadic
@@ -126,7 +127,7 @@ fn described(function: &Function) -> Row {
     };
     Described {
         oid: oids::of(function),
-        namespace: Namespace::PgCatalog,
+        namespace,
         name: function.name,
         kind,
         strict: function.strict,
@@ -208,7 +209,7 @@ fn result(result: &Returns) -> u32 {
     }
 }
 
-pub(crate) fn operators(_: &CatalogView) -> Rows {
+pub(crate) fn operators(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "oid",
         "oprname",
@@ -228,17 +229,17 @@ pub(crate) fn operators(_: &CatalogView) -> Rows {
             [right] => (0, *right),
             _ => (0, 0),
         };
-        vec![
+        Some(vec![
             oid(oids::operator(&function)),
             Value::text(symbol),
-            oid(Namespace::PgCatalog.oid()),
+            oid(view.schema.namespace_of(function.extension)?.oid()),
             oid(SYSTEM_ROLE),
             letter(if left == 0 { 'l' } else { 'b' }),
             oid(left),
             oid(right),
             oid(result(&function.result)),
             oid(oids::of(&function)),
-        ]
+        ])
     };
-    Rows::new(COLUMNS, called.map(row).collect())
+    Rows::new(COLUMNS, called.filter_map(row).collect())
 }

@@ -58,6 +58,7 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
         ])
     };
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
+    rows.extend(super::extension::descriptions(view));
     if !view.schema.is_public_dropped && !view.schema.comments.contains_key(&CommentTarget::Schema)
     {
         let public = oid(Namespace::Public.oid());

@@ -10,6 +10,7 @@
 mod class;
 mod cluster;
 mod constraint;
+mod extension;
 mod function;
 mod listing;
 mod session;
@@ -30,6 +31,8 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_attrdef", class::defaults),
     ("pg_attribute", class::attributes),
     ("pg_auth_members", cluster::memberships),
+    ("pg_available_extension_versions", extension::versions),
+    ("pg_available_extensions", extension::available),
     ("pg_cast", support::casts),
     ("pg_class", class::classes),
     ("pg_collation", support::collations),
@@ -38,12 +41,12 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_database", cluster::databases),
     ("pg_depend", constraint::dependencies),
     ("pg_description", listing::descriptions),
-    ("pg_extension", support::extensions),
+    ("pg_extension", extension::extensions),
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),
     ("pg_language", support::languages),
     ("pg_namespace", class::namespaces),
-    ("pg_opclass", pg_type::operator_classes),
+    ("pg_opclass", extension::operator_classes),
     ("pg_operator", function::operators),
     ("pg_opfamily", pg_type::operator_families),
     ("pg_prepared_statements", session::prepared_statements),

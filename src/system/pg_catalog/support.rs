@@ -6,6 +6,7 @@ use super::super::object::SYSTEM_ROLE;
 use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
+use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::Namespace;
 use crate::plan::coerce::{self, Strength};
 use crate::plan::function::names::TABLESPACES;
@@ -16,13 +17,15 @@ const BTREE: u32 = 403;
 /// PostgreSQL's names of the access methods. How rows are stored depends on the
 /// replica.
 pub(crate) fn access_methods(_: &CatalogView) -> Rows {
-    let rows = [(2, "heap", 3, 't'), (BTREE, "btree", 330, 'i')];
+    let methods = IndexMethod::ALL.into_iter().zip(330..);
+    let methods = methods.map(|(it, handler)| (it.oid(), it.name(), handler, 'i'));
+    let rows = [(2, "heap", 3, 't')].into_iter().chain(methods);
     let row = |(number, name, handler, kind): (u32, &str, u32, char)| {
         vec![oid(number), Value::text(name), oid(handler), letter(kind)]
     };
     Rows::new(
         &["oid", "amname", "amhandler", "amtype"],
-        rows.map(row).to_vec(),
+        rows.map(row).collect(),
     )
 }
 
@@ -104,22 +107,6 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
         ]
     };
     Rows::new(COLUMNS, rows.map(row).to_vec())
-}
-
-/// The oid of the extension to which schema `pyql` belongs.
-pub(crate) const EXTENSION: u32 = 9000;
-
-/// The built-in extension. pg_dump and similar tools skip its objects.
-pub(crate) fn extensions(_: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &["oid", "extname", "extowner", "extnamespace", "extversion"];
-    let row = vec![
-        oid(EXTENSION),
-        Value::text(Namespace::Pyql.name()),
-        oid(SYSTEM_ROLE),
-        oid(Namespace::Pyql.oid()),
-        Value::text(env!("CARGO_PKG_VERSION")),
-    ];
-    Rows::new(COLUMNS, vec![row])
 }
 
 /// Only `internal`, since all functions are built in.

@@ -100,7 +100,7 @@ fn in_item(item: &From, wanted: RelationId, column: usize) -> bool {
 fn leads_index(table: &Table, column: usize) -> bool {
     let id = table.columns.get(column).map(|column| column.id);
     let leads = |key: &IndexKey| matches!(key, IndexKey::Column(first) if Some(*first) == id);
-    let mut indexes = table.indexes.iter();
+    let mut indexes = table.built_indexes();
     table.key_positions().first() == Some(&column)
         || indexes.any(|index| index.columns.first().is_some_and(|it| leads(&it.key)))
 }

@@ -124,6 +124,7 @@ impl Step<'_> {
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
             | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }

@@ -74,7 +74,7 @@ fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), 
     drop(rows);
     drop(select);
     connection.execute_batch(&format!("DROP TABLE {OLD}"))?;
-    for index in old.indexes.iter().filter(|index| !is_constraint(index)) {
+    for index in old.built_indexes().filter(|index| !is_constraint(index)) {
         let columns = index.columns.iter().map(|part| match part.key {
             IndexKey::Column(id) => {
                 let order = if part.descending { " DESC" } else { "" };

@@ -1,0 +1,91 @@
+//! Extensions. Their code is built in; CREATE EXTENSION only makes their names known.
+
+use serde::{Deserialize, Serialize};
+
+use super::namespace::Namespace;
+use crate::types::id::ObjectId;
+
+/// An extension that a data cluster has created.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Extension {
+    pub id: ObjectId,
+    /// Where its functions, operators and types are found.
+    pub namespace: Namespace,
+    pub comment: Option<String>,
+}
+
+/// An extension that can be created, as PostgreSQL 15 describes it.
+pub struct Available {
+    pub name: &'static str,
+    pub version: &'static str,
+    pub comment: &'static str,
+}
+
+/// The extensions that every data cluster has, with their oids and namespaces. They
+/// cannot be changed.
+const PERMANENT: [(&str, u32, Namespace); 2] = [
+    ("plpgsql", 9001, Namespace::PgCatalog),
+    ("pyql", OWN_EXTENSION, Namespace::Pyql),
+];
+
+/// The oid of the extension to which schema `pyql` belongs.
+pub const OWN_EXTENSION: u32 = 9000;
+
+pub const AVAILABLE: &[Available] = &[
+    offer(
+        "btree_gin",
+        "1.3",
+        "support for indexing common datatypes in GIN",
+    ),
+    offer(
+        "btree_gist",
+        "1.7",
+        "support for indexing common datatypes in GiST",
+    ),
+    offer(
+        "pg_trgm",
+        "1.6",
+        "text similarity measurement and index searching based on trigrams",
+    ),
+    offer("pgcrypto", "1.3", "cryptographic functions"),
+    offer("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    offer(
+        "pyql",
+        env!("CARGO_PKG_VERSION"),
+        "nodes, data clusters and replicas",
+    ),
+    offer(
+        "unaccent",
+        "1.1",
+        "text search dictionary that removes accents",
+    ),
+    offer(
+        "uuid-ossp",
+        "1.1",
+        "generate universally unique identifiers (UUIDs)",
+    ),
+];
+
+const fn offer(name: &'static str, version: &'static str, comment: &'static str) -> Available {
+    Available {
+        name,
+        version,
+        comment,
+    }
+}
+
+impl Available {
+    pub fn named(name: &str) -> Option<&'static Available> {
+        AVAILABLE.iter().find(|it| it.name == name)
+    }
+
+    /// Returns its record if every data cluster has it.
+    pub fn permanent(&self) -> Option<Extension> {
+        let (_, oid, namespace) = PERMANENT.into_iter().find(|it| it.0 == self.name)?;
+        Some(Extension {
+            id: ObjectId(oid),
+            namespace,
+            comment: Some(self.comment.to_owned()),
+        })
+    }
+}

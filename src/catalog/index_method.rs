@@ -1,0 +1,135 @@
+//! The access methods and operator classes that indexes can name.
+//!
+//! `operator_classes.txt` has a line for each class: its oid, method, name and input type,
+//! whether it is the default for that type, and its extension or `-`.
+
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Type;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexMethod {
+    #[default]
+    Btree,
+    Hash,
+    Gist,
+    Gin,
+    Spgist,
+    Brin,
+}
+
+impl IndexMethod {
+    /// In the order of their handlers' oids.
+    pub const ALL: [IndexMethod; 6] = [
+        Self::Btree,
+        Self::Hash,
+        Self::Gist,
+        Self::Gin,
+        Self::Spgist,
+        Self::Brin,
+    ];
+
+    pub fn named(name: &str) -> Option<IndexMethod> {
+        Self::ALL.into_iter().find(|it| it.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        self.described().0
+    }
+
+    pub fn oid(self) -> u32 {
+        self.described().1
+    }
+
+    fn described(self) -> (&'static str, u32) {
+        match self {
+            Self::Btree => ("btree", 403),
+            Self::Hash => ("hash", 405),
+            Self::Gist => ("gist", 783),
+            Self::Gin => ("gin", 2742),
+            Self::Spgist => ("spgist", 4000),
+            Self::Brin => ("brin", 3580),
+        }
+    }
+
+    /// Whether replicas build such an index. The others serve searches for parts of
+    /// values, which a B-tree cannot do, and exist only in the catalogs.
+    pub fn is_built(self) -> bool {
+        matches!(self, Self::Btree | Self::Hash | Self::Brin)
+    }
+
+    pub fn class_named(self, name: &str) -> Option<&'static OperatorClass> {
+        OperatorClass::all().find(|it| it.method == self && it.name == name)
+    }
+
+    /// The class of a column that names none.
+    pub fn default_class(self, ty: &Type) -> Option<&'static OperatorClass> {
+        let input = input_name(ty);
+        OperatorClass::all().find(|it| it.method == self && it.is_default && it.input == input)
+    }
+}
+
+pub struct OperatorClass {
+    pub oid: u32,
+    pub method: IndexMethod,
+    pub name: &'static str,
+    /// The catalog name of the type that it indexes.
+    pub input: &'static str,
+    pub is_default: bool,
+    pub extension: Option<&'static str>,
+}
+
+/// The operator class that a column of an index names.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ChosenClass {
+    pub name: String,
+    pub parameters: Parameters,
+}
+
+/// Names and values, as in `WITH (fillfactor = 70)`. They have no effect.
+pub type Parameters = Vec<(String, String)>;
+
+static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
+    let lines = include_str!("operator_classes.txt").lines();
+    lines
+        .map(|line| OperatorClass::read(line).expect("the list is constant"))
+        .collect()
+});
+
+impl OperatorClass {
+    pub fn all() -> impl Iterator<Item = &'static OperatorClass> {
+        CLASSES.iter()
+    }
+
+    pub fn accepts(&self, ty: &Type) -> bool {
+        let input = input_name(ty);
+        // These types are converted without a function.
+        self.input == input
+            || matches!(
+                (input.as_str(), self.input),
+                ("text", "bpchar") | ("citext", "text")
+            )
+    }
+
+    fn read(line: &'static str) -> Option<OperatorClass> {
+        let mut words = line.split(' ');
+        Some(OperatorClass {
+            oid: words.next()?.parse().ok()?,
+            method: IndexMethod::named(words.next()?)?,
+            name: words.next()?,
+            input: words.next()?,
+            is_default: words.next()? == "t",
+            extension: words.next().filter(|it| *it != "-"),
+        })
+    }
+}
+
+fn input_name(ty: &Type) -> String {
+    match ty {
+        Type::Varchar(_) => "text".to_owned(),
+        Type::Array(_) => "anyarray".to_owned(),
+        other => other.catalog_name(),
+    }
+}

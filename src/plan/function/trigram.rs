@@ -1,0 +1,187 @@
+//! The extension pg_trgm: how many groups of three characters two texts share.
+//!
+//! Words consist of ASCII letters and digits, as in PostgreSQL with the locale "C".
+
+use std::collections::BTreeSet;
+
+use super::Call;
+use super::arguments::text;
+use super::array::one_dimensional;
+use super::definition::{Definition, scalar};
+use crate::error::Result;
+use crate::limits::{check_value, spend};
+use crate::types::{Type, Value};
+use Extent::{Part, Whole, Words};
+
+const NUMBER: &str = "text text -> float4";
+const TEST: &str = "text text -> bool";
+
+pub(super) const TABLE: &[Definition] = &[
+    scalar("show_trgm", "text -> text[]", |_, a| {
+        let all = distinct(&a[0])?.into_iter();
+        let texts = all.map(|it| Value::text(String::from_utf8_lossy(&it)));
+        Ok(one_dimensional(Type::Text, texts.collect()))
+    }),
+    scalar("show_limit", "-> float4", |call, _| {
+        Ok(real(Whole.threshold(call) as f32))
+    })
+    .stable(),
+    scalar("similarity", NUMBER, |_, a| {
+        Whole.similarity(&a[0], &a[1]).map(real)
+    }),
+    scalar("similarity_op", TEST, |call, a| {
+        Whole.is_similar(call, &a[0], &a[1])
+    })
+    .operator("%")
+    .stable(),
+    scalar("similarity_dist", NUMBER, |_, a| {
+        Whole.distance(&a[0], &a[1])
+    })
+    .operator("<->"),
+    scalar("word_similarity", NUMBER, |_, a| {
+        Part.similarity(&a[0], &a[1]).map(real)
+    }),
+    scalar("word_similarity_op", TEST, |call, a| {
+        Part.is_similar(call, &a[0], &a[1])
+    })
+    .operator("<%")
+    .stable(),
+    scalar("word_similarity_dist_op", NUMBER, |_, a| {
+        Part.distance(&a[0], &a[1])
+    })
+    .operator("<<->"),
+    scalar("word_similarity_commutator_op", TEST, |call, a| {
+        Part.is_similar(call, &a[1], &a[0])
+    })
+    .operator("%>")
+    .stable(),
+    scalar("word_similarity_dist_commutator_op", NUMBER, |_, a| {
+        Part.distance(&a[1], &a[0])
+    })
+    .operator("<->>"),
+    scalar("strict_word_similarity", NUMBER, |_, a| {
+        Words.similarity(&a[0], &a[1]).map(real)
+    }),
+    scalar("strict_word_similarity_op", TEST, |call, a| {
+        Words.is_similar(call, &a[0], &a[1])
+    })
+    .operator("<<%")
+    .stable(),
+    scalar("strict_word_similarity_dist_op", NUMBER, |_, a| {
+        Words.distance(&a[0], &a[1])
+    })
+    .operator("<<<->"),
+    scalar("strict_word_similarity_commutator_op", TEST, |call, a| {
+        Words.is_similar(call, &a[1], &a[0])
+    })
+    .operator("%>>")
+    .stable(),
+    scalar(
+        "strict_word_similarity_dist_commutator_op",
+        NUMBER,
+        |_, a| Words.distance(&a[1], &a[0]),
+    )
+    .operator("<->>>"),
+];
+
+/// The work that adding a trigram to a set counts as.
+const TRIGRAM_UNITS: usize = 32;
+
+type Trigram = [u8; 3];
+
+/// How much of the second text is compared with the first.
+#[derive(Clone, Copy, PartialEq)]
+enum Extent {
+    Whole,
+    /// The most similar part.
+    Part,
+    /// The most similar part that consists of whole words.
+    Words,
+}
+
+impl Extent {
+    fn similarity(self, first: &Value, second: &Value) -> Result<f32> {
+        let wanted = distinct(first)?;
+        if self != Whole {
+            return self.best_part(&wanted, &trigrams(second)?);
+        }
+        let found = distinct(second)?;
+        Ok(ratio(wanted.intersection(&found).count(), &wanted, &found))
+    }
+
+    /// Tries each end of a part. As in PostgreSQL, its start never moves back.
+    fn best_part(self, wanted: &BTreeSet<Trigram>, all: &[Trigram]) -> Result<f32> {
+        let may_end = |end: &usize| match self {
+            Words => all[*end][2] == b' ',
+            _ => wanted.contains(&all[*end]),
+        };
+        let (mut start, mut best) = (0, 0_f32);
+        for end in (0..all.len()).filter(may_end) {
+            let (mut found, mut shared, mut here) = (BTreeSet::new(), 0, 0.0);
+            for (at, trigram) in all[..=end].iter().enumerate().skip(start).rev() {
+                spend(TRIGRAM_UNITS)?;
+                shared += usize::from(found.insert(*trigram) && wanted.contains(trigram));
+                let similarity = ratio(shared, wanted, &found);
+                if similarity >= here && (self == Part || trigram[1] == b' ') {
+                    (start, here) = (at, similarity);
+                }
+            }
+            best = best.max(here);
+        }
+        Ok(best)
+    }
+
+    fn distance(self, first: &Value, second: &Value) -> Result<Value> {
+        Ok(real(1.0 - self.similarity(first, second)?))
+    }
+
+    fn is_similar(self, call: &Call<'_>, first: &Value, second: &Value) -> Result<Value> {
+        let similarity = f64::from(self.similarity(first, second)?);
+        Ok(Value::Bool(similarity >= self.threshold(call)))
+    }
+
+    fn threshold(self, call: &Call<'_>) -> f64 {
+        let (name, default) = match self {
+            Whole => ("pg_trgm.similarity_threshold", 0.3),
+            Part => ("pg_trgm.word_similarity_threshold", 0.6),
+            Words => ("pg_trgm.strict_word_similarity_threshold", 0.5),
+        };
+        let value = call.context.variables.get(name);
+        value.and_then(|it| it.parse().ok()).unwrap_or(default)
+    }
+}
+
+/// The trigrams of a text in order. Each word has two blanks before it and one after it.
+fn trigrams(value: &Value) -> Result<Vec<Trigram>> {
+    let text = text(value)?;
+    check_value(text.len() * size_of::<Trigram>())?;
+    let (mut all, mut last) = (Vec::new(), [b' '; 3]);
+    for byte in text.bytes().chain([b' ']) {
+        spend(size_of::<Trigram>())?;
+        if byte.is_ascii_alphanumeric() {
+            last = [last[1], last[2], byte.to_ascii_lowercase()];
+            all.push(last);
+        } else if last[2] != b' ' {
+            all.push([last[1], last[2], b' ']);
+            last = [b' '; 3];
+        }
+    }
+    Ok(all)
+}
+
+fn distinct(value: &Value) -> Result<BTreeSet<Trigram>> {
+    let mut set = BTreeSet::new();
+    for trigram in trigrams(value)? {
+        spend(TRIGRAM_UNITS)?;
+        set.insert(trigram);
+    }
+    Ok(set)
+}
+
+fn ratio(shared: usize, one: &BTreeSet<Trigram>, other: &BTreeSet<Trigram>) -> f32 {
+    shared as f32 / (one.len() + other.len() - shared).max(1) as f32
+}
+
+fn real(number: f32) -> Value {
+    Value::Float(number.into())
+}

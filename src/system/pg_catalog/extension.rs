@@ -1,0 +1,132 @@
+//! Extensions, and the operator classes that they and the access methods bring.
+
+use super::super::object::SYSTEM_ROLE;
+use super::super::relation::Rows;
+use super::super::value::{oid, optional};
+use super::super::{CatalogView, pg_type};
+use crate::catalog::extension::{AVAILABLE, Available};
+use crate::catalog::index_method::OperatorClass;
+use crate::plan::function::{oids, registry};
+use crate::types::{Row, Value};
+
+/// The oids of the catalogs that list extensions and their members.
+pub(super) const EXTENSION_CLASS: u32 = 3079;
+const FUNCTION: u32 = 1255;
+const OPERATOR_CLASS: u32 = 2616;
+const OPERATOR: u32 = 2617;
+
+pub(crate) fn extensions(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "extname",
+        "extowner",
+        "extnamespace",
+        "extrelocatable",
+        "extversion",
+    ];
+    let rows = view.schema.all_extensions().map(|(available, extension)| {
+        let is_created = available.permanent().is_none();
+        vec![
+            oid(extension.id.0),
+            Value::text(available.name),
+            oid(if is_created {
+                view.owner()
+            } else {
+                SYSTEM_ROLE
+            }),
+            oid(extension.namespace.oid()),
+            Value::Bool(is_created),
+            Value::text(available.version),
+        ]
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn available(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &["name", "default_version", "comment", "installed_version"];
+    let row = |it: &Available| {
+        let mut row = described(it);
+        row.push(optional(is_installed(view, it).then_some(it.version)));
+        row
+    };
+    Rows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
+}
+
+pub(crate) fn versions(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "name",
+        "version",
+        "comment",
+        "installed",
+        "superuser",
+        "trusted",
+        "relocatable",
+        "schema",
+    ];
+    let row = |it: &Available| {
+        let (mut row, fixed) = (described(it), it.permanent());
+        row.extend([is_installed(view, it), true, true, fixed.is_none()].map(Value::Bool));
+        row.push(optional(fixed.as_ref().map(|it| it.namespace.name())));
+        row
+    };
+    Rows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
+}
+
+fn described(it: &Available) -> Row {
+    [it.name, it.version, it.comment].map(Value::text).into()
+}
+
+fn is_installed(view: &CatalogView, it: &Available) -> bool {
+    it.permanent().is_some() || view.schema.extensions.contains_key(it.name)
+}
+
+/// The rows of `pg_description` for extensions.
+pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
+    view.schema.all_extensions().filter_map(|(_, it)| {
+        let text = Value::text(it.comment?);
+        Some(vec![
+            oid(it.id.0),
+            oid(EXTENSION_CLASS),
+            Value::Int(0),
+            text,
+        ])
+    })
+}
+
+/// The members of an extension, each as the oid of its catalog and its own. pg_dump leaves
+/// them to CREATE EXTENSION.
+pub(super) fn members(name: &str) -> Vec<(u32, u32)> {
+    let classes = OperatorClass::all().filter(|it| it.extension == Some(name));
+    let mut members: Vec<_> = classes.map(|it| (OPERATOR_CLASS, it.oid)).collect();
+    for function in registry::all().filter(|it| it.extension == Some(name)) {
+        members.push((FUNCTION, oids::of(&function)));
+        members.extend(
+            function
+                .operator
+                .map(|_| (OPERATOR, oids::operator(&function))),
+        );
+    }
+    members
+}
+
+/// All operator classes. Only the default ones of B-trees have a family.
+pub(crate) fn operator_classes(view: &CatalogView) -> Rows {
+    let mut all = pg_type::operator_classes(view);
+    for class in OperatorClass::all() {
+        if let Some(namespace) = view.schema.namespace_of(class.extension)
+            && all.rows.iter().all(|row| row[0] != oid(class.oid))
+        {
+            all.rows.push(vec![
+                oid(class.oid),
+                oid(class.method.oid()),
+                Value::text(class.name),
+                oid(namespace.oid()),
+                oid(SYSTEM_ROLE),
+                oid(0),
+                oid(pg_type::oid_named(class.input)),
+                Value::Bool(class.is_default),
+            ]);
+        }
+    }
+    all
+}
