@@ -292,7 +292,11 @@ impl Schema {
 
     /// Reserves the number of an object: numbers are never reused.
     fn use_object(&mut self, id: ObjectId) {
-        self.next_object = self.next_object.max(id.0 + 1);
+        let next = match id.is_temporary() {
+            true => &mut self.next_temporary,
+            false => &mut self.next_object,
+        };
+        *next = (id.0 + 1).max(*next);
     }
 
     fn table_mut(&mut self, id: TableId) -> Result<&mut Table> {

@@ -13,6 +13,7 @@ pub mod index_method;
 mod namespace;
 mod naming;
 pub mod schema;
+pub mod temporary;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

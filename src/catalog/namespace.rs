@@ -27,6 +27,8 @@ pub enum Namespace {
         oid: u32,
         name: ShortName,
     },
+    /// The temporary objects of the session.
+    Temporary,
 }
 
 impl Namespace {
@@ -53,6 +55,7 @@ impl Namespace {
             Namespace::Public => 2200,
             Namespace::InformationSchema => 13_000,
             Namespace::Pyql => 13_001,
+            Namespace::Temporary => 13_002,
             Namespace::Created { oid, .. } => *oid,
         }
     }
@@ -63,8 +66,14 @@ impl Namespace {
             Namespace::Public => "public",
             Namespace::InformationSchema => "information_schema",
             Namespace::Pyql => "pyql",
+            Namespace::Temporary => "pg_temp_1",
             Namespace::Created { name, .. } => name.as_str(),
         }
+    }
+
+    /// Whether this is its name or its alias.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name() == name || (matches!(self, Namespace::Temporary) && name == "pg_temp")
     }
 
     /// Whether its relations are computed by the node, and cannot be changed.

@@ -25,6 +25,13 @@ pub struct Schema {
     pub version: SchemaVersion,
     /// The next id for a table, index, constraint or sequence.
     pub next_object: u32,
+    /// The same for temporary objects; 0 before the first one.
+    #[serde(skip)]
+    pub next_temporary: u32,
+    /// If a session has added temporary objects: the schema without them, and the version
+    /// of both together.
+    #[serde(skip)]
+    pub extends: Option<(Arc<Schema>, SchemaVersion)>,
     /// The namespaces that users have created, other than `public`.
     #[serde(default)]
     pub created_namespaces: BTreeSet<Namespace>,
@@ -321,7 +328,7 @@ impl Schema {
     }
 
     pub fn namespace_named(&self, name: &str) -> Option<Namespace> {
-        self.namespaces().find(|namespace| namespace.name() == name)
+        self.namespaces().find(|namespace| namespace.is_named(name))
     }
 
     /// Everything that has a row in `pg_class`. These objects share their names.

@@ -45,6 +45,9 @@ impl Dispatch {
                 self.explain_read((cluster, chosen), query, &mut lines)
                     .await?;
             }
+            _ if plan.writes_only_temporary() => {
+                lines.push("Write to temporary tables, not logged".to_owned())
+            }
             statement => {
                 self.explain_write(cluster, call, statement, &mut lines)
                     .await?

@@ -291,7 +291,7 @@ pub async fn run(
         id: caller.cluster.ids.next(),
         content: Content::Writes(vec![point.write]),
         user: Some(caller.user),
-        schema: caller.schema.clone(),
+        schema: caller.schema.stored().clone(),
         read: None,
         counters: Vec::new(),
     };

@@ -63,7 +63,7 @@ impl Question {
     /// Whether the query can run under another schema: all of its tables are as
     /// they were when it was planned.
     fn holds_under(&self, now: &Schema) -> bool {
-        let then = &self.context.schema;
+        let then = self.context.schema.stored();
         let same = |table: &TableId| then.table(*table) == now.table(*table);
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)

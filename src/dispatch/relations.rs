@@ -55,7 +55,17 @@ impl Dispatch {
 
     /// Collects the data that system relations show to a session.
     pub(super) fn view(&self, cluster: &Arc<DataCluster>, call: &Call<'_>) -> Result<CatalogView> {
-        let definition = cluster.definition()?;
+        let mut definition = cluster.definition()?;
+        let temporary = call
+            .schema
+            .sequences
+            .keys()
+            .rev()
+            .take_while(|it| it.is_temporary());
+        let counters = temporary.filter_map(|id| Some((*id, call.temporary.counters.get(*id)?)));
+        for (id, counter) in counters.chain(call.sequences.iter().flat_map(|own| own.moved())) {
+            Arc::make_mut(&mut definition).counters.insert(id, counter);
+        }
         let shown = self.shown(cluster, call);
         let differences = shown.iter().flat_map(|shown| shown.replicas.members());
         let differences = differences.flat_map(|member| {

@@ -17,6 +17,7 @@ use crate::leader::chosen::Chosen;
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::Refused;
 use crate::leader::sequence::OwnSequences;
+use crate::leader::temporary::Temporary;
 use crate::leader::transaction::{OpenTransaction, WaitLimits};
 use crate::plan::Plan;
 use crate::plan::context::Context;
@@ -24,6 +25,7 @@ use crate::plan::query::Query;
 use crate::plan::statement::{CopyDirection, Isolation, Statement};
 use crate::system::SessionObjects;
 use crate::types::id::Index;
+use crate::types::overlay::Overlay;
 use crate::types::{Row, Value};
 
 /// A plan to be run, with the state of its session.
@@ -46,6 +48,7 @@ pub struct Call<'a> {
     /// The sequences that the session's open transaction has created or
     /// restarted.
     pub sequences: Option<Arc<OwnSequences>>,
+    pub temporary: &'a Arc<Temporary>,
     pub user: Arc<User>,
     /// What system relations show about the session.
     pub session: Arc<SessionObjects>,
@@ -139,7 +142,14 @@ impl Dispatch {
     ) -> Result<RunResult, Refused> {
         let shared = call.plan.shared_query(query);
         let Some(transaction) = transaction else {
-            let question = question(cluster, call, shared).await?;
+            let mut question = question(cluster, call, shared).await?;
+            if call.plan.uses_temporary() {
+                let temporary = call.temporary.snapshot();
+                question.overlay = Some(Arc::new(Overlay {
+                    temporary,
+                    ..Overlay::default()
+                }));
+            }
             let rows = read::read(cluster, &question).await?;
             return Ok(RunResult::Rows(rows.stream));
         };
@@ -182,6 +192,7 @@ impl Dispatch {
             user: call.user.id,
         };
         if !call.read_only
+            && !call.plan.uses_temporary()
             && let Some(point) = caller.recognise(&call.plan.statement)?
         {
             let drew = call.used_sequence.load(Ordering::Relaxed);
@@ -193,6 +204,7 @@ impl Dispatch {
         }
         let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
         transaction.user = Some(call.user.id);
+        transaction.include(call.temporary);
         if let Some(own) = &call.sequences {
             transaction.sequences = own.clone();
         }
@@ -216,7 +228,7 @@ impl Dispatch {
         call: &Call<'_>,
         transaction: &mut OpenTransaction,
     ) -> Result<RunResult, Refused> {
-        if transaction.read_only {
+        if transaction.read_only && !call.plan.writes_only_temporary() {
             let message = format!(
                 "cannot execute {} in a read-only transaction",
                 verb(&call.plan.statement)
@@ -268,16 +280,27 @@ impl Dispatch {
         schema: &Arc<Schema>,
         wait_limits: &WaitLimits,
     ) -> Result<Option<Index>, Refused> {
-        if !transaction.deferred.is_empty() {
-            let (schema, context) = (schema.clone(), context.clone());
+        let has_temporary = transaction
+            .written
+            .temporary
+            .as_ref()
+            .is_some_and(|it| it.is_used());
+        if has_temporary || !transaction.deferred.is_empty() {
+            let (schema, context) = (transaction.with_temporary(schema.clone()), context.clone());
             let mut evaluator =
                 Evaluator::new(&mut transaction, schema, context, wait_limits.clone());
-            if let Err(refused) = evaluator.check_deferred(None).await {
-                transaction.rollback();
-                return Err(refused);
-            }
+            evaluator.check_deferred(None).await?;
+            evaluator.act_on_commit().await?;
         }
-        Ok(transaction.commit(&wait_limits.cancel).await?)
+        let (temporary, counters) = (
+            transaction.temporary.take(),
+            transaction.sequences.take_temporary(),
+        );
+        let index = transaction.commit(&wait_limits.cancel).await?;
+        if let Some(temporary) = temporary {
+            temporary.commit(&counters);
+        }
+        Ok(index)
     }
 }
 

@@ -24,5 +24,6 @@ pub mod replica;
 pub mod sequence;
 pub mod sequencer;
 pub mod submit;
+pub mod temporary;
 pub mod transaction;
 pub mod written;

@@ -95,6 +95,15 @@ impl Counters {
         state.dirty.extend(counters.iter().map(|(id, _)| *id));
     }
 
+    /// Forgets the sequences that a schema does not have.
+    pub fn retain(&self, schema: &Schema) {
+        let mut state = self.state.lock();
+        state
+            .values
+            .retain(|id, _| schema.sequences.contains_key(id));
+        state.dirty.retain(|id| schema.sequences.contains_key(id));
+    }
+
     pub fn get(&self, sequence: ObjectId) -> Option<Counter> {
         self.state.lock().values.get(&sequence).copied()
     }
@@ -135,6 +144,14 @@ impl OwnSequences {
 
     pub fn undo_to(&self, mark: usize) {
         self.layers.lock().truncate(mark);
+    }
+
+    /// Removes and returns the counters of temporary sequences, the newest last.
+    pub fn take_temporary(&self) -> Vec<(ObjectId, Counter)> {
+        self.layers
+            .lock()
+            .extract_if(.., |(id, _)| id.is_temporary())
+            .collect()
     }
 
     /// Returns the positions that the sequences have after a commit.
@@ -196,6 +213,11 @@ pub struct Drawn {
 }
 
 impl Drawn {
+    /// Forgets temporary sequences, whose ids are used again after DISCARD TEMP.
+    pub fn forget_temporary(&self) {
+        self.last.lock().0.retain(|id, _| !id.is_temporary());
+    }
+
     /// Runs DISCARD SEQUENCES.
     pub fn clear(&self) {
         *self.last.lock() = (BTreeMap::new(), None);
@@ -206,6 +228,8 @@ impl Drawn {
 #[derive(Clone)]
 pub struct SessionSequences {
     pub counters: Arc<Counters>,
+    /// The counters of temporary sequences.
+    pub temporary: Arc<Counters>,
     /// The counters of the open transaction, which take precedence.
     pub own: Option<Arc<OwnSequences>>,
     pub drawn: Arc<Drawn>,
@@ -228,7 +252,15 @@ impl SessionSequences {
         let mut drawn = self.drawn.last.lock();
         drawn.0.insert(sequence, value);
         drawn.1 = Some(value);
-        self.moved.store(true, Ordering::Relaxed);
+        self.moved
+            .fetch_or(!sequence.is_temporary(), Ordering::Relaxed);
+    }
+
+    fn counters_of(&self, sequence: ObjectId) -> &Counters {
+        match sequence.is_temporary() {
+            true => &self.temporary,
+            false => &self.counters,
+        }
     }
 }
 
@@ -243,7 +275,7 @@ impl Sequences for SessionSequences {
     fn next(&self, id: ObjectId) -> Result<i64> {
         let sequence = self.sequence(id)?;
         let own = self.own.as_ref().and_then(|own| own.next(sequence));
-        let value = own.unwrap_or_else(|| self.counters.next(sequence))?;
+        let value = own.unwrap_or_else(|| self.counters_of(id).next(sequence))?;
         self.remember(id, value);
         Ok(value)
     }
@@ -281,12 +313,12 @@ impl Sequences for SessionSequences {
             is_called: called,
         };
         if !self.own.as_ref().is_some_and(|own| own.set(id, counter)) {
-            self.counters.set(id, value, called);
+            self.counters_of(id).set(id, value, called);
         }
         if called {
             self.remember(id, value);
         }
-        self.moved.store(true, Ordering::Relaxed);
+        self.moved.fetch_or(!id.is_temporary(), Ordering::Relaxed);
         Ok(value)
     }
 }

@@ -43,6 +43,7 @@ mod sequence_row;
 mod set_call;
 mod subquery;
 mod table;
+mod temporary;
 mod typename;
 mod update;
 mod utility;
@@ -249,7 +250,7 @@ impl<'a> Binder<'a> {
             tables: self.tables,
             system: self.system,
             locking: self.locking,
-            schema_version: self.binding.schema.version,
+            schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),
             text: Arc::from(""),
             derived: super::Derived::default(),
@@ -347,7 +348,7 @@ impl<'a> Binder<'a> {
     fn searched(&self, qualifiers: &[Name]) -> Result<Vec<Namespace>> {
         Ok(match qualifiers {
             [] if self.stored => names::STORED_PATH.to_vec(),
-            [] => names::searched(self.binding.context),
+            [] => names::searched_in(self.binding.schema, self.binding.context),
             _ => self.namespace(qualifiers)?.into_iter().collect(),
         })
     }

@@ -147,6 +147,27 @@ impl Plan {
         *self.derived.is_stable.get_or_init(check)
     }
 
+    pub fn uses_temporary(&self) -> bool {
+        self.tables.iter().any(|table| table.is_temporary())
+    }
+
+    /// Whether the statement changes or locks nothing but rows of temporary tables, which a
+    /// read-only transaction may do.
+    pub fn writes_only_temporary(&self) -> bool {
+        let locks_stored = self.locking && !self.tables.iter().all(|it| it.is_temporary());
+        !locks_stored
+            && match &self.statement {
+                Statement::Query(_) => true,
+                Statement::Insert(it) => it.table.id.is_temporary(),
+                Statement::Update(it) => it.table.id.is_temporary(),
+                Statement::Delete(it) => it.table.id.is_temporary(),
+                Statement::Compound(it) => {
+                    it.steps.iter().all(|it| it.plan.writes_only_temporary())
+                }
+                _ => false,
+            }
+    }
+
     /// Returns the tables whose rows the statement reads.
     pub fn tables_read(&self) -> &BTreeSet<TableId> {
         let tables = &self.derived.tables_read;

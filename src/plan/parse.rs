@@ -21,6 +21,7 @@ mod parameterize;
 mod query;
 mod rights;
 mod special;
+mod temporary;
 mod transaction;
 mod typename;
 mod utility;
@@ -158,6 +159,8 @@ struct Parser<'a> {
     /// The height of the syntax read so far at this level.
     height: usize,
     max_height: usize,
+    /// The table that SELECT INTO names.
+    into: Option<Path>,
 }
 
 impl<'a> Parser<'a> {
@@ -171,6 +174,7 @@ impl<'a> Parser<'a> {
             depth: 0,
             height: 0,
             max_height: MAX_HEIGHT,
+            into: None,
         }
     }
 

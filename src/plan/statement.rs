@@ -9,6 +9,7 @@ use super::procedure::Procedure;
 use super::query::{CommonTable, From, OutputColumn, Query, RelationId};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Table;
+use crate::catalog::temporary::OnCommit;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 #[derive(Clone, Debug)]
@@ -186,6 +187,8 @@ pub struct SchemaStatement {
     pub checks: Vec<SchemaCheck>,
     pub tag: &'static str,
     pub notices: Vec<String>,
+    /// A new temporary table with an ON COMMIT clause.
+    pub on_commit: Option<(TableId, OnCommit)>,
     /// The query of CREATE TABLE AS, which fills the visible columns of the new
     /// table in `changes`. The command tag is then SELECT with the number of
     /// rows.
@@ -196,6 +199,19 @@ pub struct SchemaStatement {
     pub column_fills: Vec<ColumnFill>,
     /// Sequences that are restarted, with their next value.
     pub restarts: Vec<(ObjectId, i64)>,
+}
+
+impl SchemaStatement {
+    /// Whether it changes temporary objects and no others.
+    pub fn is_temporary(&self) -> bool {
+        let restarts = self.restarts.iter().map(|(id, _)| id.is_temporary());
+        let all = self
+            .changes
+            .iter()
+            .map(SchemaChange::is_temporary)
+            .chain(restarts);
+        all.reduce(|a, b| a && b) == Some(true)
+    }
 }
 
 /// An added column. Each row gets its own result of `value`.

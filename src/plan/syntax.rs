@@ -16,6 +16,7 @@ use super::statement::{
 use super::statement::{CopyFormat, CopyHeader};
 use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
+use crate::catalog::temporary::OnCommit;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
@@ -439,6 +440,7 @@ pub enum CopySource {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTable {
     pub path: Path,
+    pub on_commit: Option<OnCommit>,
     pub if_not_exists: bool,
     pub elements: Vec<TableElement>,
 }
@@ -544,6 +546,7 @@ pub struct Reference {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTableAs {
     pub path: Path,
+    pub on_commit: Option<OnCommit>,
     pub if_not_exists: bool,
     pub columns: Vec<Name>,
     pub query: Query,

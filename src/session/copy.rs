@@ -24,7 +24,7 @@ impl Session {
         };
         self.begin_implicit();
         self.enter_transaction(&Statement::Copy(copy.clone()), false)?;
-        if self.block.is_read_only(&self.parsed) {
+        if self.block.is_read_only(&self.parsed) && !table.id.is_temporary() {
             let message = "cannot execute COPY FROM in a read-only transaction";
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }

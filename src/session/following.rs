@@ -20,16 +20,23 @@ pub struct SessionState {
     /// The name under which the user sees the data cluster.
     database: Arc<str>,
     settings: Vec<(String, String)>,
+    /// Whether it has temporary objects, which may hide any table. Only the leader knows them.
+    #[serde(default)]
+    has_temporary: bool,
 }
 
 impl Session {
     /// Returns the state of the session if it has changed since the last call.
     pub fn take_state(&mut self) -> Option<SessionState> {
+        let has_temporary = self.temporary.is_used();
+        self.state_due |=
+            std::mem::replace(&mut self.had_temporary, has_temporary) != has_temporary;
         std::mem::take(&mut self.state_due).then(|| SessionState {
             user: self.user.id,
             cluster: self.cluster.id,
             database: self.database.clone(),
             settings: self.variables.values(),
+            has_temporary,
         })
     }
 
@@ -44,8 +51,11 @@ impl Session {
     }
 
     /// Opens a session that answers reads for one at the leader. Returns `None` if
-    /// this node has no replica of the data cluster.
+    /// this node has no replica of the data cluster, or the session has temporary objects.
     pub fn following(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
+        if state.has_temporary {
+            return None;
+        }
         let cluster = dispatch.followed(state.cluster)?;
         let user = dispatch.catalog().users.get(&state.user)?.clone();
         let variables = SessionVariables::of(&state.settings);
@@ -60,7 +70,8 @@ impl Session {
     /// Follows a change of the session at the leader. Returns `false` if a new session is
     /// needed.
     pub fn adopt(&mut self, state: &SessionState) -> bool {
-        let is_same = (state.user, state.cluster) == (self.user.id, self.cluster.id);
+        let is_same =
+            !state.has_temporary && (state.user, state.cluster) == (self.user.id, self.cluster.id);
         if is_same {
             self.database = state.database.clone();
             self.variables = SessionVariables::of(&state.settings);

@@ -52,6 +52,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::Refused;
 use crate::leader::sequence::{Drawn, OwnSequences, SessionSequences};
+use crate::leader::temporary::Temporary;
 use crate::leader::transaction::WaitLimits;
 use crate::limits::{Kept, Limits};
 use crate::plan::Plan;
@@ -95,6 +96,9 @@ pub struct Session {
     settings: Arc<Settings>,
     parsed: ParsedSettings,
     drawn: Arc<Drawn>,
+    temporary: Arc<Temporary>,
+    /// Whether there were temporary objects at the last [`Session::take_state`].
+    had_temporary: bool,
     /// Whether the running statement has changed a sequence and this is not
     /// logged yet.
     used_sequence: Arc<AtomicBool>,
@@ -179,6 +183,8 @@ impl Session {
         variables.apply_limits(&limits);
         let limits = Arc::new(limits);
         Session {
+            temporary: Arc::new(Temporary::new(&cluster, &limits)),
+            had_temporary: false,
             dispatch,
             cluster,
             user,
@@ -270,6 +276,7 @@ impl Session {
             random: Mutex::new(RandomState(self.dispatch.runtime().random_u64())),
             sequences: Some(Arc::new(SessionSequences {
                 counters: self.cluster.counters.clone(),
+                temporary: self.temporary.counters.clone(),
                 own,
                 drawn: self.drawn.clone(),
                 schema: schema.clone(),
@@ -424,7 +431,7 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply, Refused> {
         let schema = self.schema()?;
-        if plan.schema_version != schema.version && !plan.is_system_query() {
+        if plan.schema_version != schema.planning_version() && !plan.is_system_query() {
             return Err(Refused::Replan);
         }
         self.enter_transaction(&plan.statement, plan.locking)?;
@@ -449,6 +456,7 @@ impl Session {
             wait_limits: self.wait_limits(),
             used_sequence: self.used_sequence.clone(),
             sequences,
+            temporary: &self.temporary,
             user: self.user.clone(),
             session: match plan.system {
                 true => Arc::new(self.objects()),

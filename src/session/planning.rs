@@ -32,7 +32,7 @@ impl Session {
     pub fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
         let schema = self.schema()?;
         if !self.block.changes_schema()
-            && let Known::Plan(plan) = self.plans.get(sql, types, schema.version)
+            && let Known::Plan(plan) = self.plans.get(sql, types, schema.planning_version())
         {
             return Ok(plan);
         }
@@ -171,14 +171,17 @@ impl Session {
 
     /// Returns the schema that statements are currently planned against.
     pub fn schema(&self) -> Result<Arc<Schema>> {
-        match self.block.schema() {
-            Some(schema) => Ok(schema),
-            None => Ok(self.cluster.definition()?.schema.clone()),
-        }
+        Ok(self.temporary.over(match self.block.schema() {
+            Some(schema) => schema,
+            None => self.cluster.definition()?.schema.clone(),
+        }))
     }
 
     /// Returns the version of that schema.
     fn schema_version(&self) -> Result<SchemaVersion> {
+        if self.temporary.is_used() {
+            return Ok(self.schema()?.planning_version());
+        }
         match self.block.schema() {
             Some(schema) => Ok(schema.version),
             None => self.cluster.schema_version(),

@@ -31,10 +31,15 @@ impl Session {
         }
         let rows = self.cluster.log.with_state(|state| {
             let definition = state.catalog.cluster(self.cluster.id)?;
-            if plan.schema_version != definition.schema.version {
+            let own = self
+                .temporary
+                .is_used()
+                .then(|| self.temporary.over(definition.schema.clone()));
+            let schema = own.as_ref().unwrap_or(&definition.schema);
+            if plan.schema_version != schema.planning_version() || plan.uses_temporary() {
                 return None;
             }
-            let context = || self.context(&definition.schema);
+            let context = || self.context(schema);
             let read = PlainRead {
                 query,
                 parameters,

@@ -64,6 +64,7 @@ impl Session {
         let read_only = self.block.is_read_only(&self.parsed);
         let mut transaction = OpenTransaction::new(self.cluster.clone(), isolation, read_only);
         transaction.user = Some(self.user.id);
+        transaction.include(&self.temporary);
         transaction.replica = self.parsed.replica;
         transaction.deferral = self.block.deferral.clone();
         for savepoint in &self.block.savepoints {
@@ -194,7 +195,7 @@ impl Session {
             return Ok(());
         };
         let schema = match transaction.schema.clone() {
-            Some(schema) => schema,
+            Some(schema) => self.temporary.over(schema),
             None => self.schema()?,
         };
         let context = self.context(&schema);

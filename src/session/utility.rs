@@ -154,6 +154,12 @@ impl Session {
             self.variables.reset_all();
             self.settings_changed();
         }
+        if matches!(what, "ALL" | "TEMP") && self.temporary.is_used() {
+            // In a transaction block, a rollback brings the objects back.
+            self.enter_transaction(&Statement::Empty, false)?;
+            self.temporary.return_to(Default::default());
+            self.drawn.forget_temporary();
+        }
         if matches!(what, "ALL" | "SEQUENCES") {
             self.drawn.clear();
         }

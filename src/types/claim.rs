@@ -18,7 +18,7 @@ impl ClaimKey {
         bytes.extend_from_slice(&table.0.to_be_bytes());
         bytes.extend_from_slice(&constraint.0.to_be_bytes());
         bytes.extend_from_slice(&encode::encode_key(values));
-        ClaimKey(xxhash_rust::xxh3::xxh3_128(&bytes))
+        ClaimKey::hashed(table, &bytes)
     }
 
     /// Returns the claim key for values of a table's primary key.
@@ -31,6 +31,18 @@ impl ClaimKey {
         ClaimKey::table(TableId(0))
     }
 
+    /// The highest bit is set for keys of temporary tables.
+    fn hashed(table: TableId, bytes: &[u8]) -> ClaimKey {
+        ClaimKey(
+            (xxhash_rust::xxh3::xxh3_128(bytes) >> 1) | (u128::from(table.is_temporary()) << 127),
+        )
+    }
+
+    /// Whether it belongs to a temporary table, for which no other session can compete.
+    pub fn is_temporary(self) -> bool {
+        self.0 >> 127 == 1
+    }
+
     pub(crate) fn bits(self) -> u128 {
         self.0
     }
@@ -39,6 +51,6 @@ impl ClaimKey {
     pub fn table(table: TableId) -> ClaimKey {
         let mut bytes = [0xff; 8];
         bytes[..4].copy_from_slice(&table.0.to_be_bytes());
-        ClaimKey(xxhash_rust::xxh3::xxh3_128(&bytes))
+        ClaimKey::hashed(table, &bytes)
     }
 }

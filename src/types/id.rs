@@ -50,6 +50,21 @@ number_id! {
     SessionId(u64);
 }
 
+/// The ids of temporary objects: above those of stored objects, below those of roles.
+pub const TEMPORARY_IDS: std::ops::Range<u32> = (1 << 29)..(1 << 30);
+
+impl TableId {
+    pub fn is_temporary(self) -> bool {
+        TEMPORARY_IDS.contains(&self.0)
+    }
+}
+
+impl ObjectId {
+    pub fn is_temporary(self) -> bool {
+        TEMPORARY_IDS.contains(&self.0)
+    }
+}
+
 /// Identifies a data cluster independently of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

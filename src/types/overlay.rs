@@ -21,6 +21,26 @@ pub struct Overlay {
     pub spilled: Option<Spilled>,
     /// Rows passed to a query, in this order, as tables that no replica has.
     pub memory_tables: BTreeMap<TableId, Arc<Vec<Row>>>,
+    /// The temporary tables of the session.
+    pub temporary: Option<Arc<dyn TemporaryRows>>,
+}
+
+/// A snapshot of temporary tables. Later writes do not change it.
+pub trait TemporaryRows: Send + Sync + fmt::Debug {
+    /// Returns at least the rows that satisfy a search.
+    fn rows(&self, table: TableId, search: Search) -> Result<FoundRows>;
+}
+
+pub type FoundRows = Box<dyn Iterator<Item = Result<Row>> + Send>;
+
+/// Conditions on columns, by their positions. No value is NULL.
+#[derive(Default)]
+pub struct Search {
+    pub equal: Vec<(usize, Value)>,
+    pub at_least: Vec<(usize, Value)>,
+    pub at_most: Vec<(usize, Value)>,
+    /// Set if the rows must be in the order of the primary key.
+    pub descending: Option<bool>,
 }
 
 /// The rows of one table that a transaction wrote, by their encoded key.
@@ -69,7 +89,7 @@ impl Overlay {
     /// Whether the overlay holds all rows of a table; `None` for a table that
     /// it does not contain.
     pub fn table(&self, table: TableId) -> Option<bool> {
-        if self.memory_tables.contains_key(&table) {
+        if table.is_temporary() || self.memory_tables.contains_key(&table) {
             return Some(true);
         }
         match &self.spilled {

@@ -72,9 +72,7 @@ impl Evaluator<'_> {
                 return Err(cancelled().into());
             }
         }
-        self.transaction
-            .schema
-            .get_or_insert_with(|| self.schema.clone());
+        self.transaction.note_schema(&self.schema);
         self.spill_if_large()
             .await
             .map_err(Interrupted::into_refused)

@@ -146,9 +146,12 @@ impl Evaluator<'_> {
     }
 
     pub fn rules(&self, table: &Arc<Table>) -> Result<Arc<Rules>> {
+        if let Some(temporary) = self.transaction.written.temporary_with(table.id) {
+            return temporary.rules(&self.schema, table, &self.context);
+        }
         self.transaction
             .cluster
-            .rules(&self.schema, table, &self.context)
+            .rules(self.schema.stored(), table, &self.context)
     }
 
     /// Creates a question that reads the transaction's snapshot and the rows

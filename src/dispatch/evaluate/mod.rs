@@ -38,6 +38,7 @@ mod scope;
 mod snapshot;
 mod statement;
 mod step;
+mod temporary;
 mod upsert;
 mod writing;
 

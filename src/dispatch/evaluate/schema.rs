@@ -27,21 +27,8 @@ use crate::types::{Row, Value};
 impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.
     pub async fn change_schema(&mut self, statement: &SchemaStatement) -> Result<u64, Refused> {
-        let wait_limits = self.wait_limits.clone();
-        let claim = self.transaction.claim(
-            ClaimKey::schema(),
-            Mode::Update,
-            ReadState::Fresh,
-            Contended::Wait,
-            &wait_limits,
-        );
-        claim.await?;
-        for table in tables_changed(&statement.changes) {
-            self.claim_table(table, Mode::Update).await?;
-        }
-        let current = self.transaction.cluster.definition()?.schema.clone();
-        if self.transaction.changes.is_empty() && current.version != self.schema.version {
-            return Err(Refused::Replan);
+        if !statement.is_temporary() {
+            self.claim_schema(statement).await?;
         }
         for check in &statement.checks {
             self.check_rows(check).await?;
@@ -65,11 +52,37 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.take_change(change, &statement.column_fills).await?;
         }
+        if let Some((table, action)) = statement.on_commit
+            && let Some(temporary) = &self.transaction.written.temporary
+        {
+            temporary.set_on_commit(table, action);
+        }
         let count = filling.as_ref().map_or(0, |rows| rows.len() as u64);
         if let Some(rows) = filling {
             self.fill(&statement.changes, rows).await?;
         }
         Ok(count)
+    }
+
+    /// Claims the schema and the tables that a statement changes.
+    async fn claim_schema(&mut self, statement: &SchemaStatement) -> Result<(), Refused> {
+        let wait_limits = self.wait_limits.clone();
+        let claim = self.transaction.claim(
+            ClaimKey::schema(),
+            Mode::Update,
+            ReadState::Fresh,
+            Contended::Wait,
+            &wait_limits,
+        );
+        claim.await?;
+        for table in tables_changed(&statement.changes) {
+            self.claim_table(table, Mode::Update).await?;
+        }
+        let current = self.transaction.cluster.definition()?.schema.clone();
+        if self.transaction.changes.is_empty() && current.version != self.schema.version {
+            return Err(Refused::Replan);
+        }
+        Ok(())
     }
 
     /// When a table gets a hidden key, its existing rows are numbered from 1.

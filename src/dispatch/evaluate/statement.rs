@@ -27,9 +27,7 @@ impl Evaluator<'_> {
             let outcome = self.attempt(writing, attempt).await;
             let snapshot = self.snapshot.take();
             if let Ok(done) = outcome {
-                self.transaction
-                    .schema
-                    .get_or_insert_with(|| self.schema.clone());
+                self.transaction.note_schema(&self.schema);
                 return Ok(done);
             }
             self.transaction.return_to(&place);
@@ -93,9 +91,7 @@ impl Evaluator<'_> {
         for table in tables {
             self.transaction.written.truncate(*table);
         }
-        self.transaction
-            .schema
-            .get_or_insert_with(|| self.schema.clone());
+        self.transaction.note_schema(&self.schema);
         Ok(())
     }
 

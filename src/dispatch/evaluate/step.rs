@@ -46,10 +46,35 @@ impl Evaluator<'_> {
         fills: &[ColumnFill],
     ) -> Result<(), Refused> {
         let before = self.schema.clone();
+        self.refuse_pending(change)?;
+        let after = match (change.is_temporary(), &self.transaction.written.temporary) {
+            (true, Some(temporary)) => temporary.change(change, &before, &self.context)?,
+            (true, None) => return Err(Error::internal("a temporary object has no session").into()),
+            (false, _) => self.take_stored_change(change).await?,
+        };
+        let transaction = &*self.transaction;
+        for (id, sequence) in &after.sequences {
+            if !before.sequences.contains_key(id) && !transaction.sequences.owns(*id) {
+                let counter = Counter::before_first(sequence);
+                transaction.sequences.own(*id, counter);
+            }
+        }
+        self.schema = after;
+        let SchemaChange::AddColumn { table, column, .. } = change else {
+            return Ok(());
+        };
+        match fills.iter().find(|fill| fill.column == column.id) {
+            Some(fill) => self.fill_column(*table, fill).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Applies a change that will be logged. Returns the schema that the session then sees.
+    async fn take_stored_change(&mut self, change: &SchemaChange) -> Result<Arc<Schema>, Refused> {
+        let before = self.schema.stored().clone();
         let mut after = before.apply(slice::from_ref(change))?;
         after.version = self.transaction.cluster.draft_version();
         let after = Arc::new(after);
-        self.refuse_pending(change)?;
         let conversion = TableConversion::of(change, &before, &after)?.map(Arc::new);
         if let Some(conversion) = &conversion
             && conversion.moves_keys()
@@ -76,20 +101,7 @@ impl Evaluator<'_> {
         transaction.base.get_or_insert_with(|| before.clone());
         transaction.begin_step(Some(change), &effects).await?;
         transaction.schema = Some(after.clone());
-        for (id, sequence) in &after.sequences {
-            if !before.sequences.contains_key(id) && !transaction.sequences.owns(*id) {
-                let counter = Counter::before_first(sequence);
-                transaction.sequences.own(*id, counter);
-            }
-        }
-        self.schema = after;
-        let SchemaChange::AddColumn { table, column, .. } = change else {
-            return Ok(());
-        };
-        match fills.iter().find(|fill| fill.column == column.id) {
-            Some(fill) => self.fill_column(*table, fill).await,
-            None => Ok(()),
-        }
+        Ok(transaction.with_temporary(after))
     }
 
     /// Returns the constraints of the changed table and of related tables, as
@@ -268,7 +280,7 @@ impl Evaluator<'_> {
                 return Ok(());
             };
             last = Some(end.clone());
-            let at_once = self.transaction.written.bulk().is_none();
+            let at_once = self.transaction.written.bulk().is_none() && !id.is_temporary();
             for row in rows {
                 let mut filled = row.clone();
                 filled[place] = evaluate(&fill.value, &NoScope, &context)?;

@@ -38,6 +38,7 @@ pub mod scratch;
 mod slow;
 mod table_function;
 mod temporary;
+mod temporary_table;
 #[cfg(test)]
 mod testing;
 pub mod transfer;

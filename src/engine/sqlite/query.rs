@@ -52,6 +52,7 @@ pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
     functions::register(connection)?;
     windows::register(connection)?;
     rows::register(connection)?;
+    super::temporary_table::register(connection)?;
     written::register(connection)
 }
 

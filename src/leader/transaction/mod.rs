@@ -21,6 +21,7 @@ use super::deferral::{Deferral, Deferred};
 use super::refused::{Refused, cancelled};
 use super::replica::Member;
 use super::sequence::OwnSequences;
+use super::temporary::{Objects, Temporary, Uncommitted};
 use super::written::Written;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Schema;
@@ -50,6 +51,7 @@ pub struct OpenTransaction {
     pub conversions: Vec<Arc<TableConversion>>,
     /// The rows written since the last schema change.
     pub written: Written,
+    pub temporary: Option<Uncommitted>,
     /// The memory of the written rows, which counts towards the limits of the
     /// user.
     pub kept: Option<Kept>,
@@ -141,6 +143,7 @@ struct Savepoint {
 /// SAVEPOINT returns.
 pub struct Place {
     written: usize,
+    temporary: Option<Objects>,
     earlier: usize,
     steps: usize,
     deferred: usize,
@@ -196,6 +199,7 @@ impl OpenTransaction {
             base: None,
             conversions: Vec::new(),
             written: Written::default(),
+            temporary: None,
             kept: None,
             spill_again: 0,
             earlier: Vec::new(),
@@ -210,6 +214,27 @@ impl OpenTransaction {
             snapshot: None,
             savepoints: Vec::new(),
             submitted: false,
+        }
+    }
+
+    /// Lets the transaction change the temporary objects of its session.
+    pub fn include(&mut self, temporary: &Arc<Temporary>) {
+        self.temporary = Some(Uncommitted::begin(temporary));
+        self.written.temporary = Some(temporary.clone());
+    }
+
+    /// Returns a stored schema with the temporary objects of the session.
+    pub fn with_temporary(&self, stored: Arc<Schema>) -> Arc<Schema> {
+        match &self.written.temporary {
+            Some(temporary) => temporary.over(stored),
+            None => stored,
+        }
+    }
+
+    /// Records the schema with which a statement has written rows for the log, if any.
+    pub fn note_schema(&mut self, schema: &Arc<Schema>) {
+        if self.schema.is_none() && (schema.extends.is_none() || !self.written.is_empty()) {
+            self.schema = Some(schema.stored().clone());
         }
     }
 
@@ -234,13 +259,14 @@ impl OpenTransaction {
     /// COMMIT.
     pub fn note_reads<'a>(&mut self, tables: impl IntoIterator<Item = &'a TableId>) {
         if self.isolation == Isolation::Serializable {
-            self.tables_read.extend(tables);
+            self.tables_read
+                .extend(tables.into_iter().filter(|it| !it.is_temporary()));
         }
     }
 
     /// Records that keys of a table were looked up while they were claimed.
     pub fn note_search(&mut self, table: TableId) {
-        if self.isolation == Isolation::Serializable {
+        if self.isolation == Isolation::Serializable && !table.is_temporary() {
             self.tables_searched.insert(table);
         }
     }
@@ -248,7 +274,7 @@ impl OpenTransaction {
     /// Returns the schema of the replicas, which does not contain this
     /// transaction's own schema changes.
     pub fn stored_schema<'a>(&'a self, now: &'a Arc<Schema>) -> &'a Arc<Schema> {
-        self.base.as_ref().unwrap_or(now)
+        self.base.as_ref().unwrap_or(now.stored())
     }
 
     /// Returns the schema version for reading these tables. With a snapshot
@@ -285,6 +311,9 @@ impl OpenTransaction {
         contended: Contended,
         wait_limits: &WaitLimits,
     ) -> Result<Claim> {
+        if key.is_temporary() {
+            return Ok(Claim::Held);
+        }
         let claims = &self.cluster.claims;
         let claim = claims.claim(self.owner, key, mode, contended);
         let claimed = tokio::select! {
@@ -305,6 +334,9 @@ impl OpenTransaction {
     /// Checks whether a claimed key has changed since the state given by
     /// `read_state`.
     pub fn check_stale(&self, key: ClaimKey, mode: Mode, read_state: ReadState) -> Result<Claim> {
+        if key.is_temporary() {
+            return Ok(Claim::Held);
+        }
         let claims = &self.cluster.claims;
         let fixed = self.snapshot_index();
         let index = match read_state {
@@ -370,6 +402,7 @@ impl OpenTransaction {
     pub fn place(&self) -> Place {
         Place {
             written: self.written.mark(),
+            temporary: self.written.temporary.as_ref().map(|it| it.objects()),
             earlier: self.earlier.len(),
             steps: self.steps,
             deferred: self.deferred.len(),
@@ -386,6 +419,9 @@ impl OpenTransaction {
             self.written = earlier.written;
         }
         self.steps = place.steps;
+        if let (Some(temporary), Some(objects)) = (&self.written.temporary, &place.temporary) {
+            temporary.return_to(objects.clone());
+        }
         self.written.undo_to(place.written, place.steps);
         self.deferred.truncate(place.deferred);
         self.changes.truncate(place.changes);

@@ -174,6 +174,7 @@ impl Bulk {
             tables: BTreeMap::new(),
             spilled: Some(Spilled { tables, rows }),
             memory_tables: BTreeMap::new(),
+            temporary: None,
         }))
     }
 

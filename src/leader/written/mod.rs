@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use super::claim::ClaimKey;
 use super::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
+use super::temporary::Temporary;
 use crate::catalog::schema::Table;
 use crate::endpoint::{Overlay, OverlayRow, OverlayTable};
 use crate::error::{Error, Result, SqlState};
@@ -50,6 +51,8 @@ pub struct Written {
     inherits: bool,
     /// All changes of a large transaction; the fields above are then empty.
     bulk: Option<Box<Bulk>>,
+    /// Gets the rows of temporary tables instead; `None` without a session.
+    pub temporary: Option<Arc<Temporary>>,
 }
 
 /// The primary keys of the existing rows by their unique keys.
@@ -92,6 +95,19 @@ impl Written {
     /// Returns the written rows in the form in which reads combine them with
     /// the tables, or `None` if there are none.
     pub fn overlay(&mut self) -> Result<Option<Arc<Overlay>>> {
+        let mut overlay = self.overlay_of_stored()?;
+        if let Some(rows) = self.temporary.as_ref().and_then(|it| it.snapshot()) {
+            Arc::make_mut(overlay.get_or_insert_default()).temporary = Some(rows);
+        }
+        Ok(overlay)
+    }
+
+    /// Returns the session's temporary objects if the table is one of them.
+    pub fn temporary_with(&self, table: TableId) -> Option<&Temporary> {
+        self.temporary.as_deref().filter(|_| table.is_temporary())
+    }
+
+    fn overlay_of_stored(&mut self) -> Result<Option<Arc<Overlay>>> {
         if self.is_empty() {
             return Ok(None);
         }
@@ -102,6 +118,9 @@ impl Written {
     }
 
     pub fn is_truncated(&self, table: TableId) -> bool {
+        if table.is_temporary() {
+            return true;
+        }
         if let Some(bulk) = &self.bulk {
             return bulk.is_emptied(table);
         }
@@ -131,6 +150,9 @@ impl Written {
         unique: ClaimKey,
         key: Option<&[Value]>,
     ) -> Result<Option<Row>> {
+        if let Some(temporary) = self.temporary_with(table) {
+            return Ok(temporary.table(table)?.rows_with(unique, key)?.pop());
+        }
         if let Some(bulk) = &self.bulk {
             return Ok(bulk.rows_with(table, unique, key)?.into_iter().next());
         }
@@ -140,6 +162,9 @@ impl Written {
     /// Returns the number of existing written rows that have a unique key.
     /// Deferrable keys may have more than one.
     pub fn count_with(&self, table: TableId, unique: ClaimKey) -> Result<usize> {
+        if let Some(temporary) = self.temporary_with(table) {
+            return Ok(temporary.table(table)?.rows_with(unique, None)?.len());
+        }
         match &self.bulk {
             Some(bulk) => Ok(bulk.rows_with(table, unique, None)?.len()),
             None => Ok(self.live_with(table, unique).count()),
@@ -160,6 +185,9 @@ impl Written {
         places: &[usize],
         values: &[Value],
     ) -> Result<Vec<Row>> {
+        if let Some(temporary) = self.temporary_with(table) {
+            return temporary.table(table)?.rows_equal(places, values);
+        }
         if let Some(bulk) = &self.bulk {
             return bulk.rows_equal(table, places, values);
         }
@@ -172,6 +200,9 @@ impl Written {
     }
 
     pub fn count_rows(&self, table: TableId) -> Result<u64> {
+        if let Some(temporary) = self.temporary_with(table) {
+            return Ok(temporary.table(table)?.count);
+        }
         match &self.bulk {
             Some(bulk) => bulk.count_rows(table),
             None => Ok(self.rows(table).count() as u64),
@@ -189,6 +220,13 @@ impl Written {
     /// Adds a row whose unique keys are not on any replica. If a written row
     /// has one of these keys, returns that key and adds nothing.
     pub fn add(&mut self, rules: &Arc<Rules>, row: Row) -> Result<Option<UniqueKey>> {
+        if let Some(temporary) = self.temporary_with(rules.table.id) {
+            let taken = temporary.table(rules.table.id)?.taken_key(&row)?;
+            if taken.is_none() {
+                temporary.put(rules.table.id, &rules.key_of(&row), Some(row))?;
+            }
+            return Ok(taken);
+        }
         // The scratch file itself detects duplicate primary keys.
         if self.bulk.is_none() || rules.uniques.len() > 1 {
             for key in rules.unique_keys(&row)? {
@@ -224,6 +262,9 @@ impl Written {
         committed: Option<&Row>,
         row: Option<Row>,
     ) -> Result<()> {
+        if let Some(temporary) = self.temporary_with(rules.table.id) {
+            return temporary.put(rules.table.id, &key, row);
+        }
         if let Some(bulk) = &mut self.bulk {
             return bulk.put(rules, key, committed.map(|row| encode::row_hash(row)), row);
         }
@@ -294,6 +335,9 @@ impl Written {
 
     /// Truncates a table.
     pub fn truncate(&mut self, table: TableId) {
+        if let Some(temporary) = self.temporary_with(table) {
+            return temporary.truncate(table);
+        }
         if let Some(bulk) = &mut self.bulk {
             return bulk.truncate(table);
         }
@@ -317,6 +361,7 @@ impl Written {
             rules: self.rules.clone(),
             bytes: self.bytes,
             inherits: true,
+            temporary: self.temporary.clone(),
             ..Written::default()
         };
         let tables = &mut Arc::make_mut(&mut next.overlay).tables;
@@ -395,6 +440,9 @@ impl Written {
     /// first ones, or the next ones after a given row. The result is empty if
     /// there are no more.
     pub fn next_rows(&mut self, table: &Table, after: Option<&Row>) -> Result<Vec<Row>> {
+        if let Some(temporary) = self.temporary_with(table.id) {
+            return temporary.table(table.id)?.next_rows(after);
+        }
         if let Some(bulk) = &mut self.bulk {
             return bulk.next_rows(table.id, after);
         }
@@ -454,7 +502,10 @@ impl Written {
             }
         }
         if mark == 0 && !self.inherits {
-            *self = Written::default();
+            *self = Written {
+                temporary: self.temporary.take(),
+                ..Written::default()
+            };
         }
     }
 
@@ -526,6 +577,7 @@ impl Written {
         }
         *self = Written {
             bulk: Some(Box::new(bulk)),
+            temporary: self.temporary.take(),
             ..Written::default()
         };
         Ok(())

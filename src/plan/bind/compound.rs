@@ -221,7 +221,7 @@ impl Binder<'_> {
                 columns,
                 tables: self.tables.clone(),
                 locking: self.locking,
-                schema_version: self.binding.schema.version,
+                schema_version: self.binding.schema.planning_version(),
                 search_path: self.binding.context.settings.search_path.clone(),
                 ..Plan::empty()
             }),

@@ -259,6 +259,12 @@ impl Definer<'_> {
         given: Option<&Name>,
     ) -> Result<ForeignKey> {
         let parent = match self.table(&reference.table)? {
+            // A temporary table hides others of its name while it is created.
+            _ if table.id.is_temporary()
+                && matches!(&reference.table[..], [it] if it.text == table.name) =>
+            {
+                Arc::clone(table)
+            }
             Some(parent) => parent,
             // A table that refers to itself is not in the schema yet.
             None if reference.table.last().is_some_and(|n| n.text == table.name) => {

@@ -11,6 +11,7 @@ use super::scope::{Clause, Item, Scope};
 use super::{Binder, Binding};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Namespace, Schema, Table};
+use crate::catalog::temporary::OnCommit;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::deparse;
 use crate::plan::expression::Expression;
@@ -44,6 +45,8 @@ pub(super) struct Definer<'a> {
     /// computes their values in existing rows.
     pub(super) replaced: HashMap<ColumnId, Expression>,
     pub(super) next_object: u32,
+    pub(super) next_temporary: u32,
+    pub(super) on_commit: Option<(TableId, OnCommit)>,
     /// The namespace of the object that is created or altered.
     pub(super) namespace: Namespace,
     /// The names in use there, collected when they are first needed.
@@ -64,6 +67,8 @@ impl Binder<'_> {
             restarts: Vec::new(),
             replaced: HashMap::new(),
             next_object: self.binding.schema.next_object,
+            next_temporary: 0,
+            on_commit: None,
             names: None,
             namespace: Namespace::Public,
         };
@@ -127,6 +132,7 @@ impl<'a> Definer<'a> {
             checks: self.checks,
             tag,
             notices: self.notices,
+            on_commit: self.on_commit,
             fill: self.fill,
             column_fills: self.column_fills,
             restarts: self.restarts,
@@ -142,6 +148,7 @@ impl<'a> Definer<'a> {
     /// Adds a change and applies it to the working copy.
     pub(super) fn change(&mut self, change: SchemaChange) -> Result<()> {
         Arc::make_mut(&mut self.schema).apply_one(&change)?;
+        self.check_persistence(&change)?;
         self.next_object = self.next_object.max(self.schema.next_object);
         let names = self.names.take();
         self.names = names.and_then(|mut names| names.follow(&change).then_some(names));
@@ -170,6 +177,9 @@ impl<'a> Definer<'a> {
     }
 
     pub(super) fn object(&mut self) -> ObjectId {
+        if self.namespace == Namespace::Temporary {
+            return self.temporary_object();
+        }
         let id = ObjectId(self.next_object);
         self.next_object += 1;
         id
@@ -276,9 +286,8 @@ impl<'a> Definer<'a> {
             return Err(Error::internal("a definition without a name"));
         };
         let namespace = match qualifiers {
-            [] if self.creates_temporary() => {
-                return Err(Error::unsupported("a temporary table or sequence"));
-            }
+            [] if self.creates_temporary() => Some(self.temporary_namespace()),
+            [schema] if schema.text == "pg_temp" => Some(self.temporary_namespace()),
             [] => match names::search_path(self.binding.context).first() {
                 Some(namespace) => Some(*namespace),
                 None => {

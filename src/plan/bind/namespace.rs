@@ -59,6 +59,11 @@ impl Definer<'_> {
                     let name = super::dotted(path);
                     self.notices
                         .push(format!("relation \"{name}\" does not exist, skipping"));
+                } else if Namespace::Temporary.is_named(to)
+                    || matches!(self.locate(path), Some((Namespace::Temporary, _)))
+                {
+                    let message = "cannot move objects into or out of temporary schemas";
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
                 } else {
                     self.move_object(path, self.own_namespace(to)?)?;
                 }
@@ -70,10 +75,12 @@ impl Definer<'_> {
     /// Finds a namespace that users may change.
     pub(super) fn own_namespace(&self, name: &str) -> Result<Namespace> {
         match self.schema.namespace_named(name) {
-            Some(namespace) if namespace.is_system() => Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("must be owner of schema {name}"),
-            )),
+            Some(namespace) if namespace.is_system() || namespace == Namespace::Temporary => {
+                Err(Error::new(
+                    SqlState::INSUFFICIENT_PRIVILEGE,
+                    format!("must be owner of schema {name}"),
+                ))
+            }
             found => found.ok_or_else(|| names::unknown_schema(name)),
         }
     }

@@ -49,6 +49,7 @@ impl Definer<'_> {
             return self.already_there(name, create.if_not_exists, TAG);
         }
         let mut draft = self.draft(&name.text);
+        self.set_on_commit(draft.table.id, create.on_commit)?;
         for element in &create.elements {
             match element {
                 TableElement::Column(definition) => self.draft_column(&mut draft, definition)?,
@@ -476,6 +477,7 @@ impl Definer<'_> {
             ));
         }
         let mut draft = self.draft(&name.text);
+        self.set_on_commit(draft.table.id, create.on_commit)?;
         for (at, output) in query.columns.iter().enumerate() {
             let given = create.columns.get(at).map(|name| name.text.clone());
             let column = given.unwrap_or_else(|| output.name.clone());

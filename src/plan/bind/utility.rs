@@ -38,7 +38,7 @@ impl Binder<'_> {
             tables: self.tables.clone(),
             system: self.system,
             locking: self.locking,
-            schema_version: self.binding.schema.version,
+            schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),
             ..Plan::empty()
         };

@@ -5,6 +5,7 @@
 
 use super::oids;
 use super::string::quote_identifier;
+use crate::catalog::schema::Schema;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,9 +61,17 @@ pub fn is_visible(namespace: Namespace, name: &str, context: &Context) -> bool {
 /// Returns the schemas in which an unqualified name is looked up, in this
 /// order.
 pub fn searched(context: &Context) -> Vec<Namespace> {
+    searched_in(&context.schema, context)
+}
+
+/// Like [`searched`], for a statement that may have just created the temporary namespace.
+pub fn searched_in(schema: &Schema, context: &Context) -> Vec<Namespace> {
     let mut path = search_path(context);
     if !path.contains(&Namespace::PgCatalog) {
         path.insert(0, Namespace::PgCatalog);
+    }
+    if schema.has_temporary_namespace() && !path.contains(&Namespace::Temporary) {
+        path.insert(0, Namespace::Temporary);
     }
     path
 }

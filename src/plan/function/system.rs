@@ -37,10 +37,11 @@ const SESSION: &[Definition] = &[
     })
     .stable(),
     scalar("current_schemas", "bool -> name[]", |call, a| {
-        let path = names::search_path(call.context);
-        let implicit = boolean(&a[0])? && !path.contains(&Namespace::PgCatalog);
-        let first = implicit.then_some(Namespace::PgCatalog);
-        let schemas = first.into_iter().chain(path).map(schema);
+        let path = match boolean(&a[0])? {
+            true => names::searched(call.context),
+            false => names::search_path(call.context),
+        };
+        let schemas = path.into_iter().map(schema);
         Ok(one_dimensional(Type::Name, schemas.collect()))
     })
     .stable(),
@@ -95,7 +96,11 @@ const SESSION: &[Definition] = &[
         Ok(Value::Int(if name == "utf8" { 6 } else { -1 }))
     })
     .stable(),
-    scalar("pg_my_temp_schema", "-> oid", |_, _| Ok(Value::Int(0))).stable(),
+    scalar("pg_my_temp_schema", "-> oid", |call, _| {
+        let own = call.context.schema.namespace_named("pg_temp");
+        Ok(Value::Int(own.map_or(0, |it| it.oid().into())))
+    })
+    .stable(),
     scalar("pg_get_userbyid", "oid -> name", |call, a| {
         let oid = int(&a[0])?;
         let found = u32::try_from(oid).ok();

@@ -47,9 +47,10 @@ impl Parser<'_> {
         if self.is_keyword("partition") {
             return self.unsupported("PARTITION BY");
         }
-        self.storage_options()?;
+        let on_commit = self.table_options()?;
         Ok(Statement::CreateTable(Box::new(CreateTable {
             path,
+            on_commit,
             if_not_exists,
             elements,
         })))
@@ -59,7 +60,7 @@ impl Parser<'_> {
     fn names_then_as(&self) -> bool {
         let mut ahead = 0;
         if !self.mark_ahead(0, "(") {
-            return matches!(self.word(0), Some("with" | "using" | "tablespace"));
+            return matches!(self.word(0), Some("with" | "using" | "tablespace" | "on"));
         }
         loop {
             match self.token(ahead + 1) {
@@ -68,7 +69,7 @@ impl Parser<'_> {
             }
             ahead += 2;
             if self.mark_ahead(ahead, ")") {
-                return matches!(self.word(ahead + 1), Some("as" | "with" | "using"));
+                return matches!(self.word(ahead + 1), Some("as" | "with" | "using" | "on"));
             }
             if !self.mark_ahead(ahead, ",") {
                 return false;
@@ -82,7 +83,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        self.storage_options()?;
+        let on_commit = self.table_options()?;
         self.expect_keyword("as")?;
         if self.is_keyword("execute") {
             return self.unsupported("CREATE TABLE AS EXECUTE");
@@ -96,6 +97,7 @@ impl Parser<'_> {
         };
         Ok(Statement::CreateTableAs(Box::new(CreateTableAs {
             path,
+            on_commit,
             if_not_exists,
             columns,
             query,
@@ -113,8 +115,6 @@ impl Parser<'_> {
             } else if self.take_keywords(&["without", "oids"]) {
             } else if self.take_one_of(&["using", "tablespace"]).is_some() {
                 self.name()?;
-            } else if self.is_keyword("on") && self.word(1) == Some("commit") {
-                return self.unsupported("ON COMMIT");
             } else {
                 return Ok(());
             }

@@ -314,8 +314,8 @@ impl Parser<'_> {
             true => Vec::new(),
             false => self.list(Self::target)?,
         };
-        if self.is_keyword("into") {
-            return self.unsupported("SELECT INTO");
+        if self.take_keyword("into") {
+            self.select_into()?;
         }
         let from = if self.take_keyword("from") {
             self.list(Self::relation_item)?

@@ -102,10 +102,6 @@ fn refusals_name_the_construct() {
             "MERGE is not supported",
         ),
         ("CREATE VIEW v AS SELECT 1", "CREATE VIEW is not supported"),
-        (
-            "CREATE TEMP TABLE t (a int)",
-            "a temporary table is not supported",
-        ),
         ("SELECT B'101'", "a bit string literal is not supported"),
     ];
     for (sql, message) in cases {

@@ -15,7 +15,7 @@ const LOCALE_C: &[&str] = &["c", "posix", "default"];
 const TEMPLATES: &[&str] = &["template0", "template1", "default"];
 
 impl Parser<'_> {
-    pub(super) fn statement(&mut self) -> Result<Statement> {
+    pub(super) fn statement_as_written(&mut self) -> Result<Statement> {
         let Some(word) = self.word(0) else {
             if self.is_mark("(") {
                 return Ok(Statement::Query(Box::new(self.query()?)));
@@ -170,14 +170,15 @@ impl Parser<'_> {
         if self.take_keywords(&["unique", "index"]) {
             return self.create_index(true);
         }
-        let temporary = matches!(
-            self.word(0),
-            Some("temp" | "temporary" | "local" | "global")
-        );
-        if temporary {
-            return self.unsupported("a temporary table");
+        if self.take_temporary() {
+            return self.create_temporary();
         }
         self.take_keyword("unlogged");
+        self.create_object()
+    }
+
+    /// Parses CREATE from the kind of object on.
+    pub(super) fn create_object(&mut self) -> Result<Statement> {
         match self.word(0) {
             Some("table") => {
                 self.advance();

@@ -47,7 +47,9 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
             catalog(view),
             Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),
-            Value::text(if shown.kind == 'v' {
+            Value::text(if shown.table.id.is_temporary() {
+                "LOCAL TEMPORARY"
+            } else if shown.kind == 'v' {
                 "VIEW"
             } else {
                 "BASE TABLE"

@@ -7,6 +7,7 @@ use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
 use crate::catalog::schema::{Column, IndexKey, Namespace, Sequence};
+use crate::types::id::TEMPORARY_IDS;
 use crate::types::{Row, Type, Value};
 
 const HEAP: u32 = 2;
@@ -78,6 +79,11 @@ struct Class<'a> {
 
 impl Class<'_> {
     fn row(&self, namespace: u32, owner: u32, tuples: f64, access: Value) -> Row {
+        let persistence = if TEMPORARY_IDS.contains(&self.oid) {
+            't'
+        } else {
+            'p'
+        };
         let identity = if self.kind == 'r' { 'd' } else { 'n' };
         let file = if self.kind == 'v' { 0 } else { self.oid };
         vec![
@@ -88,7 +94,7 @@ impl Class<'_> {
             oid(self.method),
             oid(file),
             Value::Float(tuples),
-            letter('p'),
+            letter(persistence),
             letter(self.kind),
             Value::Int(self.natts),
             Value::Bool(true),

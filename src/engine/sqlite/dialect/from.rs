@@ -181,6 +181,9 @@ impl Renderer<'_> {
             types: table.columns.iter().map(|c| c.ty.clone()).collect(),
             key: key_places.clone(),
         });
+        if table.id.is_temporary() {
+            return Ok(temporary_rows(table, number));
+        }
         let rows = match names.len() {
             columns if columns <= NARROW_COLUMNS => format!("pyql_written({number})"),
             columns if columns <= WIDE_COLUMNS => format!("pyql_written_wide({number})"),
@@ -256,6 +259,24 @@ impl Renderer<'_> {
         let number = self.source(Source::Records(types));
         let array = format!("(SELECT {gathered} FROM ({inner}))");
         rows_call(number, &[array], columns)
+    }
+}
+
+/// The rows of a temporary table, which are the source with this number.
+fn temporary_rows(table: &Table, number: usize) -> String {
+    let first_key = table.key_positions().first().copied();
+    let columns = table.columns.iter().enumerate().map(|(place, column)| {
+        let sorts_alike = column.ty.is_integer()
+            || matches!(column.ty, Type::Text | Type::Varchar(_) | Type::Uuid);
+        match sorts_alike && first_key == Some(place) {
+            true => format!("first_key AS {}", quoted(&column.name)),
+            false => format!("c{place} AS {}", quoted(&column.name)),
+        }
+    });
+    let columns = columns.collect::<Vec<_>>().join(", ");
+    match table.columns.len() <= NARROW_COLUMNS {
+        true => format!("(SELECT {columns} FROM pyql_temporary({number}))"),
+        false => format!("(SELECT {columns} FROM pyql_temporary_wide({number}))"),
     }
 }
 

@@ -128,6 +128,7 @@ fn written_rows_lie_over_the_table() {
         crate::types::overlay::Overlay {
             tables: BTreeMap::from([(TableId(16384), Arc::new(written))]),
             spilled: None,
+            temporary: None,
             memory_tables: BTreeMap::new(),
         }
     };

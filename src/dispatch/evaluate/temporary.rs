@@ -1,0 +1,54 @@
+//! The ON COMMIT actions of temporary tables.
+
+use super::evaluator::Evaluator;
+use crate::catalog::schema::Table;
+use crate::catalog::temporary::OnCommit;
+use crate::error::{Error, SqlState};
+use crate::leader::refused::Refused;
+use crate::plan::bind::{self, Binding};
+use crate::plan::parse;
+use crate::plan::statement::Statement;
+
+impl Evaluator<'_> {
+    /// Empties and drops tables, as the last step before the commit.
+    pub(in crate::dispatch) async fn act_on_commit(&mut self) -> Result<(), Refused> {
+        let Some(temporary) = self.transaction.written.temporary.clone() else {
+            return Ok(());
+        };
+        let emptied = temporary.tables_with(OnCommit::DeleteRows);
+        for table in emptied.iter().filter_map(|id| self.schema.table(*id)) {
+            let mut children = self.schema.children_of(table.id);
+            if let Some((child, _)) = children.find(|(it, _)| !emptied.contains(&it.id)) {
+                return Err(keeps_references(child, table).into());
+            }
+            temporary.truncate(table.id);
+        }
+        for id in temporary.tables_with(OnCommit::Drop) {
+            let Some(table) = self.schema.table(id) else {
+                continue;
+            };
+            // The planner knows which objects depend on the table.
+            for parsed in parse::parse(&format!("DROP TABLE {} CASCADE", table.qualified()))? {
+                let context = self.context.over(&self.schema);
+                let binding = Binding {
+                    schema: &self.schema,
+                    system: &context.system,
+                    context: &context,
+                };
+                let plan = bind::plan(&parsed, &binding, &[])?;
+                if let Statement::Schema(statement) = &plan.statement {
+                    Box::pin(self.change_schema(statement)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn keeps_references(child: &Table, parent: &Table) -> Error {
+    let message = "unsupported ON COMMIT and foreign key combination";
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).detail(format!(
+        "Table \"{}\" references \"{}\", but they do not have the same ON COMMIT setting.",
+        child.name, parent.name
+    ))
+}

@@ -1,0 +1,282 @@
+//! The temporary objects of a session. Only the leader has them, and nothing is logged.
+//!
+//! No other session sees them, so statements change them in place and claim nothing. Their
+//! state is cloned in constant time: transactions and savepoints keep a clone to which they
+//! return, and queries one that they read.
+
+mod snapshot;
+mod store;
+mod table;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::cluster::DataCluster;
+use super::conversion::TableConversion;
+use super::sequence::Counters;
+use crate::catalog::Counter;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::schema::{Schema, Table};
+use crate::catalog::temporary::OnCommit;
+use crate::error::Result;
+use crate::limits::Limits;
+use crate::plan::constraints::Rules;
+use crate::plan::context::Context;
+use crate::types::id::{ObjectId, SchemaVersion, TableId};
+use crate::types::overlay::TemporaryRows;
+use crate::types::value::{Row, Value};
+use snapshot::{Snapshot, Tables, missing};
+use store::{Counted, Store};
+pub use table::TemporaryTable;
+
+/// The approximate memory that the definition of a relation or column takes.
+const DEFINITION_BYTES: usize = 512;
+
+pub struct Temporary {
+    objects: Mutex<Objects>,
+    /// The temporary definitions and the result of the last [`Temporary::over`].
+    combined: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
+    /// Compiled constraints, and the planning version for which they are valid.
+    rules: Mutex<(SchemaVersion, BTreeMap<TableId, Arc<Rules>>)>,
+    /// The positions of the sequences, which are not rolled back.
+    pub counters: Arc<Counters>,
+    store: Arc<Store>,
+}
+
+/// A state of the temporary objects.
+#[derive(Clone, Default)]
+pub struct Objects {
+    /// `None` until the first object is created.
+    schema: Option<Arc<Schema>>,
+    memory: Option<Arc<Counted>>,
+    tables: Tables,
+}
+
+impl Temporary {
+    pub fn new(cluster: &Arc<DataCluster>, limits: &Arc<Limits>) -> Temporary {
+        Temporary {
+            objects: Mutex::default(),
+            combined: Mutex::default(),
+            rules: Mutex::default(),
+            counters: Arc::default(),
+            store: Arc::new(Store::new(cluster, limits)),
+        }
+    }
+
+    /// Whether the session has its temporary namespace.
+    pub fn is_used(&self) -> bool {
+        self.objects.lock().schema.is_some()
+    }
+
+    /// Returns a stored schema with the temporary objects added.
+    pub fn over(&self, stored: Arc<Schema>) -> Arc<Schema> {
+        let Some(own) = self.objects.lock().schema.clone() else {
+            return stored;
+        };
+        let mut combined = self.combined.lock();
+        if let Some((earlier, both)) = &*combined
+            && Arc::ptr_eq(earlier, &own)
+            && both.version == stored.version
+        {
+            return both.clone();
+        }
+        let both = Arc::new(
+            stored
+                .stored()
+                .with_temporary(&own, self.store.cluster.draft_version()),
+        );
+        *combined = Some((own, both.clone()));
+        both
+    }
+
+    pub fn rules(
+        &self,
+        schema: &Arc<Schema>,
+        table: &Arc<Table>,
+        context: &Arc<Context>,
+    ) -> Result<Arc<Rules>> {
+        let mut cached = self.rules.lock();
+        if cached.0 != schema.planning_version() {
+            *cached = (schema.planning_version(), BTreeMap::new());
+        }
+        if let Some(rules) = cached.1.get(&table.id) {
+            return Ok(rules.clone());
+        }
+        let rules = Arc::new(Rules::compile(
+            schema,
+            table,
+            context,
+            None,
+            &Arc::default(),
+        )?);
+        cached.1.insert(table.id, rules.clone());
+        Ok(rules)
+    }
+
+    /// Changes a temporary object and its rows. Returns the schema that the session then
+    /// sees. After an error, the transaction must be rolled back.
+    pub fn change(
+        &self,
+        change: &SchemaChange,
+        before: &Arc<Schema>,
+        context: &Arc<Context>,
+    ) -> Result<Arc<Schema>> {
+        self.define(change)?;
+        let after = self.over(before.stored().clone());
+        let Some(id) = change.table() else {
+            return Ok(after);
+        };
+        let Some(definition) = after.table(id) else {
+            Arc::make_mut(&mut self.objects.lock().tables).remove(&id);
+            return Ok(after);
+        };
+        let rules = self.rules(&after, definition, context)?;
+        let conversion = match change {
+            SchemaChange::RenameTable { .. } | SchemaChange::RenameColumn { .. } => None,
+            _ => TableConversion::of(change, before, &after)?,
+        };
+        let table = match self.table(id) {
+            Ok(old) => self
+                .store
+                .limits
+                .run(|| old.altered(&rules, conversion.as_ref(), context))?,
+            Err(_) => TemporaryTable::new(&rules, &self.store),
+        };
+        Arc::make_mut(&mut self.objects.lock().tables).insert(id, Arc::new(table));
+        Ok(after)
+    }
+
+    fn define(&self, change: &SchemaChange) -> Result<()> {
+        let mut objects = self.objects.lock();
+        let schema = objects
+            .schema
+            .clone()
+            .unwrap_or_default()
+            .apply(std::slice::from_ref(change))?;
+        let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
+        let bytes = (schema.relations().count() + columns) * DEFINITION_BYTES;
+        let earlier = objects
+            .memory
+            .replace(Arc::new(Counted::new(&self.store, bytes)));
+        objects.schema = Some(Arc::new(schema));
+        // Objects can be dropped even if there is no room.
+        match earlier.is_none_or(|earlier| earlier.bytes() < bytes) {
+            true => self.store.make_room(|| objects.spill()),
+            false => Ok(()),
+        }
+    }
+
+    pub fn table(&self, id: TableId) -> Result<Arc<TemporaryTable>> {
+        self.objects
+            .lock()
+            .tables
+            .get(&id)
+            .cloned()
+            .ok_or_else(|| missing(id))
+    }
+
+    /// Writes a row, or deletes it if `row` is `None`.
+    pub fn put(&self, id: TableId, key: &[Value], row: Option<Row>) -> Result<()> {
+        let mut objects = self.objects.lock();
+        objects
+            .table_mut(id)
+            .ok_or_else(|| missing(id))?
+            .put(key, row)?;
+        self.store.make_room(|| objects.spill())
+    }
+
+    pub fn truncate(&self, id: TableId) {
+        if let Some(table) = self.objects.lock().table_mut(id) {
+            table.truncate();
+        }
+    }
+
+    pub fn set_on_commit(&self, id: TableId, action: OnCommit) {
+        if let Some(table) = self.objects.lock().table_mut(id) {
+            table.on_commit = action;
+        }
+    }
+
+    pub fn tables_with(&self, action: OnCommit) -> Vec<TableId> {
+        let objects = self.objects.lock();
+        let tables = objects
+            .tables
+            .iter()
+            .filter(|(_, it)| it.on_commit == action);
+        tables.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the rows for a query, or `None` if there are no tables.
+    pub fn snapshot(&self) -> Option<Arc<dyn TemporaryRows>> {
+        let tables = &self.objects.lock().tables;
+        (!tables.is_empty()).then(|| Arc::new(Snapshot::of(tables.clone())) as _)
+    }
+
+    /// Returns a state for [`Temporary::return_to`].
+    pub fn objects(&self) -> Objects {
+        self.objects.lock().clone()
+    }
+
+    pub fn return_to(&self, objects: Objects) {
+        let was_used = std::mem::replace(&mut *self.objects.lock(), objects)
+            .schema
+            .is_some();
+        if was_used {
+            self.store.count();
+        }
+    }
+}
+
+impl Objects {
+    fn table_mut(&mut self, id: TableId) -> Option<&mut TemporaryTable> {
+        Arc::make_mut(&mut self.tables)
+            .get_mut(&id)
+            .map(Arc::make_mut)
+    }
+
+    fn spill(&mut self) -> Result<()> {
+        let mut tables = Arc::make_mut(&mut self.tables).values_mut();
+        tables.try_for_each(|table| Arc::make_mut(table).spill())
+    }
+}
+
+/// A transaction's changes of temporary objects. Dropping this rolls them back.
+pub struct Uncommitted {
+    temporary: Arc<Temporary>,
+    before: Option<Objects>,
+}
+
+impl Uncommitted {
+    pub fn begin(temporary: &Arc<Temporary>) -> Uncommitted {
+        Uncommitted {
+            temporary: temporary.clone(),
+            before: Some(temporary.objects()),
+        }
+    }
+
+    /// Keeps the changes. `counters` are those of created and restarted sequences.
+    pub fn commit(mut self, counters: &[(ObjectId, Counter)]) {
+        let was_used = self.before.take().is_some_and(|it| it.schema.is_some());
+        let schema = self.temporary.objects.lock().schema.clone();
+        if was_used || schema.is_some() {
+            self.temporary.store.count();
+        }
+        if let Some(schema) = schema
+            && !counters.is_empty()
+        {
+            self.temporary.counters.adopt(counters);
+            self.temporary.counters.retain(&schema);
+        }
+    }
+}
+
+impl Drop for Uncommitted {
+    fn drop(&mut self) {
+        if let Some(before) = self.before.take() {
+            self.temporary.return_to(before);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The memory and the file that a session's temporary tables use.
+//!
+//! The file has no name, and is closed when no table or snapshot has a page in it. The room
+//! of dropped pages is used again.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use crate::error::{Error, Result, SqlState};
+use crate::leader::cluster::DataCluster;
+use crate::limits::{Kept, Limits, TemporaryFile};
+
+/// Temporary tables keep so many times as much in memory as a transaction does.
+const MEMORY_FACTOR: usize = 4;
+
+pub(super) struct Store {
+    pub cluster: Arc<DataCluster>,
+    pub limits: Arc<Limits>,
+    /// The bytes in memory, with those that only savepoints and cursors still need.
+    bytes: AtomicUsize,
+    /// The least value of `bytes` since rows were last moved to the file.
+    least_bytes: AtomicUsize,
+    kept: Mutex<Kept>,
+    file: Mutex<Weak<PageFile>>,
+}
+
+impl Store {
+    pub(super) fn new(cluster: &Arc<DataCluster>, limits: &Arc<Limits>) -> Store {
+        Store {
+            cluster: cluster.clone(),
+            limits: limits.clone(),
+            bytes: AtomicUsize::new(0),
+            least_bytes: AtomicUsize::new(0),
+            kept: Mutex::new(Kept::new(limits)),
+            file: Mutex::default(),
+        }
+    }
+
+    /// Counts the memory towards the limits of the user. Returns whether it fits.
+    pub(super) fn count(&self) -> bool {
+        self.kept.lock().resize(self.bytes.load(Relaxed)).is_ok()
+    }
+
+    /// Calls `spill` if too many rows are in memory. Fails with 53200 if that does not help.
+    pub(super) fn make_room(&self, spill: impl FnOnce() -> Result<()>) -> Result<()> {
+        let bytes = self.bytes.load(Relaxed);
+        let grown = bytes.saturating_sub(self.least_bytes.fetch_min(bytes, Relaxed));
+        if self.count() && grown / MEMORY_FACTOR <= self.cluster.space.transaction_bytes {
+            return Ok(());
+        }
+        spill()?;
+        let (bytes, mut kept) = (self.bytes.load(Relaxed), self.kept.lock());
+        self.least_bytes.store(bytes, Relaxed);
+        // The limits are only checked for a size that grows.
+        kept.clear();
+        kept.resize(bytes)
+    }
+
+    /// Writes a page to the file. Fails with 53400 if the file gets too large.
+    pub(super) fn write(&self, bytes: &[u8]) -> Result<Page> {
+        let file = self.open().map_err(failed)?;
+        let offset = file.room.lock().take(bytes.len().next_power_of_two())?;
+        let page = Page {
+            file,
+            offset,
+            length: bytes.len(),
+        };
+        page.file.file.write_all_at(bytes, offset).map_err(failed)?;
+        Ok(page)
+    }
+
+    fn open(&self) -> io::Result<Arc<PageFile>> {
+        let mut current = self.file.lock();
+        if let Some(file) = current.upgrade() {
+            return Ok(file);
+        }
+        let directory = &self.cluster.space.directory;
+        std::fs::create_dir_all(directory)?;
+        let path = directory.join(format!(
+            "{:016x}.scratch",
+            self.cluster.runtime.random_u64()
+        ));
+        let file = File::create_new(&path)?;
+        std::fs::remove_file(&path)?;
+        let room = Mutex::new(Room {
+            length: TemporaryFile::new(&self.limits),
+            free: BTreeMap::new(),
+        });
+        let file = Arc::new(PageFile { file, room });
+        *current = Arc::downgrade(&file);
+        Ok(file)
+    }
+}
+
+/// Memory that counts until this is dropped. A clone counts again.
+pub(super) struct Counted {
+    store: Arc<Store>,
+    bytes: usize,
+}
+
+impl Counted {
+    pub(super) fn new(store: &Arc<Store>, bytes: usize) -> Counted {
+        store.bytes.fetch_add(bytes, Relaxed);
+        Counted {
+            store: store.clone(),
+            bytes,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Clone for Counted {
+    fn clone(&self) -> Counted {
+        Counted::new(&self.store, self.bytes)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.store.bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+struct PageFile {
+    file: File,
+    room: Mutex<Room>,
+}
+
+struct Room {
+    length: TemporaryFile,
+    /// The offsets of unused parts by their sizes, which are powers of two.
+    free: BTreeMap<usize, Vec<u64>>,
+}
+
+impl Room {
+    fn take(&mut self, size: usize) -> Result<u64> {
+        if let Some(offset) = self.free.get_mut(&size).and_then(Vec::pop) {
+            return Ok(offset);
+        }
+        let end = self.length.bytes();
+        self.length.resize(end + size as u64).map(|()| end)
+    }
+}
+
+/// Bytes in the file, which never change.
+pub(super) struct Page {
+    file: Arc<PageFile>,
+    offset: u64,
+    length: usize,
+}
+
+impl Page {
+    pub(super) fn read(&self) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; self.length];
+        self.file
+            .file
+            .read_exact_at(&mut bytes, self.offset)
+            .map_err(failed)?;
+        Ok(bytes)
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        let (size, mut room) = (self.length.next_power_of_two(), self.file.room.lock());
+        room.free.entry(size).or_default().push(self.offset);
+    }
+}
+
+fn failed(error: io::Error) -> Error {
+    Error::new(
+        SqlState::IO_ERROR,
+        format!("the rows of temporary tables cannot be kept: {error}"),
+    )
+}
