@@ -125,6 +125,13 @@ impl Schema {
                 self.extensions.insert(name.clone(), extension.clone());
             }
             SchemaChange::Extension { name, state: None } => drop(self.extensions.remove(name)),
+            SchemaChange::PutView(view) => {
+                self.use_object(view.rule);
+                self.views.insert(view.id, Arc::new((**view).clone()));
+            }
+            SchemaChange::DropView(id) => {
+                self.views.remove(id);
+            }
             SchemaChange::SetNamespace { table, namespace } => {
                 self.table_mut(*table)?.namespace = *namespace
             }
@@ -148,11 +155,14 @@ impl Schema {
                 self.created_namespaces.iter().any(|it| it.oid() == *oid)
             }
             CommentTarget::Column(table, column) => {
-                let table = tables.get(table);
+                let table = tables
+                    .get(table)
+                    .or_else(|| self.views.get(table)?.heading());
                 table.is_some_and(|table| table.column(*column).is_some())
             }
             CommentTarget::Relation(id) => {
-                let table = tables.contains_key(&TableId(id.0));
+                let table =
+                    tables.contains_key(&TableId(id.0)) || self.views.contains_key(&TableId(id.0));
                 table || sequences.contains_key(id) || objects.contains(id)
             }
             CommentTarget::Constraint(id) => objects.contains(id),

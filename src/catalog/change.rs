@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::extension::Extension;
 use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
+    View,
 };
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::write::Write;
@@ -40,6 +41,9 @@ pub enum SchemaChange {
     /// Drops a table, its indexes and the sequences that it owns. Foreign keys
     /// of other tables that refer to it are dropped by earlier steps.
     DropTable(TableId),
+    /// Creates or replaces a view. Other steps create and drop the table of a materialized one.
+    PutView(Box<View>),
+    DropView(TableId),
     RenameTable {
         table: TableId,
         name: String,
@@ -191,6 +195,8 @@ impl SchemaChange {
             | SchemaChange::RenameConstraint { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),
             SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)

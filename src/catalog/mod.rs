@@ -14,6 +14,7 @@ mod namespace;
 mod naming;
 pub mod schema;
 pub mod temporary;
+mod view;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -38,6 +38,8 @@ pub struct Schema {
     #[serde(default)]
     pub is_public_dropped: bool,
     pub tables: BTreeMap<TableId, Arc<Table>>,
+    #[serde(default)]
+    pub views: BTreeMap<TableId, Arc<View>>,
     pub sequences: BTreeMap<ObjectId, Arc<Sequence>>,
     /// The texts of COMMENT ON.
     #[serde(default)]
@@ -103,6 +105,41 @@ pub struct Table {
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
     pub checks: Vec<Check>,
+}
+
+/// A named query.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct View {
+    pub id: TableId,
+    /// The oid of its row in `pg_rewrite`.
+    pub rule: ObjectId,
+    pub kind: ViewKind,
+    /// The query as canonical PostgreSQL text, which means the same in every session.
+    pub query: String,
+    /// The names and values of WITH (…).
+    pub options: Vec<(String, String)>,
+    /// The users' relations that the query names by their oids, each with the used columns.
+    pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
+    /// The oids of the users' types in the query.
+    pub types: BTreeSet<u32>,
+    /// The relation to which writes go, or the reason why there is none.
+    pub base: Result<ViewBase, String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ViewKind {
+    /// Its name and columns are described like those of a table without a key.
+    Plain(Arc<Table>),
+    /// Its rows are in the table with the same id.
+    Materialized { is_populated: bool },
+}
+
+/// The only table or view in FROM of a simple view.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ViewBase {
+    pub relation: TableId,
+    /// The view's columns that are unchanged columns of the relation, and these.
+    pub columns: BTreeMap<ColumnId, ColumnId>,
 }
 
 /// The key that identifies the rows of a table.
@@ -333,7 +370,11 @@ impl Schema {
 
     /// Everything that has a row in `pg_class`. These objects share their names.
     pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
-        let of_tables = self.tables.values().flat_map(|table| table.relations());
+        let of_tables = self
+            .tables
+            .values()
+            .chain(self.view_headings())
+            .flat_map(|table| table.relations());
         of_tables.chain(self.sequences.values().map(|it| Relation {
             oid: it.id.0,
             namespace: &it.namespace,

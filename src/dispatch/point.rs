@@ -117,6 +117,7 @@ impl Caller<'_> {
         };
         let simple = insert.on_conflict.is_none()
             && insert.with.is_empty()
+            && insert.checks.is_empty()
             && rows.len() <= POINT_ROWS_MAX
             && rows.iter().flatten().all(is_evaluable)
             && { insert.returning.iter() }.all(|it| it.expressions.iter().all(is_evaluable));

@@ -9,6 +9,7 @@ mod alter;
 mod alter_constraint;
 mod alter_identity;
 mod call;
+mod canonical;
 mod column;
 mod comment;
 mod composite;
@@ -29,6 +30,7 @@ mod lock;
 mod named;
 mod namespace;
 mod naming;
+mod notes;
 mod operator;
 mod ordered_set;
 mod output;
@@ -47,6 +49,7 @@ mod temporary;
 mod typename;
 mod update;
 mod utility;
+mod view;
 mod window;
 
 use std::collections::HashMap;
@@ -136,6 +139,12 @@ struct Binder<'a> {
     /// The common tables that are visible at the current position, innermost
     /// last.
     commons: Vec<CommonEntry>,
+    /// Taken while a view is defined.
+    notes: Option<Box<notes::Notes>>,
+    /// The views that have been replaced by their queries.
+    views: Vec<TableId>,
+    /// The length of the statement and of the queries of these views.
+    text_bytes: usize,
     depth: usize,
     /// The number of expressions copied so far by [`Binder::copy_of`].
     copies: usize,
@@ -173,6 +182,9 @@ impl<'a> Binder<'a> {
             locking: false,
             scopes: Vec::new(),
             commons: Vec::new(),
+            notes: None,
+            views: Vec::new(),
+            text_bytes: text.len(),
             depth: 0,
             copies: 0,
             parts: 0,
@@ -301,7 +313,7 @@ impl<'a> Binder<'a> {
         spend(LEVEL_UNITS)?;
         self.parts += 1;
         let copied = copied_queries().wrapping_sub(self.copied_before);
-        if self.parts.max(copied) > MAX_PARTS + PARTS_PER_BYTE * self.text.len() {
+        if self.parts.max(copied) > MAX_PARTS + PARTS_PER_BYTE * self.text_bytes {
             return Err(too_complex());
         }
         self.depth += 1;
@@ -433,6 +445,9 @@ impl<'a> Binder<'a> {
         strength: Strength,
         place: Place,
     ) -> Result<Expression> {
+        if self.notes.is_some() {
+            return self.coerce_noted(expression, to, strength, place);
+        }
         let expression = self.infer_parameter_type(expression, to, place)?;
         if let Some(constant) = self.named_object(&expression, to, place)? {
             return Ok(constant);

@@ -25,6 +25,7 @@ mod temporary;
 mod transaction;
 mod typename;
 mod utility;
+mod view;
 mod write;
 
 use crate::error::{Error, Result, SqlState};
@@ -450,6 +451,20 @@ impl<'a> Parser<'a> {
         let items = self.list(item)?;
         self.expect_mark(")")?;
         Ok(items)
+    }
+
+    /// Whether the parentheses that the last token has closed have a comma directly in them.
+    fn closed_a_list(&self) -> bool {
+        let mut depth = 0;
+        for spanned in self.tokens.iter().take(self.at).rev() {
+            match spanned.token {
+                Token::Punctuation(mark @ ("," | "(")) if depth == 1 => return mark == ",",
+                Token::Punctuation(")" | "]") => depth += 1,
+                Token::Punctuation("(" | "[") => depth -= 1,
+                _ => {}
+            }
+        }
+        false
     }
 
     fn paths(&mut self) -> Result<Vec<Path>> {

@@ -52,7 +52,8 @@ pub fn write(statement: &Statement) -> Option<Point<'_>> {
     match statement {
         Statement::Insert(insert) => point_insert(insert),
         Statement::Update(update) => {
-            let plain = update.with.is_empty() && update.from.is_empty();
+            let plain =
+                update.with.is_empty() && update.checks.is_empty() && update.from.is_empty();
             if !plain || !returns_plainly(update.returning.as_ref()) {
                 return None;
             }
@@ -118,6 +119,7 @@ pub fn read(query: &Query) -> Option<PointRead<'_>> {
 
 fn point_insert(insert: &Insert) -> Option<Point<'_>> {
     let plain = insert.with.is_empty()
+        && insert.checks.is_empty()
         && insert.on_conflict.is_none()
         && returns_plainly(insert.returning.as_ref());
     match &insert.source {

@@ -79,6 +79,7 @@ impl Reads {
 
     fn insert(&mut self, insert: &Insert) {
         self.common_tables(&insert.with);
+        self.expressions(insert.checks.iter().map(|it| &it.condition));
         match &insert.source {
             InsertSource::Values(rows) => self.expressions(rows.iter().flatten()),
             InsertSource::Query {

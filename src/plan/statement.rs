@@ -69,6 +69,7 @@ pub struct Insert {
     /// The columns that are computed after the others in each row of a VALUES
     /// list.
     pub defaults_last: Vec<usize>,
+    pub checks: Vec<ViewCheck>,
     pub on_conflict: Option<OnConflict>,
     pub returning: Option<Returning>,
 }
@@ -152,6 +153,7 @@ pub struct Update {
     /// The positions of the columns and their new values, which have the
     /// columns' types.
     pub set: Vec<(usize, Expression)>,
+    pub checks: Vec<ViewCheck>,
     pub from: Vec<From>,
     pub filter: Option<Expression>,
     pub returning: Option<Returning>,
@@ -166,6 +168,15 @@ pub struct Delete {
     pub using: Vec<From>,
     pub filter: Option<Expression>,
     pub returning: Option<Returning>,
+}
+
+/// WITH CHECK OPTION: the condition of a view, which must be true for each new row.
+#[derive(Clone, Debug)]
+pub struct ViewCheck {
+    pub view: String,
+    pub condition: Expression,
+    /// A query that returns the condition. `None` if it can be computed from the row alone.
+    pub query: Option<MemoryQuery>,
 }
 
 /// RETURNING: expressions over the written row and, for UPDATE and DELETE, over
@@ -193,6 +204,9 @@ pub struct SchemaStatement {
     /// table in `changes`. The command tag is then SELECT with the number of
     /// rows.
     pub fill: Option<Box<Query>>,
+    /// The table of a materialized view that is refreshed. It loses its rows, and gets
+    /// those of `fill`.
+    pub emptied: Option<TableId>,
     /// Added columns whose values differ from row to row, because of a
     /// generated key or a volatile default. They are written in the same
     /// transaction.

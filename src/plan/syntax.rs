@@ -8,6 +8,8 @@
 mod clause;
 mod extension;
 mod namespace;
+mod operands;
+mod view;
 mod write;
 
 use super::statement::{
@@ -20,6 +22,7 @@ use crate::catalog::temporary::OnCommit;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
+pub use view::{CreateView, ViewStatement};
 pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Update};
 
 pub use clause::{
@@ -203,6 +206,8 @@ pub struct Call {
     pub star: bool,
     pub distinct: bool,
     pub variadic: bool,
+    /// Whether it was written with keywords, as in `TRIM(BOTH FROM a)`.
+    pub has_keywords: bool,
     pub order_by: Vec<SortItem>,
     /// WITHIN GROUP (ORDER BY …).
     pub within: Vec<SortItem>,
@@ -369,6 +374,7 @@ pub enum Statement {
     CreateTableAs(Box<CreateTableAs>),
     CreateIndex(Box<CreateIndex>),
     AlterTable(Box<AlterTable>),
+    View(ViewStatement),
     AlterIndexRename {
         path: Path,
         name: Name,
@@ -636,7 +642,9 @@ pub enum AlterAction {
         name: Name,
         deferral: Option<(bool, bool)>,
     },
-    /// OWNER TO, SET (…) and CLUSTER ON, which change no result.
+    /// SET (…), or RESET (…) if the flag is false.
+    Options(Vec<(String, String)>, bool),
+    /// OWNER TO and CLUSTER ON, which change no result.
     Nothing,
 }
 
@@ -667,6 +675,8 @@ pub struct Drop {
 pub enum DropKind {
     Extension,
     Schema,
+    View,
+    MaterializedView,
     Table,
     Index,
     Sequence,

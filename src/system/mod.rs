@@ -152,6 +152,14 @@ impl CatalogView {
         shown::expression(stored, Some(table), &self.context, false).text
     }
 
+    /// Returns the query of a view as `pg_get_viewdef` does. The system's own have none.
+    fn query_of(&self, heading: &Table) -> Value {
+        let view = self.schema.views.get(&heading.id);
+        view.map_or(Value::Null, |it| {
+            Value::text(shown::view_query(it, &self.context, false, 0))
+        })
+    }
+
     fn role_name(&self, oid: u32) -> String {
         let name = names::role_name(oid, &self.catalog.users);
         name.map_or_else(|| format!("unknown (OID={oid})"), str::to_owned)

@@ -15,7 +15,7 @@ use super::{CatalogView, relation};
 #[derive(Clone, Copy)]
 pub(crate) struct Shown<'a> {
     pub(crate) table: &'a Table,
-    /// `pg_class.relkind`: `r` or `v`.
+    /// `pg_class.relkind`: `r`, `v` or `m`.
     pub(crate) kind: char,
     pub(crate) owner: u32,
 }
@@ -48,13 +48,20 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
     tables(view).chain(system)
 }
 
-/// The tables of the data cluster.
+/// The tables and views of the data cluster.
 pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
     let owner = view.owner();
-    let tables = view.schema.visible_tables();
+    let tables = view
+        .schema
+        .visible_tables()
+        .chain(view.schema.view_headings());
     tables.map(move |table| Shown {
         table,
-        kind: 'r',
+        kind: match view.schema.views.get(&table.id) {
+            Some(it) if it.is_materialized() => 'm',
+            Some(_) => 'v',
+            None => 'r',
+        },
         owner,
     })
 }

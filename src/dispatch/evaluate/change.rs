@@ -61,6 +61,10 @@ impl Evaluator<'_> {
                 Some(set) => {
                     let new = self.updated(change, set, &old, &rest)?;
                     rules.check(&new, &self.context)?;
+                    for check in change.checks {
+                        self.check_view(check, (change.relation, change.table), &new)
+                            .await?;
+                    }
                     if at_once {
                         let others = others(&change.evaluation, &rest);
                         self.return_row(change.returning, change.relation, &new, &others, done)?;

@@ -89,6 +89,10 @@ impl Evaluator<'_> {
         };
         self.spill_if_large().await?;
         if let Some(row) = inserted {
+            for check in &insert.checks {
+                self.check_view(check, (insert.relation, &insert.table), &row)
+                    .await?;
+            }
             done.rows += 1;
             let returning = insert.returning.as_ref();
             self.return_row(returning, insert.relation, &row, &[], done)?;

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::scope::Relations;
+use crate::catalog::schema::Table;
 use crate::dispatch::read::{self, Question};
 use crate::error::{Error, Result};
 use crate::leader::refused::Refused;
-use crate::plan::evaluate::evaluate;
+use crate::plan::constraints::violation;
+use crate::plan::evaluate::{RowScope, evaluate};
 use crate::plan::memory_table::MemoryQuery;
 use crate::plan::query::RelationId;
-use crate::plan::statement::Returning;
+use crate::plan::statement::{Returning, ViewCheck};
 use crate::types::{Row, Value};
 
 impl Evaluator<'_> {
@@ -41,6 +43,34 @@ impl Evaluator<'_> {
         let values = returning.expressions.iter();
         let values = values.map(|value| evaluate(value, &scope, &self.context));
         done.keep(values.collect::<Result<Row>>()?, &self.context.limits)
+    }
+
+    /// Fails if a new row would not be visible in a view WITH CHECK OPTION.
+    pub(super) async fn check_view(
+        &mut self,
+        check: &ViewCheck,
+        (relation, table): (RelationId, &Table),
+        row: &Row,
+    ) -> Attempt<()> {
+        let holds = match &check.query {
+            Some(query) => {
+                let rows = self.rows_of_memory_query(query, vec![vec![row.clone()]]);
+                Box::pin(rows).await?.concat().pop()
+            }
+            None => Some(evaluate(
+                &check.condition,
+                &RowScope {
+                    relation,
+                    row,
+                    parameters: &[],
+                },
+                &self.context,
+            )?),
+        };
+        match holds {
+            Some(Value::Bool(true)) => Ok(()),
+            _ => Err(violation::check_option(table, &check.view, row, self.context.io()).into()),
+        }
     }
 
     /// Runs a query over rows in memory. `rows` has a list for each table in

@@ -58,8 +58,12 @@ impl Evaluator<'_> {
             temporary.set_on_commit(table, action);
         }
         let count = filling.as_ref().map_or(0, |rows| rows.len() as u64);
-        if let Some(rows) = filling {
-            self.fill(&statement.changes, rows).await?;
+        if let Some(table) = statement.emptied {
+            self.truncate(&[table]).await?;
+        }
+        let filled = created(&statement.changes).next().map(|it| it.id);
+        if let (Some(rows), Some(table)) = (filling, statement.emptied.or(filled)) {
+            self.fill(table, rows).await?;
         }
         Ok(count)
     }
@@ -75,7 +79,10 @@ impl Evaluator<'_> {
             &wait_limits,
         );
         claim.await?;
-        for table in tables_changed(&statement.changes) {
+        for table in tables_changed(&statement.changes)
+            .into_iter()
+            .chain(statement.emptied)
+        {
             self.claim_table(table, Mode::Update).await?;
         }
         let current = self.transaction.cluster.definition()?.schema.clone();
@@ -114,12 +121,9 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Inserts the rows of CREATE TABLE AS, with hidden keys.
-    async fn fill(&mut self, changes: &[SchemaChange], rows: Vec<Row>) -> Result<(), Refused> {
-        let Some(created) = created(changes).next() else {
-            return Ok(());
-        };
-        let Some(table) = self.schema.table(created.id).cloned() else {
+    /// Inserts the rows of a query into an empty table, with hidden keys.
+    async fn fill(&mut self, id: TableId, rows: Vec<Row>) -> Result<(), Refused> {
+        let Some(table) = self.schema.table(id).cloned() else {
             return Ok(());
         };
         let rules = self.rules(&table)?;
@@ -127,9 +131,9 @@ impl Evaluator<'_> {
             // The hidden key is the only column that is not in the query's
             // result.
             row.resize(table.columns.len(), Value::Int(number as i64 + 1));
-            self.transaction
-                .written
-                .put(&rules, rules.key_of(&row), None, Some(row))?;
+            self.add_row(&rules, row)
+                .await
+                .map_err(Interrupted::into_refused)?;
             self.spill_if_large()
                 .await
                 .map_err(Interrupted::into_refused)?;

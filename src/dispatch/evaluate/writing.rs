@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::plan::evaluation::{self, Evaluation};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Query, RelationId};
-use crate::plan::statement::{Compound, Delete, Insert, Returning, Statement, Update};
+use crate::plan::statement::{Compound, Delete, Insert, Returning, Statement, Update, ViewCheck};
 use crate::types::id::TableId;
 
 /// A statement that writes rows, or one step of a statement with a
@@ -65,6 +65,8 @@ impl<'a> Writing<'a> {
         match self {
             Writing::Compound(_) => true,
             Writing::Query(_) => false,
+            Writing::Change(change) if change.checks.iter().any(|it| it.query.is_some()) => true,
+            Writing::Insert(insert) if insert.checks.iter().any(|it| it.query.is_some()) => true,
             Writing::Change(change) => queries(change.returning),
             Writing::Insert(insert) => {
                 let conflict = insert.on_conflict.as_ref();
@@ -81,6 +83,7 @@ pub struct Change<'a> {
     pub relation: RelationId,
     /// The columns that an UPDATE sets; `None` for DELETE.
     pub set: Option<&'a [(usize, Expression)]>,
+    pub checks: &'a [ViewCheck],
     pub returning: Option<&'a Returning>,
     pub evaluation: Arc<Evaluation>,
 }
@@ -91,6 +94,7 @@ impl<'a> Change<'a> {
             table: &update.table,
             relation: update.relation,
             set: Some(&update.set),
+            checks: &update.checks,
             returning: update.returning.as_ref(),
             evaluation,
         }
@@ -101,6 +105,7 @@ impl<'a> Change<'a> {
             table: &delete.table,
             relation: delete.relation,
             set: None,
+            checks: &[],
             returning: delete.returning.as_ref(),
             evaluation,
         }

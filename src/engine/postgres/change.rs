@@ -229,6 +229,8 @@ impl Step<'_> {
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }
             | SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::Arrival { .. }

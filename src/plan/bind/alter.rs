@@ -22,7 +22,7 @@ use crate::types::{Type, Value};
 impl Definer<'_> {
     pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<&'static str> {
         const TAG: &str = "ALTER TABLE";
-        let Some(table) = self.table(&alter.path)? else {
+        let Some(table) = self.heading(&alter.path)? else {
             if let Some(sequence) = self.find_sequence(&alter.path) {
                 return self.alter_as_sequence(alter, &sequence);
             }
@@ -37,7 +37,9 @@ impl Definer<'_> {
         };
         self.enter(table.namespace);
         for action in &alter.actions {
-            self.alter_action(table.id, action)?;
+            if !self.alter_view(table.id, action)? {
+                self.alter_action(table.id, action)?;
+            }
         }
         Ok(TAG)
     }
@@ -111,7 +113,7 @@ impl Definer<'_> {
                 self.alter_constraint(&table, name, *deferral)
             }
             AlterAction::ValidateConstraint(name) => has_constraint(&table, &name.text),
-            AlterAction::Nothing => Ok(()),
+            AlterAction::Nothing | AlterAction::Options(..) => Ok(()),
         }
     }
 
@@ -227,6 +229,7 @@ impl Definer<'_> {
         };
         let place = table.position(column.id).unwrap_or_default();
         let what = format!("column {} of table {}", column.name, table.name);
+        self.drop_views_using(&what, cascade, |view| view.uses_column(table.id, column.id))?;
         for key in &table.foreign_keys {
             let own = key.parent == table.id && key.parent_columns.contains(&column.id);
             if own || key.columns.contains(&column.id) {
@@ -285,14 +288,14 @@ impl Definer<'_> {
         Ok(found)
     }
 
-    fn rename_column(&mut self, table: &Arc<Table>, from: &Name, to: &Name) -> Result<()> {
-        let Some((_, column)) = table.column_named(&from.text) else {
+    /// Returns the position of a column that can get a new name.
+    pub(super) fn renamed_column(&self, table: &Table, from: &Name, to: &Name) -> Result<usize> {
+        let Some((place, _)) = table.column_named(&from.text) else {
             return Err(Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{}\" does not exist", from.text),
             ));
         };
-        let column = column.clone();
         self.check_column_name(to)?;
         if table.column_named(&to.text).is_some() {
             return Err(Error::new(
@@ -303,7 +306,12 @@ impl Definer<'_> {
                 ),
             ));
         }
-        let place = table.position(column.id).unwrap_or_default();
+        Ok(place)
+    }
+
+    fn rename_column(&mut self, table: &Arc<Table>, from: &Name, to: &Name) -> Result<()> {
+        let place = self.renamed_column(table, from, to)?;
+        let column = &table.columns[place];
         let mut renamed = table.as_ref().clone();
         renamed.columns[place].name.clone_from(&to.text);
         // Stored expressions that refer to the column are removed first, and
@@ -465,6 +473,7 @@ impl Definer<'_> {
         let column = self.column(table, name)?.clone();
         let ty = self.type_name(ty)?;
         let place = table.position(column.id).unwrap_or_default();
+        self.expect_no_view_of(table, &column)?;
         self.check_type_change(table, &column, &ty)?;
         let (value, at) = match using {
             Some(expr) => {

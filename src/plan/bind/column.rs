@@ -34,6 +34,9 @@ impl Binder<'_> {
         };
         let Found { column, level } = found;
         self.note_use(&column, level, place, qualifier);
+        if let Some(notes) = &mut self.notes {
+            notes.columns.insert(place, column.expression.clone());
+        }
         Ok(column.expression)
     }
 
@@ -304,6 +307,7 @@ impl Binder<'_> {
                 columns.push(column.clone());
             }
         }
+        self.note_star(place, columns.iter().map(|it| (&it.name, &it.expression)));
         Ok(columns)
     }
 }

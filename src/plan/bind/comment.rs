@@ -12,7 +12,14 @@ use crate::types::id::ObjectId;
 impl Definer<'_> {
     pub(super) fn comment(&mut self, comment: &Comment) -> Result<&'static str> {
         let on = match &comment.object {
+            CommentObject::View(kind) => {
+                let id = self.view_of_kind(&comment.path, kind)?;
+                CommentTarget::Relation(ObjectId(
+                    id.ok_or_else(|| self.unknown_relation(&comment.path))?.0,
+                ))
+            }
             CommentObject::Table => {
+                self.view_of_kind(&comment.path, "table")?;
                 CommentTarget::Relation(ObjectId(self.own(&comment.path)?.id.0))
             }
             CommentObject::Column => self.commented_column(&comment.path)?,
@@ -34,7 +41,7 @@ impl Definer<'_> {
 
     fn own(&self, path: &Path) -> Result<Table> {
         let table = self
-            .table(path)?
+            .heading(path)?
             .ok_or_else(|| self.is_not(path, "a table"))?;
         Ok(Table::clone(&table))
     }

@@ -104,6 +104,10 @@ impl Binder<'_> {
             let record = self.copy_of(&record)?;
             all.push((name, self.field_at(record, place, ty, operand)?));
         }
+        self.note_star(
+            super::output::start(operand),
+            all.iter().map(|(name, it)| (name, it)),
+        );
         Ok(all)
     }
 
@@ -174,6 +178,9 @@ impl Binder<'_> {
     pub(super) fn whole_row_of(&mut self, path: &Path, place: Place) -> Result<Expression> {
         let (level, item) = self.qualified_item(path, path)?;
         let item = item.clone();
+        if let (Some(notes), Some(relation)) = (&mut self.notes, item.relation) {
+            notes.whole_rows.insert(place, relation);
+        }
         let columns: Vec<ItemColumn> = item.visible().cloned().collect();
         for column in &columns {
             self.note_use(column, level, place, Some(item.alias.clone()));

@@ -258,12 +258,15 @@ impl Definer<'_> {
         reference: &Reference,
         given: Option<&Name>,
     ) -> Result<ForeignKey> {
-        let parent = match self.table(&reference.table)? {
+        let parent = match self.heading(&reference.table)? {
             // A temporary table hides others of its name while it is created.
             _ if table.id.is_temporary()
                 && matches!(&reference.table[..], [it] if it.text == table.name) =>
             {
                 Arc::clone(table)
+            }
+            Some(parent) if self.schema.views.contains_key(&parent.id) => {
+                return Err(not_referable(&parent));
             }
             Some(parent) => parent,
             // A table that refers to itself is not in the schema yet.
@@ -382,6 +385,11 @@ fn comparable(
         own.ty.without_modifier(),
         other.ty.without_modifier()
     )))
+}
+
+fn not_referable(view: &Table) -> Error {
+    let message = format!("referenced relation \"{}\" is not a table", view.name);
+    Error::new(SqlState::WRONG_OBJECT_TYPE, message)
 }
 
 pub(super) fn no_order(ty: &str) -> Error {

@@ -39,6 +39,7 @@ pub(super) struct Definer<'a> {
     pub(super) checks: Vec<SchemaCheck>,
     pub(super) notices: Vec<String>,
     pub(super) fill: Option<Box<Query>>,
+    pub(super) emptied: Option<TableId>,
     pub(super) column_fills: Vec<ColumnFill>,
     pub(super) restarts: Vec<(ObjectId, i64)>,
     /// The columns that are added or converted, with the expression that
@@ -63,6 +64,7 @@ impl Binder<'_> {
             checks: Vec::new(),
             notices: Vec::new(),
             fill: None,
+            emptied: None,
             column_fills: Vec::new(),
             restarts: Vec::new(),
             replaced: HashMap::new(),
@@ -94,6 +96,7 @@ impl Binder<'_> {
                 options,
             } => definer.create_sequence(path, *if_not_exists, options)?,
             Statement::AlterTable(alter) => definer.alter_table(alter)?,
+            Statement::View(statement) => definer.view_statement(statement, self)?,
             Statement::AlterIndexRename {
                 path,
                 name,
@@ -111,6 +114,8 @@ impl Binder<'_> {
             Statement::Comment(comment) => definer.comment(comment)?,
             _ => return Err(Error::unsupported("this statement")),
         };
+        definer.rewrite_views()?;
+        definer.count_cascades();
         for table in definer.touched() {
             if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {
                 self.tables.push(table);
@@ -122,7 +127,7 @@ impl Binder<'_> {
 
 impl<'a> Definer<'a> {
     fn finish(self, tag: &'static str) -> Planned {
-        let idle = self.changes.is_empty() && self.restarts.is_empty();
+        let idle = self.changes.is_empty() && self.restarts.is_empty() && self.emptied.is_none();
         if idle && self.notices.len() <= 1 {
             let notice = self.notices.into_iter().next();
             return Planned::Nothing { tag, notice };
@@ -134,6 +139,7 @@ impl<'a> Definer<'a> {
             notices: self.notices,
             on_commit: self.on_commit,
             fill: self.fill,
+            emptied: self.emptied,
             column_fills: self.column_fills,
             restarts: self.restarts,
         })
@@ -364,6 +370,14 @@ impl<'a> Definer<'a> {
     }
 
     pub(super) fn unknown_relation(&self, path: &[Name]) -> Error {
+        if let Some((namespace, name)) = self.locate(path)
+            && self.schema.view_named(namespace, name).is_some()
+        {
+            return Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not a table"),
+            );
+        }
         Error::new(
             SqlState::UNDEFINED_TABLE,
             format!(

@@ -12,6 +12,9 @@ use crate::plan::function::names;
 use crate::plan::syntax::{Drop, DropKind, Path};
 use crate::types::id::{ObjectId, TableId};
 
+/// What messages call the objects of a DROP that names more than one.
+pub(super) const SEVERAL: &str = "desired object(s)";
+
 impl Definer<'_> {
     pub(super) fn drop_relations(&mut self, drop: &Drop) -> Result<&'static str> {
         let tag = match drop.kind {
@@ -20,6 +23,11 @@ impl Definer<'_> {
                 "DROP TABLE"
             }
             DropKind::Extension => self.drop_extensions(drop)?,
+            DropKind::View => self.drop_views(drop, "view").map(|()| "DROP VIEW")?,
+            DropKind::MaterializedView => {
+                self.drop_views(drop, "materialized view")?;
+                "DROP MATERIALIZED VIEW"
+            }
             DropKind::Index => {
                 for path in &drop.paths {
                     self.drop_index(path, drop)?;
@@ -51,25 +59,11 @@ impl Definer<'_> {
         Ok(tag)
     }
 
-    /// Handles DROP VIEW, TYPE and similar statements. Users cannot create such
+    /// Handles DROP TYPE and similar statements. Users cannot create such
     /// objects, and those that are built into PostgreSQL cannot be dropped.
     fn drop_lacking(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
         let name = super::dotted(path);
-        let brought = match what {
-            "view" | "materialized view" => {
-                if self.table(path)?.is_some() {
-                    return Err(self.wrong_kind(path, what, "table"));
-                }
-                if self.find_sequence(path).is_some() {
-                    return Err(self.wrong_kind(path, what, "sequence"));
-                }
-                if self.find_index(path).is_some() {
-                    return Err(self.wrong_kind(path, what, "index"));
-                }
-                false
-            }
-            _ => names::type_named(&name).is_some(),
-        };
+        let brought = names::type_named(&name).is_some();
         match brought {
             true => Err(Error::unsupported(dropped(what))),
             false if what == "domain" => self.nothing_there("type", path, drop),
@@ -103,6 +97,17 @@ impl Definer<'_> {
         ))
     }
 
+    /// Fails if a path names a relation of another kind.
+    pub(super) fn expect_kind(&self, path: &Path, wanted: &str) -> Result<()> {
+        let found = self
+            .locate(path)
+            .and_then(|(namespace, name)| self.schema.relation_named(namespace, name));
+        match found.map(|it| self.schema.kind_of(it.oid)) {
+            Some(kind) if kind != wanted => Err(self.wrong_kind(path, wanted, kind)),
+            _ => Ok(()),
+        }
+    }
+
     fn wrong_kind(&self, path: &Path, wanted: &str, is: &str) -> Error {
         let name = super::dotted(path);
         let article = if wanted == "index" { "an" } else { "a" };
@@ -120,21 +125,18 @@ impl Definer<'_> {
     fn drop_tables(&mut self, drop: &Drop) -> Result<()> {
         let mut tables: Vec<TableId> = Vec::with_capacity(drop.paths.len());
         for path in &drop.paths {
+            self.expect_kind(path, "table")?;
             match self.table(path)? {
                 Some(table) => {
                     if !tables.contains(&table.id) {
                         tables.push(table.id);
                     }
                 }
-                None if self.find_index(path).is_some() => {
-                    return Err(self.wrong_kind(path, "table", "index"));
-                }
-                None if self.find_sequence(path).is_some() => {
-                    return Err(self.wrong_kind(path, "table", "sequence"));
-                }
                 None => self.nothing_there("table", path, drop)?,
             }
         }
+        let oids: Vec<u32> = tables.iter().map(|id| id.0).collect();
+        self.drop_views_over(&oids, drop.cascade)?;
         for id in &tables {
             self.drop_referring(*id, &tables, drop.cascade)?;
         }
@@ -323,6 +325,7 @@ impl Definer<'_> {
         what: &str,
         cascade: bool,
     ) -> Result<()> {
+        self.drop_views_using(what, cascade, |view| view.depends_on(sequence.id.0))?;
         let mut details = Vec::new();
         let users = users_of(&self.schema, sequence);
         for (table, place) in users.iter().filter(|(table, _)| !going.contains(&table.id)) {
@@ -354,7 +357,8 @@ impl Definer<'_> {
 
 /// The error for dropping an object without CASCADE. Each detail names a dependent one.
 pub(super) fn has_dependents(what: &str, details: &[String]) -> Error {
-    let message = format!("cannot drop {what} because other objects depend on it");
+    let it = if what == SEVERAL { "them" } else { "it" };
+    let message = format!("cannot drop {what} because other objects depend on {it}");
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .detail(details.join("\n"))
         .hint("Use DROP ... CASCADE to drop the dependent objects too.")
@@ -363,8 +367,6 @@ pub(super) fn has_dependents(what: &str, details: &[String]) -> Error {
 /// Returns the command tag.
 fn dropped(what: &str) -> &'static str {
     match what {
-        "view" => "DROP VIEW",
-        "materialized view" => "DROP MATERIALIZED VIEW",
         "type" => "DROP TYPE",
         _ => "DROP DOMAIN",
     }

@@ -13,7 +13,15 @@ use crate::types::{Type, Value};
 
 impl Binder<'_> {
     pub(super) fn expression(&mut self, expr: &Expr) -> Result<Expression> {
-        self.nested(|binder| binder.expression_here(expr))
+        let beside = self
+            .notes
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.operands));
+        let bound = self.nested(|binder| binder.expression_here(expr));
+        if let (Some(notes), Some(beside), Ok(bound)) = (&mut self.notes, beside, &bound) {
+            notes.bound(expr, bound, beside);
+        }
+        bound
     }
 
     fn expression_here(&mut self, expr: &Expr) -> Result<Expression> {

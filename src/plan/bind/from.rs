@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::Binder;
 use super::expression::boolean;
-use super::scope::{Clause, Item, ItemColumn, ReferenceResult};
+use super::scope::{
+    Clause, Item, ItemColumn, ReferenceResult, clashes, duplicate_alias, natural_names,
+};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -69,7 +71,7 @@ impl Binder<'_> {
     }
 
     fn bind_item(&mut self, item: &FromItem) -> Result<Bound> {
-        self.nested(|binder| match item {
+        let bound = self.nested(|binder| match item {
             FromItem::Table { path, alias } => binder.bind_table(path, alias.as_ref()),
             FromItem::Subquery {
                 query,
@@ -92,7 +94,9 @@ impl Binder<'_> {
                 alias,
                 place,
             } => binder.bind_join(*kind, (left, right), condition, alias.as_ref(), *place),
-        })
+        })?;
+        self.note_item(item, &bound.from, &bound.items)?;
+        Ok(bound)
     }
 
     fn bind_table(&mut self, path: &Path, alias: Option<&Alias>) -> Result<Bound> {
@@ -132,23 +136,18 @@ impl Binder<'_> {
                 items: vec![item],
             });
         }
-        let table = match self.find_table(path)? {
-            Some(_) => self.table(path)?,
-            None => {
-                let (query, own) = self.sequence_row(path)?;
-                return self.bind_subquery(&query, alias.or(Some(&own)), false);
-            }
-        };
         let shown = alias.map(|alias| alias.name.text.as_str());
-        let mut item = Item::table(&table, relation, shown);
+        let Some((from, mut item)) = self.table_or_view(path, relation, shown)? else {
+            let (query, own) = self.sequence_row(path)?;
+            let notes = self.notes.take();
+            let bound = self.bind_subquery(&query, alias.or(Some(&own)), false);
+            self.notes = notes;
+            return bound;
+        };
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
         Ok(Bound {
-            from: From::Table {
-                relation,
-                alias: item.alias.clone(),
-                table: Arc::clone(&table),
-            },
+            from,
             items: vec![item],
         })
     }
@@ -160,7 +159,7 @@ impl Binder<'_> {
     }
 
     /// Renames the first columns of an item, as in `AS t (a, b)`.
-    fn rename_columns(&self, item: &mut Item, alias: Option<&Alias>) -> Result<()> {
+    pub(super) fn rename_columns(&self, item: &mut Item, alias: Option<&Alias>) -> Result<()> {
         let Some(alias) = alias else {
             return Ok(());
         };
@@ -497,6 +496,13 @@ impl Binder<'_> {
                 .map_err(|error| error.with_position(self.position(name.place)))?;
             let implicit = Strength::Implicit;
             let (l, r) = (left.expression.clone(), right.expression.clone());
+            if let Some(notes) = &mut self.notes {
+                notes
+                    .compared
+                    .entry(name.place)
+                    .or_default()
+                    .push([l.clone(), r.clone()]);
+            }
             equal.push(self.apply("=", l, r, name.place)?);
             let l = self.coerce(left.expression, &ty, implicit, name.place)?;
             let r = self.coerce(right.expression, &ty, implicit, name.place)?;
@@ -597,42 +603,6 @@ impl Binder<'_> {
         let sides = hidden.filter(|item| item.named);
         Ok(std::iter::once(join).chain(sides).collect())
     }
-}
-
-fn duplicate_alias(alias: &str) -> Error {
-    Error::new(
-        SqlState::DUPLICATE_ALIAS,
-        format!("table name \"{alias}\" specified more than once"),
-    )
-}
-
-/// Whether two items have the same name. Tables of the same name in different
-/// schemas are allowed.
-fn clashes(one: &Item, other: &Item) -> bool {
-    let apart = match (&one.table, &other.table) {
-        (Some(a), Some(b)) => {
-            one.unaliased && other.unaliased && (a.namespace, a.id) != (b.namespace, b.id)
-        }
-        _ => false,
-    };
-    let covered = one.covered || other.covered;
-    one.named && other.named && one.alias == other.alias && !apart && !covered
-}
-
-/// Returns the column names of NATURAL, which are those that both sides have.
-fn natural_names(left: &[Item], right: &[Item], place: Place) -> Vec<Name> {
-    let has = |items: &[Item], name: &str| {
-        let mut bare = items.iter().filter(|item| item.bare);
-        bare.any(|item| item.visible().any(|column| column.name == name))
-    };
-    let columns = left.iter().filter(|item| item.bare).flat_map(Item::visible);
-    let common = columns.filter(|column| has(right, &column.name));
-    common
-        .map(|column| Name {
-            text: column.name.clone(),
-            place,
-        })
-        .collect()
 }
 
 /// Returns the columns of a function in FROM.

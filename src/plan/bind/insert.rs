@@ -7,6 +7,7 @@ use super::Binder;
 use super::returning::runs_twice;
 use super::row_by_row::take_volatile;
 use super::scope::{Clause, Item, Scope};
+use super::view::write::Written;
 use crate::catalog::schema::{Index, IndexKey, PrimaryKey, Table};
 use crate::error::{Result, SqlState};
 use crate::plan::coerce::Strength;
@@ -20,7 +21,7 @@ use crate::plan::statement::{
     Statement,
 };
 use crate::plan::syntax::{
-    ConflictTarget, Expr, Insert, Node, OnConflict, Overriding, Place, Query, QueryBody,
+    ConflictTarget, Expr, Insert, Name, Node, OnConflict, Overriding, Path, Place, Query, QueryBody,
 };
 use crate::plan::visit::is_volatile;
 use crate::types::Type;
@@ -30,10 +31,22 @@ impl Binder<'_> {
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(insert.with.as_ref())?;
-        let table = self.written_table(&insert.table)?;
+        let relation = self.relation();
+        let mut written = self.written(
+            &insert.table,
+            insert.alias.as_ref(),
+            relation,
+            "insert into",
+        )?;
+        written.assign(insert.columns.iter().flatten())?;
+        let table = written.named.clone();
+        let first = insert
+            .source
+            .as_ref()
+            .and_then(|it| plain_values(it)?.first());
         let targets = match &insert.columns {
             Some(names) => self.written_columns(&table, names)?,
-            None => table.visible().map(|(place, _)| place).collect(),
+            None => written.leading(first.map_or(0, Vec::len))?,
         };
         let mut defaults_last = Vec::new();
         let source = match &insert.source {
@@ -47,15 +60,14 @@ impl Binder<'_> {
                 None => self.insert_query(insert, &table, targets, query)?,
             },
         };
-        let relation = self.relation();
-        let alias = insert.alias.as_ref().map(|alias| alias.text.as_str());
+        let table = written.table.clone();
         self.scopes.push(Scope {
-            items: vec![Item::table(&table, relation, alias)],
+            items: vec![written.item.clone()],
             relations: vec![relation],
             ..Scope::default()
         });
         let on_conflict = match &insert.on_conflict {
-            Some(conflict) => Some(self.on_conflict(conflict, (relation, &table), &with)?),
+            Some(conflict) => Some(self.on_conflict(conflict, (&insert.table, &written), &with)?),
             None => None,
         };
         let mut returning = self.returning(&insert.returning)?;
@@ -69,6 +81,7 @@ impl Binder<'_> {
             relation,
             source,
             defaults_last,
+            checks: self.view_checks(&written)?,
             on_conflict,
             returning,
         };
@@ -232,32 +245,16 @@ impl Binder<'_> {
     fn on_conflict(
         &mut self,
         conflict: &OnConflict,
-        (relation, table): (RelationId, &Arc<Table>),
+        (path, written): (&Path, &Written),
         with: &[CommonTable],
     ) -> Result<PlannedConflict> {
+        let (relation, table) = (written.relation, &written.table);
         let target = match &conflict.target {
             ConflictTarget::Any => None,
             ConflictTarget::Columns(columns, filter) => {
-                Some(self.arbiters(columns, filter.as_ref(), table, conflict.target_place)?)
+                Some(self.arbiters(columns, filter.as_ref(), written, conflict.target_place)?)
             }
-            ConflictTarget::Constraint(name) => {
-                if table.checks.iter().any(|check| check.name == name.text) {
-                    return Err(crate::error::Error::new(
-                        SqlState::WRONG_OBJECT_TYPE,
-                        "constraint in ON CONFLICT clause has no associated index",
-                    ));
-                }
-                let found = unique_constraint(table, &name.text).ok_or_else(|| {
-                    crate::error::Error::new(
-                        SqlState::UNDEFINED_OBJECT,
-                        format!(
-                            "constraint \"{}\" for table \"{}\" does not exist",
-                            name.text, table.name
-                        ),
-                    )
-                })?;
-                Some(vec![found])
-            }
+            ConflictTarget::Constraint(name) => Some(vec![named_arbiter(table, name)?]),
         };
         let Some((set, filter)) = &conflict.update else {
             return Ok(PlannedConflict {
@@ -266,10 +263,15 @@ impl Binder<'_> {
             });
         };
         let excluded = self.relation();
-        let item = Item::table(table, excluded, Some("excluded"));
-        self.items().push(item);
+        let alias = Name {
+            text: "excluded".to_owned(),
+            place: conflict.place,
+        };
+        let mut proposed = self.written(path, Some(&alias), excluded, "insert into")?;
+        proposed.assign(set.iter().flat_map(|it| &it.columns))?;
+        self.items().push(proposed.item);
         self.note_relation(excluded);
-        let set = self.assignments(table, set)?;
+        let set = self.assignments(&proposed.named, set)?;
         let filter = self.filter(filter.as_ref())?;
         self.items().pop();
         let beside = std::mem::take(&mut self.set_rows);
@@ -308,7 +310,7 @@ impl Binder<'_> {
         &mut self,
         columns: &[Expr],
         filter: Option<&Expr>,
-        table: &Arc<Table>,
+        Written { table, named, .. }: &Written,
         place: Place,
     ) -> Result<Vec<ObjectId>> {
         let mut ids: Vec<ColumnId> = Vec::with_capacity(columns.len());
@@ -318,7 +320,7 @@ impl Binder<'_> {
             match &expr.node {
                 Node::Column(path) if path.len() == 1 => {
                     let name = &path[0];
-                    let Some((_, column)) = table.column_named(&name.text) else {
+                    let Some((_, column)) = named.column_named(&name.text) else {
                         return Err(self.error(
                             SqlState::UNDEFINED_COLUMN,
                             place,
@@ -486,4 +488,23 @@ fn unique_constraint(table: &Table, name: &str) -> Option<ObjectId> {
     let mut indexes = table.indexes.iter();
     let found = indexes.find(|index| index.name == name && index.unique && index.constraint);
     found.map(|index| index.id)
+}
+
+/// Finds the constraint of ON CONFLICT ON CONSTRAINT.
+fn named_arbiter(table: &Table, name: &Name) -> Result<ObjectId> {
+    if table.checks.iter().any(|check| check.name == name.text) {
+        return Err(crate::error::Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            "constraint in ON CONFLICT clause has no associated index",
+        ));
+    }
+    unique_constraint(table, &name.text).ok_or_else(|| {
+        crate::error::Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!(
+                "constraint \"{}\" for table \"{}\" does not exist",
+                name.text, table.name
+            ),
+        )
+    })
 }

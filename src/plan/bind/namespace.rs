@@ -165,6 +165,11 @@ impl Definer<'_> {
             .notices
             .drain(earlier..)
             .filter(|it| it.starts_with("drop cascades"))
+            .filter(|it| {
+                shown
+                    .iter()
+                    .all(|own| it.strip_prefix("drop cascades to ") != Some(own))
+            })
             .count();
         match shown.len() + others {
             0 => {}
@@ -188,7 +193,18 @@ impl Definer<'_> {
                 });
             }
         };
-        for table in self.schema.tables.values() {
+        for view in self.schema.views.values() {
+            let kind = if view.is_materialized() {
+                DropKind::MaterializedView
+            } else {
+                DropKind::View
+            };
+            if let Some(it) = self.schema.heading(view.id) {
+                add(kind, self.schema.kind_of(it.id.0), it.namespace, &it.name);
+            }
+        }
+        let is_view = |id| self.schema.views.contains_key(&id);
+        for table in self.schema.tables.values().filter(|it| !is_view(it.id)) {
             add(DropKind::Table, "table", table.namespace, &table.name);
         }
         for sequence in self
@@ -214,6 +230,9 @@ impl Definer<'_> {
         self.enter(to);
         if let Some(table) = self.table(path)? {
             return self.move_table(&table);
+        }
+        if let Some(view) = self.heading(path)? {
+            return self.move_view(&view);
         }
         match self.find_sequence(path) {
             Some(sequence) if sequence.owner.is_none() => self.move_sequence(&sequence),

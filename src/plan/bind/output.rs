@@ -3,7 +3,7 @@
 use crate::plan::syntax::{Expr, Node, Place, Query, QueryBody};
 
 /// PostgreSQL's name for an output column without a name.
-const UNNAMED: &str = "?column?";
+pub(super) const UNNAMED: &str = "?column?";
 
 /// Returns the name of the output column for an expression.
 pub(super) fn name_of(expr: &Expr) -> String {

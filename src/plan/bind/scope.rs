@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::catalog::schema::Table;
+use crate::error::{Error, SqlState};
 use crate::plan::expression::Expression;
 use crate::plan::query::{CommonTableId, OutputColumn, RelationId};
-use crate::plan::syntax::{Place, WindowSpec};
+use crate::plan::syntax::{Name, Place, WindowSpec};
 
 /// The scope of one query.
 #[derive(Default)]
@@ -229,4 +230,40 @@ impl Item {
     pub(super) fn visible(&self) -> impl Iterator<Item = &ItemColumn> {
         self.columns.iter().filter(|column| !column.hidden)
     }
+}
+
+pub(super) fn duplicate_alias(alias: &str) -> Error {
+    Error::new(
+        SqlState::DUPLICATE_ALIAS,
+        format!("table name \"{alias}\" specified more than once"),
+    )
+}
+
+/// Whether two items have the same name. Tables of the same name in different
+/// schemas are allowed.
+pub(super) fn clashes(one: &Item, other: &Item) -> bool {
+    let apart = match (&one.table, &other.table) {
+        (Some(a), Some(b)) => {
+            one.unaliased && other.unaliased && (a.namespace, a.id) != (b.namespace, b.id)
+        }
+        _ => false,
+    };
+    let covered = one.covered || other.covered;
+    one.named && other.named && one.alias == other.alias && !apart && !covered
+}
+
+/// Returns the column names of NATURAL, which are those that both sides have.
+pub(super) fn natural_names(left: &[Item], right: &[Item], place: Place) -> Vec<Name> {
+    let has = |items: &[Item], name: &str| {
+        let mut bare = items.iter().filter(|item| item.bare);
+        bare.any(|item| item.visible().any(|column| column.name == name))
+    };
+    let columns = left.iter().filter(|item| item.bare).flat_map(Item::visible);
+    let common = columns.filter(|column| has(right, &column.name));
+    common
+        .map(|column| Name {
+            text: column.name.clone(),
+            place,
+        })
+        .collect()
 }

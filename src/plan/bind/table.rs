@@ -317,7 +317,7 @@ impl Definer<'_> {
     /// Handles LIKE: copies the columns of another table, and the parts that
     /// INCLUDING specifies.
     fn like(&mut self, draft: &mut Draft, path: &Path, options: &[LikeOption]) -> Result<()> {
-        let Some(source) = self.table(path)? else {
+        let Some(source) = self.heading(path)? else {
             let place = path.first().map_or(Place(0), |name| name.place);
             let position = crate::plan::parse::position(self.text, place);
             return Err(self.unknown_relation(path).with_position(Some(position)));

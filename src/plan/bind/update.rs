@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use super::Binder;
-use super::scope::{Clause, Item, Scope};
+use super::scope::{Clause, Scope};
+use super::view::write::Written;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluation::{of_select, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{From, OutputColumn, Query as Bound, RelationId};
 use crate::plan::statement::{Delete as PlannedDelete, Statement, Update as PlannedUpdate};
-use crate::plan::syntax::{Assignment, Delete, Expr, Name, Node, Update};
+use crate::plan::syntax::{Assignment, Delete, Expr, Name, Node, Path, Update};
 use crate::plan::visit;
 use crate::types::Type;
 
@@ -18,11 +19,13 @@ impl Binder<'_> {
     pub(super) fn update(&mut self, update: &Update) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(update.with.as_ref())?;
-        let (table, relation, alias) = self.enter_written(&update.table, update.alias.as_ref())?;
+        let mut written = self.enter_written(&update.table, update.alias.as_ref(), "update")?;
+        let (table, relation) = (written.table.clone(), written.relation);
+        written.assign(update.set.iter().flat_map(|it| &it.columns))?;
         let mut from = self.other_relations(&update.from)?;
-        let set = self.assignments(&table, &update.set)?;
+        let set = self.assignments(&written.named, &update.set)?;
         from.append(&mut self.set_rows);
-        let filter = self.filter(update.filter.as_ref())?;
+        let filter = written.restricted(self.filter(update.filter.as_ref())?);
         let mut returning = self.returning(&update.returning)?;
         self.query_returning(&mut returning, (relation, &table), &from, &with)?;
         self.scopes.pop();
@@ -32,7 +35,8 @@ impl Binder<'_> {
             with,
             table,
             relation,
-            alias,
+            checks: self.view_checks(&written)?,
+            alias: written.item.alias,
             set,
             from,
             filter,
@@ -45,9 +49,10 @@ impl Binder<'_> {
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(delete.with.as_ref())?;
-        let (table, relation, alias) = self.enter_written(&delete.table, delete.alias.as_ref())?;
+        let written = self.enter_written(&delete.table, delete.alias.as_ref(), "delete from")?;
+        let (table, relation) = (written.table.clone(), written.relation);
         let using = self.other_relations(&delete.using)?;
-        let filter = self.filter(delete.filter.as_ref())?;
+        let filter = written.restricted(self.filter(delete.filter.as_ref())?);
         let mut returning = self.returning(&delete.returning)?;
         self.query_returning(&mut returning, (relation, &table), &using, &with)?;
         self.scopes.pop();
@@ -57,7 +62,7 @@ impl Binder<'_> {
             with,
             table,
             relation,
-            alias,
+            alias: written.item.alias,
             using,
             filter,
             returning,
@@ -69,19 +74,18 @@ impl Binder<'_> {
     /// Opens the scope of a statement that changes rows of a table.
     fn enter_written(
         &mut self,
-        path: &[Name],
+        path: &Path,
         alias: Option<&Name>,
-    ) -> Result<(Arc<Table>, RelationId, String)> {
-        let table = self.written_table(&path.to_vec())?;
+        verb: &'static str,
+    ) -> Result<Written> {
         let relation = self.relation();
-        let item = Item::table(&table, relation, alias.map(|alias| alias.text.as_str()));
-        let alias = item.alias.clone();
+        let written = self.written(path, alias, relation, verb)?;
         self.scopes.push(Scope {
-            items: vec![item],
+            items: vec![written.item.clone()],
             relations: vec![relation],
             ..Scope::default()
         });
-        Ok((table, relation, alias))
+        Ok(written)
     }
 
     /// Binds FROM of an UPDATE or USING of a DELETE. LATERAL items in it cannot

@@ -62,6 +62,7 @@ impl Binder<'_> {
     ) -> Outcome {
         let mut tables: Vec<TableId> = Vec::with_capacity(paths.len());
         for path in paths {
+            self.refuse_view(path, |_, name| format!("\"{name}\" is not a table"))?;
             let table = self.unplaced(path, Self::written_table)?;
             if !tables.contains(&table.id) {
                 tables.push(table.id);
@@ -123,10 +124,13 @@ impl Binder<'_> {
     }
 
     pub(super) fn lock(&mut self, paths: &[Path], exclusive: bool, no_wait: bool) -> Outcome {
-        let mut tables = Vec::with_capacity(paths.len());
         for path in paths {
-            tables.push(self.unplaced(path, Self::written_table)?.id);
+            if !self.use_view(path)? {
+                self.unplaced(path, Self::written_table)?;
+            }
         }
+        self.system = false;
+        let tables = self.tables.clone();
         let planned = PlannedStatement::Transaction(TransactionStatement::Lock {
             tables,
             exclusive,
@@ -181,7 +185,9 @@ impl Binder<'_> {
     /// tables must exist.
     pub(super) fn maintenance(&mut self, tag: &'static str, paths: &[Path]) -> Outcome {
         for path in paths {
-            self.unplaced(path, Self::table)?;
+            if self.find_view(path)?.is_none() {
+                self.unplaced(path, Self::table)?;
+            }
         }
         self.tables.clear();
         self.system = false;
@@ -266,6 +272,9 @@ impl Binder<'_> {
         path: &Path,
         names: Option<&[crate::plan::syntax::Name]>,
     ) -> Result<(CopyDirection, Vec<OutputColumn>)> {
+        self.refuse_view(path, |kind, name| {
+            format!("cannot copy to {kind} \"{name}\"")
+        })?;
         let table = self.written_table(path)?;
         let columns = match names {
             Some(names) => self.written_columns(&table, names)?,
@@ -291,6 +300,9 @@ impl Binder<'_> {
         path: &Path,
         names: Option<&[crate::plan::syntax::Name]>,
     ) -> Result<(CopyDirection, Vec<OutputColumn>)> {
+        self.refuse_view(path, |kind, name| {
+            format!("cannot copy from {kind} \"{name}\"")
+        })?;
         let table = self.table(path)?;
         let places = match names {
             Some(names) => self.written_columns(&table, names)?,

@@ -36,6 +36,12 @@ pub fn check(table: &Table, constraint: &str, row: &[Value], io: Io<'_>) -> Erro
         .constraint(constraint)
 }
 
+/// The error 44000 for a row that a view WITH CHECK OPTION would not show.
+pub fn check_option(table: &Table, view: &str, row: &[Value], io: Io<'_>) -> Error {
+    let message = format!("new row violates check option for view \"{view}\"");
+    Error::new(SqlState(*b"44000"), message).detail(failing_row(table, row, io))
+}
+
 /// The error 23505 for a unique key that another row has. `key` comes from
 /// [`key_text`].
 pub fn duplicate(table: &Table, constraint: &str, key: &str) -> Error {

@@ -56,15 +56,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         serial_sequence,
     )
     .stable(),
-    scalar("pg_get_viewdef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
-    scalar("pg_get_viewdef", "oid bool -> text", |_, _| Ok(Value::Null)).stable(),
     scalar("pg_get_triggerdef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
     scalar("pg_get_triggerdef", "oid bool -> text", |_, _| {
         Ok(Value::Null)
     })
     .stable(),
-    scalar("pg_get_ruledef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
-    scalar("pg_get_ruledef", "oid bool -> text", |_, _| Ok(Value::Null)).stable(),
     scalar("pg_get_partkeydef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
     scalar("pg_get_partition_constraintdef", "oid -> text", |_, _| {
         Ok(Value::Null)

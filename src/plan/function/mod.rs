@@ -49,6 +49,7 @@ mod trigram;
 mod unaccent;
 mod unimplemented;
 mod uuids;
+mod view;
 mod window;
 
 pub use system::SERVER_VERSION;

@@ -16,6 +16,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     bits::TABLES,
     comment::TABLES,
     degrees::TABLES,
+    super::view::TABLES,
     notation::TABLES,
     compare::TABLES,
     integer::TABLES,

@@ -5,10 +5,13 @@
 //! `search_path` and on the settings for dates and intervals, and psql asks for
 //! a form without redundant parentheses.
 //!
-//! Not handled: expressions with subqueries, which stored text does not
-//! contain. They are returned as they are. `substring(a, 1, 2)` and
-//! `SUBSTRING(a FROM 1 FOR 2)` are stored in the same way and shown as the
-//! first.
+//! Not handled: outside views, `substring(a, 1, 2)` and `SUBSTRING(a FROM 1 FOR 2)` are
+//! stored in the same way and shown as the first.
+
+mod clause;
+mod query;
+
+pub use query::{stored_query, view_query};
 
 use super::string::quote_identifier;
 use super::{Parameter, names, registry};
@@ -21,6 +24,8 @@ use crate::types::{Type, text};
 
 /// The indentation of the branches of CASE.
 const INDENT: usize = 4;
+/// The indentation at which lines begin at the left again, as in PostgreSQL.
+const INDENT_MAX: usize = 40;
 
 /// The printed form of a stored expression.
 pub struct Shown {
@@ -48,6 +53,9 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
         out: String::new(),
         indent: 0,
         failed: false,
+        form: Form::Expression,
+        commons: Vec::new(),
+        width: 0,
     };
     printer.expression(&expr);
     match printer.failed {
@@ -82,6 +90,16 @@ enum Around<'a> {
     Other,
 }
 
+/// What is printed.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Expression,
+    /// The query of a view, for the session's user.
+    Query,
+    /// The query of a view, for the schema.
+    StoredQuery,
+}
+
 struct Printer<'a> {
     table: Option<&'a Table>,
     context: &'a Context,
@@ -90,6 +108,11 @@ struct Printer<'a> {
     indent: usize,
     /// Whether the expression contains something that is not handled.
     failed: bool,
+    form: Form,
+    /// The names of the visible common tables.
+    commons: Vec<String>,
+    /// The length of a line up to which it gets more items of a list.
+    width: usize,
 }
 
 impl Printer<'_> {
@@ -148,6 +171,9 @@ impl Printer<'_> {
                 all,
                 right: Quantified::Array(right),
             } => self.quantified(left, symbol, *all, right),
+            Node::Cast { operand, ty } if self.form == Form::StoredQuery => {
+                self.stored_cast(operand, ty)
+            }
             Node::Cast { operand, ty } => self.cast(operand, ty),
             Node::Call(call) => self.call(call),
             Node::Case {
@@ -219,14 +245,7 @@ impl Printer<'_> {
                 self.expression(right);
                 self.push(")");
             }
-            Node::Subscript { operand, index } => {
-                self.push("(");
-                self.expression(operand);
-                self.push(")[");
-                self.expression(index);
-                self.push("]");
-            }
-            _ => self.failed = true,
+            _ => self.part_or_subquery(expr),
         }
     }
 
@@ -301,6 +320,10 @@ impl Printer<'_> {
 
     /// Returns the type of a column or cast.
     fn type_of(&self, expr: &Expr) -> Option<Type> {
+        // The text of a view has all its casts.
+        if self.form != Form::Expression {
+            return None;
+        }
         match &expr.node {
             Node::Column(path) => {
                 let (_, column) = self.table?.column_named(&path.last()?.text)?;
@@ -387,10 +410,8 @@ impl Printer<'_> {
     }
 
     fn call(&mut self, call: &Call) {
-        let plain = call.order_by.is_empty() && call.within.is_empty() && !call.variadic;
-        if !plain || call.star || call.distinct || call.filter.is_some() || call.over.is_some() {
-            self.failed = true;
-            return;
+        if self.form != Form::Expression && !call.has_keywords {
+            return self.plain_call(call);
         }
         let name = name_of(call);
         match (name, call.arguments.as_slice()) {
@@ -418,8 +439,14 @@ impl Printer<'_> {
                 self.expression(text);
                 self.push("))");
             }
-            ("btrim", [text, characters @ ..]) => {
-                self.push("TRIM(BOTH");
+            ("btrim" | "ltrim" | "rtrim", [text, characters @ ..])
+                if call.has_keywords || name == "btrim" =>
+            {
+                self.push(match name {
+                    "ltrim" => "TRIM(LEADING",
+                    "rtrim" => "TRIM(TRAILING",
+                    _ => "TRIM(BOTH",
+                });
                 for characters in characters {
                     self.push(" ");
                     self.expression(characters);
@@ -441,22 +468,13 @@ impl Printer<'_> {
                 }
                 self.push(")");
             }
-            (_, arguments) => {
-                let extension = registry::named(name).next().and_then(|it| it.extension);
-                self.push(&names::extension_prefix(extension, self.context));
-                self.push(&quote_identifier(name));
-                self.push("(");
-                let named_from = arguments.len().saturating_sub(call.names.len());
-                for (at, argument) in arguments.iter().enumerate() {
-                    self.push(if at > 0 { ", " } else { "" });
-                    if let Some(name) = at.checked_sub(named_from).and_then(|at| call.names.get(at))
-                    {
-                        self.push(&format!("{} => ", quote_identifier(&name.text)));
-                    }
-                    self.argument(name, at, argument);
-                }
+            ("substring", [text, from, length @ ..]) if call.has_keywords => {
+                self.prefixed("SUBSTRING(", [text]);
+                self.prefixed(" FROM ", [from]);
+                self.prefixed(" FOR ", length);
                 self.push(")");
             }
+            _ => self.plain_call(call),
         }
     }
 
@@ -500,7 +518,11 @@ impl Printer<'_> {
         let kept = self.out.trim_end_matches(' ').len();
         self.out.truncate(kept);
         self.push("\n");
-        self.push(&" ".repeat(self.indent));
+        let blanks = match self.indent.checked_sub(INDENT_MAX) {
+            Some(more) => more / INDENT % INDENT_MAX,
+            None => self.indent,
+        };
+        self.push(&" ".repeat(blanks));
         self.push(word);
     }
 }
@@ -524,7 +546,15 @@ fn is_simple(expr: &Expr, around: Around<'_>) -> bool {
         Node::IsDistinct { negated: false, .. } => in_condition,
         Node::And(_) | Node::Not(_) | Node::IsDistinct { .. } => in_junction,
         Node::Or(_) => around == Around::Or,
-        Node::Quantified { .. } => false,
+        Node::Exists(_)
+        | Node::Scalar(_)
+        | Node::ArrayQuery(_)
+        | Node::InQuery { .. }
+        | Node::Quantified {
+            right: Quantified::Query(_),
+            ..
+        } => in_condition,
+        Node::Quantified { .. } | Node::InList { .. } | Node::Collate { .. } => false,
         // A cast of other types than numbers goes through their text, and needs
         // the parentheses that its operand needs.
         Node::Cast { operand, .. } => match &operand.node {

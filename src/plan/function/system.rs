@@ -184,13 +184,6 @@ const VISIBLE: &[Definition] = &[
     })
     .stable(),
     scalar("pg_relation_is_publishable", "regclass -> bool", yes).stable(),
-    scalar(
-        "pg_relation_is_updatable",
-        "regclass bool -> int4",
-        |_, _| Ok(Value::Int(28)),
-    )
-    .stable(),
-    scalar("pg_column_is_updatable", "regclass int2 bool -> bool", yes).stable(),
 ];
 
 /// Functions about tablespaces, files and sizes, for which there is no

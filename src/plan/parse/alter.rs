@@ -80,8 +80,7 @@ impl Parser<'_> {
             Some("set") => {
                 self.advance();
                 if self.is_mark("(") {
-                    self.parameters()?;
-                    return Ok(AlterAction::Nothing);
+                    return Ok(AlterAction::Options(self.parameters()?, true));
                 }
                 if self.take_keywords(&["without", "cluster"])
                     || self.take_one_of(&["logged", "unlogged"]).is_some()
@@ -92,8 +91,7 @@ impl Parser<'_> {
             }
             Some("reset") => {
                 self.advance();
-                self.parameters()?;
-                Ok(AlterAction::Nothing)
+                Ok(AlterAction::Options(self.parameters()?, false))
             }
             _ if self.alters_nothing()? => Ok(AlterAction::Nothing),
             Some(

@@ -19,12 +19,13 @@ impl Parser<'_> {
             "schema",
             "database",
         ];
-        let Some(word) = self.take_one_of(OBJECTS) else {
+        let Some(word) = self.view_kind().or_else(|| self.take_one_of(OBJECTS)) else {
             return self.unsupported("COMMENT on this kind of object");
         };
         let path = self.path()?;
         let object = match word {
             "table" => CommentObject::Table,
+            "view" | "materialized view" => CommentObject::View(word),
             "column" => CommentObject::Column,
             "index" => CommentObject::Index,
             "sequence" => CommentObject::Sequence,

@@ -7,8 +7,8 @@ use crate::catalog::schema::Action;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{
     ColumnConstraint, ColumnConstraintKind, ColumnDefinition, CreateIndex, CreateTable,
-    CreateTableAs, KeyOptions, LikeOption, Name, Path, Place, Reference, SequenceOption,
-    Statement, TableConstraint, TableConstraintKind, TableElement,
+    CreateTableAs, KeyOptions, LikeOption, Name, Path, Place, Reference, SequenceOption, Statement,
+    TableConstraint, TableConstraintKind, TableElement,
 };
 
 impl Parser<'_> {
@@ -119,28 +119,6 @@ impl Parser<'_> {
                 return Ok(());
             }
         }
-    }
-
-    /// Skips `(name = value, …)`.
-    pub(super) fn parameters(&mut self) -> Result<()> {
-        self.parenthesized(|parser| {
-            parser.label()?;
-            while parser.take_mark(".") {
-                parser.label()?;
-            }
-            if parser.take_operator("=") {
-                if matches!(
-                    parser.token(0),
-                    Token::Word { .. } | Token::String(_) | Token::Decimal(_)
-                ) {
-                    parser.advance();
-                } else {
-                    parser.signed_integer()?;
-                }
-            }
-            Ok(())
-        })?;
-        Ok(())
     }
 
     fn table_element(&mut self) -> Result<TableElement> {

@@ -19,11 +19,11 @@ pub(super) fn call(place: Place, name: &str, arguments: Vec<Expr>) -> Expr {
     };
     expr(
         place,
-        Node::Call(Box::new(plain_call(vec![name], arguments))),
+        Node::Call(Box::new(plain_call(vec![name], arguments, true))),
     )
 }
 
-fn plain_call(name: Path, arguments: Vec<Expr>) -> Call {
+fn plain_call(name: Path, arguments: Vec<Expr>, has_keywords: bool) -> Call {
     Call {
         name,
         arguments,
@@ -31,6 +31,7 @@ fn plain_call(name: Path, arguments: Vec<Expr>) -> Call {
         star: false,
         distinct: false,
         variadic: false,
+        has_keywords,
         order_by: Vec::new(),
         within: Vec::new(),
         filter: None,
@@ -296,7 +297,11 @@ impl Parser<'_> {
             _ => self.trim_arguments()?,
         };
         self.expect_mark(")")?;
-        Ok(call(place, name, arguments))
+        let mut called = call(place, name, arguments);
+        if let (Node::Call(call), "substring" | "overlay") = (&mut called.node, name) {
+            call.has_keywords = !self.closed_a_list();
+        }
+        Ok(called)
     }
 
     fn extract_arguments(&mut self) -> Result<Vec<Expr>> {
@@ -484,7 +489,7 @@ impl Parser<'_> {
 
     /// Parses the arguments of a call.
     pub(super) fn arguments_of(&mut self, name: Path) -> Result<Call> {
-        let mut call = plain_call(name, Vec::new());
+        let mut call = plain_call(name, Vec::new(), false);
         self.expect_mark("(")?;
         if self.take_operator("*") {
             call.star = true;

@@ -32,6 +32,7 @@ impl Parser<'_> {
             "copy" => self.copy(),
             "create" => self.create(),
             "alter" => self.alter(),
+            "refresh" => self.refresh(),
             "drop" => self.drop_statement(),
             "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint"
             | "release" => self.transaction(word),
@@ -69,7 +70,6 @@ impl Parser<'_> {
             "do" => "DO",
             "listen" => "LISTEN",
             "notify" => "NOTIFY",
-            "refresh" => "REFRESH MATERIALIZED VIEW",
             "import" => "IMPORT FOREIGN SCHEMA",
             "load" => "LOAD",
             "security" => "SECURITY LABEL",
@@ -167,6 +167,9 @@ impl Parser<'_> {
 
     fn create(&mut self) -> Result<Statement> {
         self.expect_keyword("create")?;
+        if self.starts_view() {
+            return self.create_view();
+        }
         if self.take_keywords(&["unique", "index"]) {
             return self.create_index(true);
         }
@@ -384,6 +387,7 @@ impl Parser<'_> {
                 }))
             }
             Some("extension") => self.alter_extension(),
+            Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
             Some("schema") => self.alter_schema(),
             Some(_) => self.refused_object("ALTER"),
@@ -423,10 +427,10 @@ impl Parser<'_> {
                 }));
             }
             Some("owned") => return self.drop_owned(),
-            Some("view") => DropKind::UnsupportedObject("view"),
+            Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {
                 self.advance();
-                DropKind::UnsupportedObject("materialized view")
+                DropKind::MaterializedView
             }
             Some("type") => DropKind::UnsupportedObject("type"),
             Some("domain") => DropKind::UnsupportedObject("domain"),

@@ -62,6 +62,8 @@ pub struct Comment {
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommentObject {
     Extension,
+    /// A `view` or `materialized view`.
+    View(&'static str),
     Table,
     Column,
     Index,

@@ -42,7 +42,7 @@ const COLUMNS: &[&str] = &[
 
 pub(crate) fn columns(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
-    for shown in object::relations(view) {
+    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
         for column in shown.columns() {
             let mut row = vec![
                 catalog(view),
@@ -67,7 +67,10 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
             ]);
             row.extend(identity(view, column));
             row.insert(21, Value::text("NEVER"));
-            row.insert(22, yes_or_no(!shown.is_system()));
+            row.insert(
+                22,
+                yes_or_no(view.schema.is_writable(shown.table.id, Some(column.id))),
+            );
             rows.push(row);
         }
     }

@@ -1,11 +1,12 @@
 //! The schema `information_schema`.
 //!
 //! Not included: routines and parameters (all functions are built in), element
-//! types, usage by views, and privileges on columns.
+//! types, and privileges on columns.
 
 mod column;
 mod constraint;
 mod table;
+mod view;
 
 use super::CatalogView;
 use super::relation::{Relation, Rows, Source, described};
@@ -33,7 +34,9 @@ const SOURCES: &[(&str, Source)] = &[
     ("table_constraints", constraint::table_constraints),
     ("table_privileges", table::privileges),
     ("tables", table::tables),
-    ("views", table::views),
+    ("view_column_usage", view::column_usage),
+    ("view_table_usage", view::table_usage),
+    ("views", view::views),
 ];
 
 pub(crate) fn relations() -> Vec<Relation> {

@@ -54,43 +54,17 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
             } else {
                 "BASE TABLE"
             }),
-            yes_or_no(!shown.is_system()),
+            yes_or_no(view.schema.is_insertable(shown.table.id)),
             yes_or_no(false),
         ]
     };
-    Rows::new(COLUMNS, object::relations(view).map(row).collect())
-}
-
-/// The system's own views. They are not defined by SQL text, so
-/// `view_definition` is NULL.
-pub(crate) fn views(view: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "table_catalog",
-        "table_schema",
-        "table_name",
-        "check_option",
-        "is_updatable",
-        "is_insertable_into",
-        "is_trigger_updatable",
-        "is_trigger_deletable",
-        "is_trigger_insertable_into",
-    ];
-    let row = |shown: object::Shown<'_>| {
-        let no = || yes_or_no(false);
-        vec![
-            catalog(view),
-            Value::text(shown.table.namespace.name()),
-            Value::text(shown.table.name.as_str()),
-            Value::text("NONE"),
-            no(),
-            no(),
-            no(),
-            no(),
-            no(),
-        ]
-    };
-    let views = object::relations(view).filter(|shown| shown.kind == 'v');
-    Rows::new(COLUMNS, views.map(row).collect())
+    Rows::new(
+        COLUMNS,
+        object::relations(view)
+            .filter(|shown| shown.kind != 'm')
+            .map(row)
+            .collect(),
+    )
 }
 
 pub(crate) fn sequences(view: &CatalogView) -> Rows {
@@ -161,7 +135,7 @@ pub(crate) fn privileges(view: &CatalogView) -> Rows {
         "TRIGGER",
     ];
     let mut rows = Vec::new();
-    for shown in object::relations(view) {
+    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
         let granted: &[&str] = if shown.is_system() { &["SELECT"] } else { &ALL };
         let grantee = if shown.is_system() {
             "PUBLIC"

@@ -67,6 +67,8 @@ const CLASS_COLUMNS: &[&str] = &[
     "relhasindex",
     "relhastriggers",
     "relchecks",
+    "relhasrules",
+    "reloptions",
 ];
 
 struct Class<'a> {
@@ -84,7 +86,11 @@ impl Class<'_> {
         } else {
             'p'
         };
-        let identity = if self.kind == 'r' { 'd' } else { 'n' };
+        let identity = if matches!(self.kind, 'r' | 'm') {
+            'd'
+        } else {
+            'n'
+        };
         let file = if self.kind == 'v' { 0 } else { self.oid };
         vec![
             oid(self.oid),
@@ -107,7 +113,7 @@ impl Class<'_> {
 fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
     let table = shown.table;
     let natts = shown.columns().map(|column| column.id.0).max().unwrap_or(0);
-    let method = if shown.kind == 'r' { HEAP } else { 0 };
+    let method = if shown.kind == 'v' { 0 } else { HEAP };
     let what = Class {
         oid: shown.oid(),
         name: &table.name,
@@ -115,7 +121,7 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
         method,
         natts: natts.into(),
     };
-    let tuples = if shown.kind == 'r' {
+    let tuples = if shown.kind == 'r' || !shown.is_system() {
         NEVER_ANALYZED
     } else {
         0.0
@@ -134,6 +140,15 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
         Value::Bool(keyed),
         Value::Int(table.checks.len() as i64),
     ]);
+    if let Some(defined) = view.schema.views.get(&table.id) {
+        row[10] = Value::Bool(defined.is_populated());
+        row.push(Value::Bool(true));
+        let options = defined
+            .options
+            .iter()
+            .map(|(name, value)| Value::text(format!("{name}={value}")));
+        row.extend((!defined.options.is_empty()).then(|| list(Type::Text, options)));
+    }
     row
 }
 

@@ -173,6 +173,7 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
             }
         }
     }
+    rows.extend(view_dependencies(view));
     rows.extend(default_dependencies(view));
     let extended =
         |class, object| dependency((class, object), EXTENSION_CLASS, OWN_EXTENSION, 0, 'e');
@@ -215,6 +216,27 @@ fn dependency(of: (u32, u32), class: u32, on: u32, column: u16, kind: char) -> R
         Value::Int(column.into()),
         letter(kind),
     ]
+}
+
+/// The dependencies of the rule of each view on the view and on what its query uses.
+fn view_dependencies(view: &CatalogView) -> Vec<Row> {
+    const RULE: u32 = 2618;
+    const TYPE: u32 = 1247;
+    let mut rows = Vec::new();
+    for defined in view.schema.views.values() {
+        let on =
+            |class, oid, column, kind| dependency((RULE, defined.rule.0), class, oid, column, kind);
+        rows.extend(['i', 'n'].map(|kind| on(CLASS, defined.id.0, 0, kind)));
+        for (oid, columns) in &defined.uses {
+            let numbers = columns
+                .iter()
+                .map(|it| it.0)
+                .chain(columns.is_empty().then_some(0));
+            rows.extend(numbers.map(|number| on(CLASS, *oid, number, 'n')));
+        }
+        rows.extend(defined.types.iter().map(|oid| on(TYPE, *oid, 0, 'n')));
+    }
+    rows
 }
 
 fn default_dependencies(view: &CatalogView) -> Vec<Row> {

@@ -1,4 +1,4 @@
-//! PostgreSQL's views over its catalogs: pg_tables, pg_indexes, pg_sequences, pg_views.
+//! PostgreSQL's views over its catalogs: pg_tables, pg_indexes, pg_sequences.
 
 use super::super::CatalogView;
 use super::super::object;
@@ -98,7 +98,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
 
 /// The tables for the pg_stat views, without any statistics.
 pub(crate) fn all_tables(view: &CatalogView) -> Rows {
-    counted(object::relations(view).filter(|shown| shown.kind == 'r'))
+    counted(object::relations(view))
 }
 
 pub(crate) fn user_tables(view: &CatalogView) -> Rows {
@@ -115,7 +115,7 @@ fn counted<'a>(tables: impl Iterator<Item = object::Shown<'a>>) -> Rows {
     };
     Rows::new(
         &["relid", "schemaname", "relname"],
-        tables.map(row).collect(),
+        tables.filter(|shown| shown.kind != 'v').map(row).collect(),
     )
 }
 
@@ -177,21 +177,4 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
         ]
     };
     Rows::new(COLUMNS, object::sequences(&view.schema).map(row).collect())
-}
-
-/// The system's own views. They are not defined by SQL text, so `definition` is
-/// NULL.
-pub(crate) fn views(view: &CatalogView) -> Rows {
-    let views = object::relations(view).filter(|shown| shown.kind == 'v');
-    let row = |shown: object::Shown<'_>| {
-        vec![
-            Value::text(shown.table.namespace.name()),
-            Value::text(shown.table.name.as_str()),
-            Value::text(view.role_name(shown.owner)),
-        ]
-    };
-    Rows::new(
-        &["schemaname", "viewname", "viewowner"],
-        views.map(row).collect(),
-    )
 }

@@ -15,6 +15,7 @@ mod function;
 mod listing;
 mod session;
 mod support;
+mod view;
 
 use super::pg_type;
 use super::relation::{Relation, Rows, Source, described};
@@ -45,12 +46,14 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),
     ("pg_language", support::languages),
+    ("pg_matviews", view::materialized),
     ("pg_namespace", class::namespaces),
     ("pg_opclass", extension::operator_classes),
     ("pg_operator", function::operators),
     ("pg_opfamily", pg_type::operator_families),
     ("pg_prepared_statements", session::prepared_statements),
     ("pg_proc", function::functions),
+    ("pg_rewrite", view::rules),
     ("pg_roles", cluster::roles),
     ("pg_sequence", class::sequences),
     ("pg_sequences", listing::sequences),
@@ -67,7 +70,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_tablespace", support::tablespaces),
     ("pg_type", pg_type::types),
     ("pg_user", cluster::users),
-    ("pg_views", listing::views),
+    ("pg_views", view::views),
 ];
 
 pub(crate) fn relations() -> Vec<Relation> {

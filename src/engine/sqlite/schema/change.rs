@@ -119,6 +119,8 @@ impl Step<'_> {
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)

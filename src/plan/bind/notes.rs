@@ -1,0 +1,142 @@
+//! What the names and literals of a query were resolved to. The binder takes these notes
+//! while a view is defined, and [`super::canonical`] writes them into the query.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::{Discriminant, discriminant};
+use std::sync::Arc;
+
+use super::output::start;
+use crate::catalog::schema::{FIRST_USER_OID, Table};
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::query::RelationId;
+use crate::plan::syntax::{Expr, FromItem, Node, Place};
+use crate::plan::visit;
+use crate::types::id::ColumnId;
+use crate::types::{Type, Value};
+
+/// Identifies an expression in the text.
+type Key = (u32, Discriminant<Node>);
+
+/// The bound operands of one expression that are not converted yet, by where they start.
+pub(super) type Operands = BTreeMap<Place, (Key, Expression)>;
+
+#[derive(Default)]
+pub(super) struct Notes {
+    pub(super) operands: Operands,
+    pub(super) types: HashMap<Key, Type>,
+    /// The values of literals.
+    pub(super) constants: HashMap<Key, Expression>,
+    /// The types to which expressions are converted implicitly.
+    pub(super) casts: HashMap<Key, Type>,
+    pub(super) columns: BTreeMap<Place, Expression>,
+    /// The names and values that each `*` stands for.
+    pub(super) stars: BTreeMap<Place, Vec<(String, Expression)>>,
+    pub(super) whole_rows: BTreeMap<Place, RelationId>,
+    /// The columns that USING and NATURAL compare, by the place of the name or the join.
+    pub(super) compared: BTreeMap<Place, Vec<[Expression; 2]>>,
+    pub(super) items: BTreeMap<Place, NotedItem>,
+}
+
+/// An item of FROM other than a join.
+pub(super) struct NotedItem {
+    pub(super) relation: RelationId,
+    /// The oid of a table, view or sequence.
+    pub(super) oid: Option<u32>,
+    pub(super) table: Option<Arc<Table>>,
+    pub(super) alias: String,
+    pub(super) columns: Vec<(String, Type)>,
+    /// Whether it is a function that refers to other items.
+    pub(super) is_lateral: bool,
+}
+
+pub(super) fn key(expr: &Expr) -> Key {
+    (expr.place.0, discriminant(&expr.node))
+}
+
+pub(super) fn place_of(item: &FromItem) -> Place {
+    match item {
+        FromItem::Table { path, .. } => path.first().map_or(Place(0), |name| name.place),
+        FromItem::Function { call, .. } => call.place,
+        FromItem::Subquery { place, .. } | FromItem::Join { place, .. } => *place,
+    }
+}
+
+impl Notes {
+    /// Notes a bound expression. `beside` are the earlier operands of the one around it.
+    pub(super) fn bound(&mut self, expr: &Expr, bound: &Expression, beside: Operands) {
+        self.operands = beside;
+        self.operands
+            .insert(start(expr), (key(expr), bound.clone()));
+        self.types.insert(key(expr), bound.ty.clone());
+        let has_fields = matches!(&expr.node, Node::Cast { ty, .. } if ty.fields.is_some());
+        if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
+            self.constants.insert(key(expr), bound.clone());
+        }
+    }
+
+    /// Finds the operand that is about to be converted. Of equal ones, it is the next from
+    /// the place that an error would point at.
+    pub(super) fn take_operand(&mut self, operand: &Expression, place: Place) -> Option<Key> {
+        let mut all = self
+            .operands
+            .range(place..)
+            .chain(self.operands.range(..place));
+        let place = *all.find(|(_, (_, it))| it == operand)?.0;
+        self.operands.remove(&place).map(|(key, _)| key)
+    }
+
+    pub(super) fn converted(&mut self, key: Key, result: &Expression, is_implicit: bool) {
+        let Some(from) = self.types.get(&key).filter(|from| **from != result.ty) else {
+            return;
+        };
+        if *from == Type::Unknown && matches!(result.kind, ExpressionKind::Constant(_)) {
+            self.constants.insert(key, result.clone());
+        } else if is_implicit && !result.ty.is_record() {
+            self.casts.insert(key, result.ty.clone());
+        }
+    }
+
+    /// The users' relations that a query without `*` names, with the used columns.
+    pub(super) fn uses(&self) -> BTreeMap<u32, BTreeSet<ColumnId>> {
+        let named = self.constants.values().filter_map(named_relation);
+        let oids = self.items.values().filter_map(|it| it.oid).chain(named);
+        let mut uses: BTreeMap<_, _> = oids.map(|oid| (oid, BTreeSet::new())).collect();
+        let tables = self
+            .items
+            .values()
+            .filter_map(|it| Some((it.relation, it.table.as_ref()?)));
+        let tables: HashMap<_, _> = tables.collect();
+        for used in self
+            .columns
+            .values()
+            .chain(self.compared.values().flatten().flatten())
+        {
+            visit::columns(used, &mut |relation, at| {
+                if let Some(table) = tables.get(&relation) {
+                    let column = table.columns.get(at).filter(|it| !it.hidden);
+                    uses.entry(table.id.0)
+                        .or_default()
+                        .extend(column.map(|it| it.id));
+                }
+            });
+        }
+        uses.split_off(&FIRST_USER_OID)
+    }
+
+    /// The oids of the users' types in the query.
+    pub(super) fn user_types(&self) -> BTreeSet<u32> {
+        let oids = self.types.values().map(|ty| match ty {
+            Type::Array(element) => element.oid(),
+            ty => ty.oid(),
+        });
+        oids.filter(|oid| *oid >= FIRST_USER_OID).collect()
+    }
+}
+
+/// The oid that a regclass constant has.
+pub(super) fn named_relation(constant: &Expression) -> Option<u32> {
+    match (&constant.kind, &constant.ty) {
+        (ExpressionKind::Constant(Value::Int(oid)), Type::Regclass) => u32::try_from(*oid).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,90 @@
+//! CREATE and REFRESH MATERIALIZED VIEW.
+
+use super::create::not_kept;
+use crate::catalog::schema::{View, ViewKind};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::Binder;
+use crate::plan::bind::constraint::column_ids;
+use crate::plan::bind::define::Definer;
+use crate::plan::function::names;
+use crate::plan::syntax::{CreateTableAs, Path};
+
+impl Definer<'_> {
+    pub(super) fn create_materialized(
+        &mut self,
+        create: &CreateTableAs,
+        binder: &mut Binder<'_>,
+    ) -> Result<&'static str> {
+        const TAG: &str = "CREATE MATERIALIZED VIEW";
+        let written = self.analyse(&create.query, "materialized views")?;
+        let tag = self.create_table_as(create, written.bound.clone())?;
+        let Some(id) = self.changes.iter().find_map(|it| it.table()) else {
+            return Ok(TAG);
+        };
+        let (table, kind) = (
+            self.current(id)?,
+            ViewKind::Materialized {
+                is_populated: create.with_data,
+            },
+        );
+        let view = self.define_view(&written, &table, kind).map_err(not_kept)?;
+        self.put_view(view)?;
+        if !create.with_data {
+            return Ok(TAG);
+        }
+        self.fill = Some(Box::new(binder.query(&create.query, true)?));
+        Ok(tag)
+    }
+
+    /// Replaces all rows. Readers never wait for that, so CONCURRENTLY only adds
+    /// PostgreSQL's conditions.
+    pub(super) fn refresh(
+        &mut self,
+        path: &Path,
+        concurrently: bool,
+        with_data: bool,
+        binder: &mut Binder<'_>,
+    ) -> Result<&'static str> {
+        let id = self.view_of_kind(path, "materialized view")?;
+        let view = id.and_then(|id| binder.binding.schema.views.get(&id));
+        let view = view.ok_or_else(|| self.unknown_relation(path))?;
+        if concurrently {
+            self.check_concurrent(view, with_data)?;
+        }
+        if with_data {
+            self.fill = Some(Box::new(binder.view_query(view)?));
+        }
+        self.emptied = Some(view.id);
+        binder.table(path)?;
+        self.put_view(View {
+            kind: ViewKind::Materialized {
+                is_populated: with_data,
+            },
+            ..View::clone(view)
+        })?;
+        Ok("REFRESH MATERIALIZED VIEW")
+    }
+
+    fn check_concurrent(&self, view: &View, with_data: bool) -> Result<()> {
+        if !view.is_populated() {
+            let message = "CONCURRENTLY cannot be used when the materialized view is not populated";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if !with_data {
+            let message = "CONCURRENTLY and WITH NO DATA options cannot be used together";
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        let table = self.current(view.id)?;
+        if table
+            .indexes
+            .iter()
+            .any(|it| it.unique && it.predicate.is_none() && column_ids(it).is_some())
+        {
+            return Ok(());
+        }
+        let name = names::full_name(table.namespace, &table.name);
+        let message = format!("cannot refresh materialized view \"{name}\" concurrently");
+        let hint = "Create a unique index with no WHERE clause on one or more columns of the materialized view.";
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
+    }
+}

@@ -1,0 +1,225 @@
+//! INSERT, UPDATE and DELETE through simple views, which become writes to their tables.
+
+use std::sync::Arc;
+
+use crate::catalog::schema::{Table, View};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::Binder;
+use crate::plan::bind::expression::boolean;
+use crate::plan::bind::scope::{Item, ItemColumn, Scope};
+use crate::plan::evaluate::is_evaluable;
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::query::RelationId;
+use crate::plan::statement::ViewCheck;
+use crate::plan::syntax::{FromItem, Name, Path, QueryBody, Select};
+use crate::plan::{memory_table, parse};
+
+/// The table or view that a statement writes to.
+pub(in crate::plan::bind) struct Written {
+    /// The table that has the rows.
+    pub table: Arc<Table>,
+    /// The same with the name, column names and defaults of the view. Columns that the view
+    /// lacks are hidden.
+    pub named: Arc<Table>,
+    pub relation: RelationId,
+    /// The columns as the statement sees them.
+    pub item: Item,
+    /// The views from the innermost one, each with its name and WHERE.
+    conditions: Vec<Condition>,
+    is_view: bool,
+    /// What the statement does, in messages.
+    verb: &'static str,
+}
+
+struct Condition {
+    view: String,
+    filter: Expression,
+    is_checked: bool,
+}
+
+impl Binder<'_> {
+    /// Finds what a statement writes to. The table's row will be `relation`.
+    pub(in crate::plan::bind) fn written(
+        &mut self,
+        path: &Path,
+        alias: Option<&Name>,
+        relation: RelationId,
+        verb: &'static str,
+    ) -> Result<Written> {
+        let alias = alias.map(|it| it.text.as_str());
+        let Some((view, heading)) = self.find_view(path)? else {
+            let table = self.written_table(path)?;
+            if self.binding.schema.views.contains_key(&table.id) {
+                self.refuse_view(path, |kind, name| {
+                    format!("cannot change {kind} \"{name}\"")
+                })?;
+            }
+            let item = Item::table(&table, relation, alias);
+            return Ok(Written {
+                named: table.clone(),
+                table,
+                relation,
+                item,
+                conditions: Vec::new(),
+                is_view: false,
+                verb,
+            });
+        };
+        if let Err(reason) = &view.base {
+            let message = format!("cannot {verb} view \"{}\"", heading.name);
+            return Err(
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .detail(reason.clone()),
+            );
+        }
+        if let QueryBody::Select(select) = parse::parse_query(&view.query)?.body
+            && let [FromItem::Table { path, alias: inner }] = select.from.as_slice()
+        {
+            return self.apart(&view.query, |binder| {
+                let mut written =
+                    binder.written(path, inner.as_ref().map(|it| &it.name), relation, verb)?;
+                binder.rename_columns(&mut written.item, inner.as_ref())?;
+                let item = Item::table(heading, relation, alias);
+                binder.put_over(&mut written, (view, heading), &select, item)?;
+                Ok(written)
+            });
+        }
+        Err(Error::internal("a simple view without a table"))
+    }
+
+    /// Makes a view the target, in place of the relation in its FROM.
+    fn put_over(
+        &mut self,
+        written: &mut Written,
+        (view, heading): (&View, &Table),
+        select: &Select,
+        item: Item,
+    ) -> Result<()> {
+        self.scopes.push(Scope {
+            items: vec![std::mem::replace(&mut written.item, item)],
+            relations: vec![written.relation],
+            ..Scope::default()
+        });
+        let values = self.targets(&select.targets)?.expressions;
+        for inner in &mut written.conditions {
+            inner.is_checked |= view.check_option() == Some("cascaded");
+        }
+        written.conditions.extend(
+            self.filter(select.filter.as_ref())?
+                .map(|filter| Condition {
+                    view: heading.name.clone(),
+                    filter,
+                    is_checked: view.check_option().is_some(),
+                }),
+        );
+        written.is_view = true;
+        let named = Arc::make_mut(&mut written.named);
+        named.name.clone_from(&heading.name);
+        named.columns.iter_mut().for_each(|it| it.hidden = true);
+        for ((column, own), value) in written
+            .item
+            .columns
+            .iter_mut()
+            .zip(&heading.columns)
+            .zip(values)
+            .rev()
+        {
+            column.expression = value;
+            if let Some(stored) = position(column).map(|at| &mut named.columns[at]) {
+                (stored.name, stored.hidden) = (own.name.clone(), false);
+                stored.default = own.default.clone().or(stored.default.take());
+            }
+        }
+        Ok(())
+    }
+
+    /// The conditions of WITH CHECK OPTION.
+    pub(in crate::plan::bind) fn view_checks(
+        &mut self,
+        written: &Written,
+    ) -> Result<Vec<ViewCheck>> {
+        let mut checks = Vec::new();
+        for Condition { view, filter, .. } in written.conditions.iter().filter(|it| it.is_checked) {
+            let query = (!is_evaluable(filter)).then(|| {
+                let row = (self.new_memory_table(), written.relation, &*written.table);
+                memory_table::over(&[row], Vec::new(), vec![filter.clone()], &[])
+            });
+            if query.is_some() && self.system {
+                return Err(Error::unsupported(
+                    "WITH CHECK OPTION over a subquery beside system relations",
+                ));
+            }
+            checks.push(ViewCheck {
+                view: view.clone(),
+                condition: filter.clone(),
+                query,
+            });
+        }
+        Ok(checks)
+    }
+}
+
+impl Written {
+    /// Requires that these columns of a view are columns of the table. If the view has one
+    /// of those twice, it gets the name that is used here.
+    pub(in crate::plan::bind) fn assign<'n>(
+        &mut self,
+        names: impl IntoIterator<Item = &'n Name>,
+    ) -> Result<()> {
+        for name in names.into_iter().filter(|_| self.is_view) {
+            if let Some(column) = self.item.visible().find(|it| it.name == name.text) {
+                let at = position(column).ok_or_else(|| self.computed(column))?;
+                Arc::make_mut(&mut self.named).columns[at]
+                    .name
+                    .clone_from(&name.text);
+            }
+        }
+        Ok(())
+    }
+
+    /// The positions that an INSERT without a column list fills, with `count` values or more.
+    pub(in crate::plan::bind) fn leading(&self, count: usize) -> Result<Vec<usize>> {
+        let mut positions = Vec::new();
+        for column in self.item.visible() {
+            match position(column).filter(|at| !self.is_view || !positions.contains(at)) {
+                Some(at) => positions.push(at),
+                None if positions.len() < count => return Err(self.computed(column)),
+                None => break,
+            }
+        }
+        Ok(positions)
+    }
+
+    fn computed(&self, column: &ItemColumn) -> Error {
+        let message = format!(
+            "cannot {} column \"{}\" of view \"{}\"",
+            self.verb, column.name, self.named.name
+        );
+        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .detail("View columns that are not columns of their base relation are not updatable.")
+    }
+
+    /// Adds the conditions of the views to that of the statement.
+    pub(in crate::plan::bind) fn restricted(
+        &self,
+        filter: Option<Expression>,
+    ) -> Option<Expression> {
+        if self.conditions.is_empty() {
+            return filter;
+        }
+        let all = self
+            .conditions
+            .iter()
+            .map(|it| it.filter.clone())
+            .chain(filter);
+        Some(boolean(ExpressionKind::And(all.collect())))
+    }
+}
+
+/// The position of a column in the table's row, unless it is computed.
+fn position(column: &ItemColumn) -> Option<usize> {
+    match column.expression.kind {
+        ExpressionKind::Column { column, .. } => Some(column),
+        _ => None,
+    }
+}

@@ -1,0 +1,64 @@
+//! Views, and the tables and columns that they use.
+
+use std::collections::BTreeSet;
+
+use super::super::CatalogView;
+use super::super::object;
+use super::super::relation::Rows;
+use super::super::value::yes_or_no;
+use crate::catalog::schema::Table;
+use crate::types::id::{ColumnId, TableId};
+use crate::types::{Row, Value};
+
+pub(crate) fn views(view: &CatalogView) -> Rows {
+    let views = object::relations(view).filter(|shown| shown.kind == 'v');
+    let rows = views.map(|object::Shown { table, .. }| {
+        let option = view
+            .schema
+            .views
+            .get(&table.id)
+            .and_then(|it| it.check_option());
+        let (mut row, is_simple) = (named(view, table), view.schema.is_insertable(table.id));
+        row.extend([
+            view.query_of(table),
+            Value::text(option.unwrap_or("none").to_uppercase()),
+        ]);
+        row.extend([is_simple, is_simple, false, false, false].map(yes_or_no));
+        row
+    });
+    Rows::new(&[], rows.collect())
+}
+
+pub(crate) fn table_usage(view: &CatalogView) -> Rows {
+    Rows::new(&[], usage(view).map(|(row, ..)| row).collect())
+}
+
+pub(crate) fn column_usage(view: &CatalogView) -> Rows {
+    let rows = usage(view).flat_map(|(row, table, columns)| {
+        let columns = columns.iter().filter_map(|id| table.column(*id));
+        columns.map(move |it| [row.clone(), vec![Value::text(it.name.as_str())]].concat())
+    });
+    Rows::new(&[], rows.collect())
+}
+
+/// The names of each view and of a relation that it uses, with this and its used columns.
+fn usage(view: &CatalogView) -> impl Iterator<Item = (Row, &Table, &BTreeSet<ColumnId>)> {
+    view.schema.views.values().flat_map(move |defined| {
+        defined.uses.iter().filter_map(move |(oid, columns)| {
+            let table = view.schema.heading(TableId(*oid))?;
+            Some((
+                [named(view, defined.heading()?), named(view, table)].concat(),
+                &**table,
+                columns,
+            ))
+        })
+    })
+}
+
+fn named(view: &CatalogView, table: &Table) -> Row {
+    vec![
+        Value::text(&*view.context.database),
+        Value::text(table.namespace.name()),
+        Value::text(table.name.as_str()),
+    ]
+}

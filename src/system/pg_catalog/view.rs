@@ -1,0 +1,72 @@
+//! Views and materialized views, and the rules as which PostgreSQL stores their queries.
+
+use super::super::CatalogView;
+use super::super::object::{self, Shown};
+use super::super::relation::Rows;
+use super::super::value::{letter, oid};
+use crate::types::{Row, Value};
+
+pub(crate) fn views(view: &CatalogView) -> Rows {
+    let views = object::relations(view).filter(|shown| shown.kind == 'v');
+    Rows::new(
+        &["schemaname", "viewname", "viewowner", "definition"],
+        views.map(|shown| listed(view, shown)).collect(),
+    )
+}
+
+pub(crate) fn materialized(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "schemaname",
+        "matviewname",
+        "matviewowner",
+        "definition",
+        "hasindexes",
+        "ispopulated",
+    ];
+    let rows = object::tables(view).filter_map(|shown| {
+        let defined = view
+            .schema
+            .views
+            .get(&shown.table.id)
+            .filter(|it| it.is_materialized())?;
+        let mut row = listed(view, shown);
+        row.extend([!shown.table.indexes.is_empty(), defined.is_populated()].map(Value::Bool));
+        Some(row)
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+fn listed(view: &CatalogView, shown: Shown<'_>) -> Row {
+    vec![
+        Value::text(shown.table.namespace.name()),
+        Value::text(shown.table.name.as_str()),
+        Value::text(view.role_name(shown.owner)),
+        view.query_of(shown.table),
+    ]
+}
+
+pub(crate) fn rules(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "rulename",
+        "ev_class",
+        "ev_type",
+        "ev_enabled",
+        "is_instead",
+        "ev_qual",
+        "ev_action",
+    ];
+    let rows = view.schema.views.values().map(|it| {
+        vec![
+            oid(it.rule.0),
+            Value::text("_RETURN"),
+            oid(it.id.0),
+            letter('1'),
+            letter('O'),
+            Value::Bool(true),
+            Value::text("<>"),
+            Value::text(it.query.as_str()),
+        ]
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
