@@ -1,6 +1,7 @@
 //! Groups of nodes: clients of a node that does not lead, the loss of the leader.
 
 pub(crate) mod reads;
+pub(crate) mod signals;
 
 use std::process::Command;
 use std::time::{Duration, Instant};

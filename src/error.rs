@@ -15,17 +15,26 @@ macro_rules! states {
     ($($name:ident = $code:literal),* $(,)?) => {
         impl SqlState {
             $(pub const $name: SqlState = SqlState(*$code);)*
+
+            /// Finds a state by the name of its condition, such as `unique_violation`.
+            pub fn named(name: &str) -> Option<SqlState> {
+                let mut all = [$((stringify!($name), SqlState::$name)),*].into_iter();
+                all.find(|it| it.0.eq_ignore_ascii_case(name)).map(|it| it.1)
+            }
         }
     };
 }
 
 states! {
     SUCCESS = b"00000",
+    WARNING = b"01000",
     CONNECTION_FAILURE = b"08006",
     OUTCOME_UNKNOWN = b"08007",
     PROTOCOL_VIOLATION = b"08P01",
     FEATURE_NOT_SUPPORTED = b"0A000",
+    STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER = b"0Z002",
     CARDINALITY_VIOLATION = b"21000",
+    DATA_EXCEPTION = b"22000",
     STRING_DATA_RIGHT_TRUNCATION = b"22001",
     NUMERIC_VALUE_OUT_OF_RANGE = b"22003",
     INVALID_DATETIME_FORMAT = b"22007",
@@ -67,6 +76,7 @@ states! {
     INVALID_PASSWORD = b"28P01",
     DEPENDENT_OBJECTS_STILL_EXIST = b"2BP01",
     INVALID_CURSOR_NAME = b"34000",
+    EXTERNAL_ROUTINE_INVOCATION_EXCEPTION = b"39000",
     INVALID_SAVEPOINT_SPECIFICATION = b"3B001",
     INVALID_CATALOG_NAME = b"3D000",
     INVALID_SCHEMA_NAME = b"3F000",
@@ -128,6 +138,10 @@ states! {
     DATABASE_DROPPED = b"57P04",
     IDLE_SESSION_TIMEOUT = b"57P05",
     IO_ERROR = b"58030",
+    UNDEFINED_FILE = b"58P01",
+    RAISE_EXCEPTION = b"P0001",
+    NO_DATA_FOUND = b"P0002",
+    ASSERT_FAILURE = b"P0004",
     INTERNAL_ERROR = b"XX000",
     DATA_CORRUPTED = b"XX001",
 }
@@ -286,6 +300,12 @@ impl Error {
     /// Sets the position, unless it is already set.
     pub fn with_position(mut self, position: Option<u32>) -> Error {
         self.0.position = self.0.position.or(position);
+        self
+    }
+
+    /// Removes a position that is not in the text that the client has sent.
+    pub fn without_position(mut self) -> Error {
+        self.0.position = None;
         self
     }
 

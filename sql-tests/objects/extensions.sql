@@ -36,6 +36,8 @@ SELECT similarity(a.v, b.v), word_similarity(a.v, b.v), strict_word_similarity(a
   a.v <-> b.v, a.v <->> b.v, a.v <<<-> b.v FROM t a, t b ORDER BY a.v, b.v;
 SET pg_trgm.similarity_threshold = 0.9;
 SELECT 'word' % 'words';
+SELECT set_limit(0.2), length(gen_random_bytes(9)), gen_random_bytes(9) = gen_random_bytes(9);
+SELECT 'word' OPERATOR(public.%) 'words';
 SELECT unaccent(string_agg(chr(n), '')), unaccent('unaccent', 'Việt “ﬁ” — Ёж й άλφα 한글 が') FROM generate_series(161, 383) n;
 
 -- Indexes. The notices about their methods are ours alone.

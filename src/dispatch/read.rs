@@ -336,7 +336,12 @@ async fn ask(
         cancel: question.cancel.clone(),
     };
     let _busy = Busy::on(member);
-    member.endpoint.read(request).await
+    let restart = question.context.restart_point();
+    let read = member.endpoint.read(request).await;
+    if !matches!(read, Ok(_) | Err(ReadError::Statement(_))) {
+        restart();
+    }
+    read
 }
 
 /// Counts a read in flight on a replica until it is dropped.

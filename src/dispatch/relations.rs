@@ -45,7 +45,9 @@ impl Dispatch {
         query: &Query,
     ) -> Result<RunResult, Refused> {
         let view = self.view(cluster, call)?;
+        let restart = call.context.restart_point();
         let read = || {
+            restart();
             let system = &self.system;
             system.read(&view, query, &call.parameters, &call.context)
         };
@@ -86,6 +88,7 @@ impl Dispatch {
             user: call.user.clone(),
             context: call.context.clone(),
             sessions: self.presences.views(),
+            locks: cluster.advisory.views(),
             session: call.session.clone(),
             claims: cluster.claims.count().1,
             applied: *self.log.applied().borrow(),

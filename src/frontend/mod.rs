@@ -42,6 +42,13 @@ pub struct Limits {
     pub drain: Duration,
 }
 
+/// Ends an idle connection a minute after the machine of a client or of its node has
+/// vanished. Its session would otherwise keep its advisory locks for ever.
+const KEEPALIVE: socket2::TcpKeepalive = socket2::TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
+
 /// Accepts clients until `shutdown`, and then waits for them, at most for
 /// `limits.drain`.
 ///
@@ -75,6 +82,7 @@ async fn serve<Handle, Served>(
                 // Responses are written as a whole, so waiting for more data
                 // would only delay them.
                 let _ = stream.set_nodelay(true);
+                let _ = socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
                 let place = tokio::select! {
                     biased;
                     () = shutdown.cancelled() => break,

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::advisory::AdvisoryLocks;
+use super::channels::Channels;
 use super::claim::Claims;
 use super::refused::dropped;
 use super::sequence::Counters;
@@ -45,6 +47,10 @@ pub struct DataCluster {
     pub replicas: Arc<Replicas>,
     pub sequencer: Sequencer,
     pub claims: Arc<Claims>,
+    pub advisory: AdvisoryLocks,
+    pub channels: Channels,
+    /// The next value of `txid_current()`.
+    transaction_number: AtomicU64,
     pub counters: Arc<Counters>,
     pub ids: Arc<TransactionIds>,
     pub space: Arc<Space>,
@@ -67,6 +73,9 @@ pub struct DataCluster {
 /// transactions. Each is used only once, so that a plan or cache entry for a
 /// schema that was rolled back is never used for a later one.
 const DRAFTS: u64 = 1 << 63;
+
+/// The values of `txid_current()` that are reserved for each index of the log.
+const NUMBERS_PER_ENTRY: u64 = 1 << 24;
 
 /// The number of recent schemas that are kept for reads on replicas that are
 /// behind.
@@ -113,13 +122,17 @@ impl DataCluster {
         let id = definition.id;
         let sequencer =
             Sequencer::start(log.clone(), replicas.clone(), counters.clone(), id, &tasks);
+        let claims = Arc::<Claims>::default();
         let cluster = DataCluster {
             id,
             runtime: runtime.clone(),
             log: log.clone(),
             replicas,
             sequencer,
-            claims: Arc::default(),
+            advisory: AdvisoryLocks::new(claims.clone()),
+            claims,
+            channels: Channels::default(),
+            transaction_number: AtomicU64::new(0),
             counters,
             ids,
             space,
@@ -192,6 +205,14 @@ impl DataCluster {
                 .with_state(|state| state.catalog.cluster(self.id).map(version))
         })
         .ok_or_else(dropped)
+    }
+
+    /// Returns a new value for `txid_current()`. A later leader begins at a later index of
+    /// the log, and so with larger values.
+    pub fn transaction_number(&self) -> i64 {
+        let least = self.log.applied().borrow().0 * NUMBERS_PER_ENTRY;
+        self.transaction_number.fetch_max(least, Ordering::Relaxed);
+        self.transaction_number.fetch_add(1, Ordering::Relaxed) as i64
     }
 
     /// Returns a new version for a schema that only its transaction can see.

@@ -5,6 +5,7 @@
 //! - [`transaction`] is an open transaction, [`written`] the rows that it has
 //!   written, and [`submit`] passes them to the sequencer;
 //! - [`cluster`] is the state of one data cluster;
+//! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
 //! - [`sequencer`] puts its writes into the log;
 //! - [`replica`] delivers them, counts votes and repairs replicas;
 //! - [`order`], [`pieces`], [`deferral`], [`conversion`], [`claim`], [`sequence`],
@@ -12,6 +13,8 @@
 //!
 //! Nothing here runs a client's statement.
 
+pub mod advisory;
+pub mod channels;
 pub mod chosen;
 pub mod claim;
 pub mod cluster;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use parking_lot::Mutex;
 
+use super::effects::Effects;
 use crate::catalog::Catalog;
 use crate::catalog::schema::Schema;
 use crate::error::Result;
@@ -44,6 +45,8 @@ pub struct Context {
     pub sequences: Option<Arc<dyn Sequences>>,
     /// The settings by name, for `current_setting`.
     pub variables: Arc<dyn Variables>,
+    /// `None` where there is no session.
+    pub effects: Option<Arc<dyn Effects>>,
     /// The limits on the resources of an evaluation.
     pub limits: Arc<Limits>,
     /// The work that may still be spent on constant expressions while the
@@ -77,9 +80,20 @@ impl Context {
             random: Mutex::new(RandomState(self.random.lock().draw())),
             sequences: sequences.map(|sequences| sequences.over(schema)),
             variables: self.variables.clone(),
+            effects: self.effects.clone(),
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns a function to call whenever the work from here on is started again.
+    pub fn restart_point(&self) -> impl Fn() + use<> {
+        let point = self.effects.clone().map(|it| (it.mark(), it));
+        move || {
+            point
+                .iter()
+                .for_each(|(mark, effects)| effects.rewind(*mark))
         }
     }
 

@@ -10,6 +10,7 @@ pub mod coerce;
 pub mod constraints;
 pub mod context;
 pub mod deparse;
+pub mod effects;
 pub mod evaluate;
 pub mod evaluation;
 pub mod expression;
@@ -23,6 +24,7 @@ pub mod procedure;
 pub mod pyql;
 pub mod query;
 pub mod reads;
+pub mod script;
 pub mod statement;
 pub mod syntax;
 pub mod visit;
@@ -73,6 +75,7 @@ pub struct Derived {
     evaluation: OnceLock<Arc<Evaluation>>,
     tables_read: OnceLock<BTreeSet<TableId>>,
     is_stable: OnceLock<bool>,
+    has_effects: OnceLock<bool>,
 }
 
 impl Plan {
@@ -166,6 +169,14 @@ impl Plan {
                 }
                 _ => false,
             }
+    }
+
+    /// Whether the statement calls a function that acts on its session or transaction.
+    pub fn has_effects(&self) -> bool {
+        *self
+            .derived
+            .has_effects
+            .get_or_init(|| reads::has_effects(&self.statement))
     }
 
     /// Returns the tables whose rows the statement reads.

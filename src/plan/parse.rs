@@ -20,6 +20,7 @@ mod namespace;
 mod parameterize;
 mod query;
 mod rights;
+mod script;
 mod special;
 mod temporary;
 mod transaction;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::evaluate::walk;
-use super::expression::Expression;
+use super::expression::{Expression, ExpressionKind};
 use super::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy};
 use super::statement::{CopyDirection, Insert, InsertColumn, InsertSource, Returning, Statement};
 use super::visit;
@@ -21,9 +21,17 @@ pub fn tables_read(statement: &Statement) -> BTreeSet<TableId> {
     reads.tables
 }
 
+/// Whether a statement calls a function that acts on its session or transaction.
+pub fn has_effects(statement: &Statement) -> bool {
+    let mut reads = Reads::default();
+    reads.statement(statement);
+    reads.has_effects
+}
+
 #[derive(Default)]
 struct Reads {
     tables: BTreeSet<TableId>,
+    has_effects: bool,
 }
 
 impl Reads {
@@ -176,6 +184,9 @@ impl Reads {
     }
 
     fn expression(&mut self, expression: &Expression) {
+        if let ExpressionKind::Call { function, .. } = &expression.kind {
+            self.has_effects |= function.has_effects;
+        }
         self.expressions(walk::children(expression));
         if let Some(query) = visit::subquery(expression) {
             self.query(query);

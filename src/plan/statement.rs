@@ -405,6 +405,8 @@ impl Isolation {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum SessionStatement {
+    Channel(ChannelStatement),
+    Do(super::script::Block),
     Set {
         name: String,
         value: SettingValue,
@@ -448,6 +450,17 @@ pub enum SessionStatement {
     },
     /// `None` stands for ALL.
     Close(Option<String>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ChannelStatement {
+    Listen(String),
+    /// `None` stands for all channels.
+    Unlisten(Option<String>),
+    Notify {
+        channel: String,
+        payload: String,
+    },
 }
 
 /// The new value of a setting in SET.

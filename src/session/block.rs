@@ -39,6 +39,8 @@ pub(super) struct Block {
 /// rows and claims.
 pub(super) struct Savepoint {
     pub(super) name: String,
+    /// The number of locks and notifications that the transaction had.
+    pub(super) effects: usize,
     pub(super) variables: SessionVariables,
     pub(super) outside: Option<Outside>,
     pub(super) deferral: Deferral,

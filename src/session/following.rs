@@ -23,6 +23,15 @@ pub struct SessionState {
     /// Whether it has temporary objects, which may hide any table. Only the leader knows them.
     #[serde(default)]
     has_temporary: bool,
+    /// Whether it listens. Earlier notifications must then come before an answer.
+    #[serde(default)]
+    listens: bool,
+}
+
+impl SessionState {
+    fn needs_leader(&self) -> bool {
+        self.has_temporary || self.listens
+    }
 }
 
 impl Session {
@@ -37,6 +46,7 @@ impl Session {
             database: self.database.clone(),
             settings: self.variables.values(),
             has_temporary,
+            listens: self.inbox.is_some(),
         })
     }
 
@@ -51,9 +61,9 @@ impl Session {
     }
 
     /// Opens a session that answers reads for one at the leader. Returns `None` if
-    /// this node has no replica of the data cluster, or the session has temporary objects.
+    /// this node has no replica of the data cluster, or the session needs the leader.
     pub fn following(dispatch: &Arc<Dispatch>, state: &SessionState) -> Option<Session> {
-        if state.has_temporary {
+        if state.needs_leader() {
             return None;
         }
         let cluster = dispatch.followed(state.cluster)?;
@@ -71,7 +81,7 @@ impl Session {
     /// needed.
     pub fn adopt(&mut self, state: &SessionState) -> bool {
         let is_same =
-            !state.has_temporary && (state.user, state.cluster) == (self.user.id, self.cluster.id);
+            !state.needs_leader() && (state.user, state.cluster) == (self.user.id, self.cluster.id);
         if is_same {
             self.database = state.database.clone();
             self.variables = SessionVariables::of(&state.settings);

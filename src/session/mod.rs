@@ -13,11 +13,13 @@ mod copy;
 mod cursor;
 mod definition;
 mod definitions;
+mod effects;
 mod fetch;
 mod following;
 pub mod joining;
 mod limit;
 mod listing;
+mod notifications;
 mod ownership;
 mod parsed;
 mod planning;
@@ -26,6 +28,7 @@ mod procedures;
 mod quantity;
 mod read_now;
 mod reply;
+mod script;
 mod session_functions;
 mod transaction;
 mod tuning;
@@ -33,6 +36,7 @@ mod users;
 mod utility;
 mod value;
 pub mod variables;
+mod with_effects;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -49,6 +53,7 @@ use crate::dispatch::presence::{Presence, Present};
 use crate::dispatch::{Call, Dispatch};
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::channels::Inbox;
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::Refused;
 use crate::leader::sequence::{Drawn, OwnSequences, SessionSequences};
@@ -70,6 +75,7 @@ use block::Block;
 use cancel::Cancel;
 pub use cancel::Canceller;
 use cursor::{Budget, Cursor};
+use effects::OwnEffects;
 pub use following::SessionState;
 use parsed::{Consistency, ParsedSettings};
 use plans::Plans;
@@ -103,6 +109,9 @@ pub struct Session {
     /// logged yet.
     used_sequence: Arc<AtomicBool>,
     block: Block,
+    effects: OwnEffects,
+    /// `None` unless the session listens on a channel.
+    inbox: Option<Arc<Inbox>>,
     plans: Plans,
     /// A reused buffer for replacing literals in a statement by parameters.
     parameterized: Parameterized,
@@ -185,6 +194,8 @@ impl Session {
         Session {
             temporary: Arc::new(Temporary::new(&cluster, &limits)),
             had_temporary: false,
+            effects: OwnEffects::new(&cluster),
+            inbox: None,
             dispatch,
             cluster,
             user,
@@ -228,6 +239,7 @@ impl Session {
     pub fn register_activity(&mut self, process: i32) {
         self.variables.fix("pyql.backend_pid", &process.to_string());
         self.shared_variables = OnceLock::new();
+        self.effects.state.lock().process = process;
         let presence = Presence {
             user: Arc::from(self.user.name.as_str()),
             database: self.cluster.id.oid(),
@@ -283,6 +295,7 @@ impl Session {
                 moved: self.used_sequence.clone(),
             })),
             variables,
+            effects: Some(self.effects.0.clone()),
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
@@ -384,6 +397,7 @@ impl Session {
             Statement::Nothing { tag, notice } => Ok(self.nothing(tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
+            _ if plan.has_effects() => Box::pin(self.run_with_effects(plan, parameters)).await,
             Statement::Query(query) => match self.run_own(query, &parameters).await? {
                 Some(reply) => Ok(reply),
                 None => self.run(plan, parameters).await,
@@ -528,6 +542,7 @@ impl Session {
         WaitLimits {
             cancel: self.token(),
             lock_timeout: self.parsed.lock_timeout,
+            session: self.effects.owner,
         }
     }
 
@@ -564,6 +579,8 @@ impl Session {
     /// an invalid Bind message.
     pub fn fail(&mut self) {
         self.block.fail();
+        let savepoint = self.block.savepoints.last();
+        self.effects.roll_back(savepoint.map_or(0, |it| it.effects));
     }
 
     pub fn status(&self) -> TransactionStatus {

@@ -1,8 +1,8 @@
 //! Functions that the session itself runs: set_config() changes its settings,
 //! and pg_sleep() must not block a thread of an engine.
 //!
-//! Not handled: calls of these functions inside other expressions, or in a
-//! query with FROM.
+//! Inside other expressions, or in a query with FROM, set_config() is one of the
+//! [`super::effects`], and pg_sleep() is refused.
 
 use std::time::Duration;
 
@@ -128,13 +128,6 @@ impl Session {
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         };
         let local = matches!(arguments.get(2), Some(Value::Bool(true)));
-        if local && !self.in_block() {
-            // The change would only apply to this statement, so the value is
-            // just checked and returned.
-            let mut own = self.variables.clone();
-            own.set(name, text(1))?;
-            return Ok(Value::text(own.get(name)?));
-        }
         self.set(name, text(1), local)?;
         Ok(Value::text(self.show(name)?))
     }

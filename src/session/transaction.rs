@@ -179,7 +179,7 @@ impl Session {
 
     /// Ends the block and commits its transaction. The block has also ended if
     /// this fails.
-    async fn end_committed(&mut self) -> Result<()> {
+    pub(super) async fn commit_block(&mut self) -> Result<()> {
         if let Some(error) = self.block.revoked.take() {
             self.end_rolled_back();
             return Err(error);
@@ -207,9 +207,10 @@ impl Session {
         committed.map(|_| ()).map_err(Refused::into_error)
     }
 
-    fn end_rolled_back(&mut self) {
+    pub(super) fn end_rolled_back(&mut self) {
         let outside = self.block.outside.take();
         self.block.abandon();
+        self.effects.end_transaction();
         self.close_cursors();
         self.restore_settings(outside, false);
     }
@@ -220,6 +221,7 @@ impl Session {
             transaction.savepoint(name.to_owned());
         }
         let savepoint = Savepoint {
+            effects: self.effects.savepoint(),
             name: name.to_owned(),
             variables: self.variables.clone(),
             outside: self.block.outside.clone(),
@@ -251,6 +253,7 @@ impl Session {
         self.close_cursors_since(place);
         let savepoint = &self.block.savepoints[place];
         self.block.deferral = savepoint.deferral.clone();
+        self.effects.roll_back(savepoint.effects);
         self.block.outside = savepoint.outside.clone();
         self.variables = savepoint.variables.clone();
         self.settings_changed();

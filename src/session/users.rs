@@ -42,20 +42,26 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the session has a transaction that can hold locks.
-    pub fn holds_transaction(&self) -> bool {
-        self.block.transaction.is_some()
+    /// Whether the session may hold locks.
+    pub fn may_hold_locks(&self) -> bool {
+        self.block.transaction.is_some() || self.effects.state.lock().has_locked
     }
 
     /// Rolls the open transaction back if the user has lost access. Called while
-    /// the client is idle, so that others do not wait for its locks.
-    pub fn release_if_revoked(&mut self) {
-        if let Err(error) = self.check_access()
-            && let Some(transaction) = self.block.transaction.take()
-        {
+    /// the client is idle, so that others do not wait for its locks. Fails if the
+    /// session must end, because it may have advisory locks.
+    pub fn release_if_revoked(&mut self) -> Result<()> {
+        let Err(error) = self.check_access() else {
+            return Ok(());
+        };
+        if self.effects.state.lock().has_locked {
+            return Err(error);
+        }
+        if let Some(transaction) = self.block.transaction.take() {
             transaction.rollback();
             self.block.revoked = Some(error);
         }
+        Ok(())
     }
 
     /// Updates the session's copy of the user, whose rights may have changed.

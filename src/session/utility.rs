@@ -51,6 +51,8 @@ impl Session {
                 self.settings_changed();
                 Ok(done("RESET"))
             }
+            S::Channel(statement) => Box::pin(self.channel_statement(statement)).await,
+            S::Do(block) => self.run_script(block).await,
             S::Discard(what) => self.discard(what),
             S::Prepare { name, types, text } => self.prepare(name, types, text),
             S::Execute { name, arguments } => {
@@ -151,6 +153,8 @@ impl Session {
             }
             self.prepared.clear();
             self.cursors.clear();
+            self.unlisten(None);
+            self.cluster.advisory.unlock_all(self.effects.owner);
             self.variables.reset_all();
             self.settings_changed();
         }

@@ -31,6 +31,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::limits;
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
+use crate::plan::effects::AdvisoryLock;
 use crate::plan::function::{names, shown};
 use crate::plan::query::Query;
 use crate::plan::visit;
@@ -116,6 +117,7 @@ pub struct CatalogView {
     /// Differing rows of replicas that were outvoted.
     pub differences: Vec<(ReplicaId, Difference)>,
     pub sessions: Vec<SessionView>,
+    pub locks: BTreeSet<LockView>,
     pub session: Arc<SessionObjects>,
     /// The number of transactions that hold claims.
     pub claims: usize,
@@ -230,6 +232,14 @@ pub struct ReplicaView {
     pub reason: Option<String>,
     /// The host and port of the node or program that serves it.
     pub address: String,
+}
+
+/// An advisory lock as `pg_locks` shows it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct LockView {
+    pub process: i32,
+    pub lock: AdvisoryLock,
+    pub is_granted: bool,
 }
 
 /// One client session as `pg_stat_activity` shows it.

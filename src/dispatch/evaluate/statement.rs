@@ -23,6 +23,7 @@ impl Evaluator<'_> {
     /// back.
     pub async fn run(&mut self, writing: &Writing<'_>) -> Result<Done, Refused> {
         let place = self.transaction.place();
+        let restart = self.context.restart_point();
         for attempt in 0..ATTEMPTS_MAX {
             let outcome = self.attempt(writing, attempt).await;
             let snapshot = self.snapshot.take();
@@ -37,7 +38,7 @@ impl Evaluator<'_> {
                     return Err(refused);
                 }
                 _ if self.wait_limits.cancel.is_cancelled() => return Err(cancelled().into()),
-                _ => {}
+                _ => restart(),
             }
         }
         let message = "could not serialize access: the rows change too fast";

@@ -243,11 +243,13 @@ impl Reader {
         };
         if rendered.sql.len() <= INLINE_SQL_BYTES && !self.plans.is_slow(&rendered) {
             let budget = Some(INLINE_TICKS);
+            let restart = request.context.restart_point();
             match self.read_inline(&request, &rendered, &admit, budget)? {
                 Some(answer) => return Ok(answer),
                 None if request.cancel.is_cancelled() => return Err(cancelled()),
                 None => self.plans.mark_slow(&rendered),
             }
+            restart();
         }
         let source = self.source(&request)?;
         let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);

@@ -43,6 +43,7 @@ pub(in crate::engine::sqlite) fn context_of(schema: Arc<Schema>) -> Arc<Context>
         random: Mutex::new(RandomState(1)),
         sequences: None,
         variables: Arc::new(NoVariables),
+        effects: None,
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

@@ -10,6 +10,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -45,6 +46,8 @@ pub(super) struct Connection {
     pub(super) implicit: bool,
     /// Whether the remaining messages up to Sync are skipped after an error.
     skipping: bool,
+    /// Whether the client has sent nothing since ReadyForQuery.
+    is_ready: bool,
     /// Whether the client's session is at another node and only its reads are
     /// answered here.
     pub(super) only_reads: bool,
@@ -108,6 +111,7 @@ impl Connection {
             scratch: String::new(),
             implicit: false,
             skipping: false,
+            is_ready: false,
             only_reads: false,
             tells_news: false,
             told_stable: Index(0),
@@ -175,18 +179,25 @@ impl Connection {
             if let Some(frame) = self.wire.buffered()? {
                 return Ok(frame);
             }
+            let inbox = self.session.inbox().filter(|_| self.is_ready);
+            let arrived = OptionFuture::from(inbox.as_ref().map(|it| it.arrived()));
             tokio::select! {
                 biased;
                 filled = self.wire.fill() => filled?,
                 () = &mut self.ended => return Err(shut_down()),
-                () = tokio::time::sleep(ACCESS_CHECK_INTERVAL), if self.session.holds_transaction() => {
-                    self.session.release_if_revoked();
+                Some(()) = arrived => {
+                    self.put_notifications()?;
+                    self.wire.flush().await?;
+                }
+                () = tokio::time::sleep(ACCESS_CHECK_INTERVAL), if self.session.may_hold_locks() => {
+                    self.session.release_if_revoked().map_err(Stop::Fatal)?;
                 }
             }
         }
     }
 
     async fn message(&mut self, frame: Frame) -> Result<(), Stop> {
+        self.is_ready = false;
         if self.skipping && frame.tag != b'S' {
             return Ok(());
         }
@@ -260,6 +271,18 @@ impl Connection {
         }
     }
 
+    /// Appends a NotificationResponse message for each notification that is due.
+    fn put_notifications(&mut self) -> Result<(), Stop> {
+        for notification in self.session.take_notifications().map_err(Stop::Fatal)? {
+            put_message(&mut self.wire.out, b'A', |out| {
+                out.extend_from_slice(&notification.process.to_be_bytes());
+                super::frame::put_string(out, &notification.channel);
+                super::frame::put_string(out, &notification.payload);
+            });
+        }
+        Ok(())
+    }
+
     /// Appends a ParameterStatus message for each reported setting that has
     /// changed.
     pub(super) fn put_reports(&mut self) {
@@ -284,6 +307,8 @@ impl Connection {
 
     /// Appends ReadyForQuery and sends all pending messages.
     pub(super) async fn ready(&mut self) -> Result<(), Stop> {
+        self.is_ready = true;
+        self.put_notifications()?;
         self.put_reports();
         let status = match self.session.status() {
             TransactionStatus::Idle => b'I',

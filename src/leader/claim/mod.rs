@@ -45,6 +45,9 @@ pub struct Claims {
 struct State {
     slots: HashMap<ClaimKey, Slot, KeyHash>,
     owners: HashMap<Owner, Holding>,
+    /// A session has two owners: one for its transaction and one for its advisory locks.
+    /// While one of them waits, this leads from the other to it.
+    waiting_partners: HashMap<Owner, Owner>,
     changed: Changed,
 }
 
@@ -97,7 +100,18 @@ impl Claims {
         mode: Mode,
         contended: Contended,
     ) -> Result<Claimed> {
-        match self.attempt(owner, key, mode, contended)? {
+        self.claim_beside((owner, None), key, mode, contended).await
+    }
+
+    /// Like [`Claims::claim`] for an owner whose partner releases nothing while it waits.
+    pub async fn claim_beside(
+        &self,
+        (owner, partner): (Owner, Option<Owner>),
+        key: ClaimKey,
+        mode: Mode,
+        contended: Contended,
+    ) -> Result<Claimed> {
+        match self.attempt((owner, partner), key, mode, contended)? {
             Attempt::Done => Ok(Claimed::AtOnce),
             Attempt::Refused if contended == Contended::Skip => Ok(Claimed::Skipped),
             Attempt::Refused => Err(Error::new(
@@ -108,11 +122,13 @@ impl Claims {
                 let place = Place {
                     claims: self,
                     owner,
+                    partner,
                     key,
                     mode,
                 };
                 let outcome = granted.await;
                 std::mem::forget(place);
+                self.state.lock().unlink(partner);
                 outcome.map_err(|_| Error::unavailable("the claim was dropped"))?;
                 Ok(Claimed::AfterWaiting)
             }
@@ -142,9 +158,34 @@ impl Claims {
         !self.state.lock().is_free(owner, key, mode)
     }
 
+    /// Claims a key if that needs no waiting.
+    pub fn try_claim(&self, owner: Owner, key: ClaimKey, mode: Mode) -> bool {
+        matches!(
+            self.attempt((owner, None), key, mode, Contended::Skip),
+            Ok(Attempt::Done)
+        )
+    }
+
+    /// Releases one claim that protects no change, if the owner has it.
+    pub fn release_one(&self, owner: Owner, key: ClaimKey, mode: Mode) {
+        let mut state = self.state.lock();
+        if let Some(holding) = state.owners.get_mut(&owner) {
+            holding.keys.retain(|held| *held != (key, mode));
+            if holding.keys.is_empty() {
+                state.owners.remove(&owner);
+            }
+        }
+        let held = state.slots.get(&key).map(|slot| slot.modes_of(owner));
+        state.weaken(
+            owner,
+            key,
+            Modes(held.unwrap_or_default().0 & !Modes::of(mode).0),
+        );
+    }
+
     fn attempt(
         &self,
-        owner: Owner,
+        (owner, partner): (Owner, Option<Owner>),
         key: ClaimKey,
         mode: Mode,
         contended: Contended,
@@ -158,7 +199,9 @@ impl Claims {
             return Ok(Attempt::Refused);
         }
         state.owners.entry(owner).or_default().waits_for = Some(key);
+        state.waiting_partners.extend(partner.map(|it| (it, owner)));
         if state.would_deadlock(owner, key, mode) {
+            state.unlink(partner);
             state.owners.entry(owner).or_default().waits_for = None;
             return Err(Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
                 .hint("the other transaction goes on; repeat this one"));
@@ -260,6 +303,12 @@ impl Claims {
 }
 
 impl State {
+    fn unlink(&mut self, partner: Option<Owner>) {
+        if let Some(partner) = partner {
+            self.waiting_partners.remove(&partner);
+        }
+    }
+
     fn is_free(&self, owner: Owner, key: ClaimKey, mode: Mode) -> bool {
         let slot = self.slots.get(&key);
         slot.is_none_or(|slot| slot.is_free(owner, mode))
@@ -324,6 +373,7 @@ impl State {
         let mut seen = HashSet::new();
         let mut next = slot.blockers(owner, mode, slot.place_in_queue(owner));
         while let Some(blocker) = next.pop() {
+            let blocker = *self.waiting_partners.get(&blocker).unwrap_or(&blocker);
             if blocker == owner {
                 return true;
             }
@@ -346,6 +396,7 @@ impl State {
 struct Place<'a> {
     claims: &'a Claims,
     owner: Owner,
+    partner: Option<Owner>,
     key: ClaimKey,
     mode: Mode,
 }
@@ -353,6 +404,7 @@ struct Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut state = self.claims.state.lock();
+        state.unlink(self.partner);
         if let Some(holding) = state.owners.get_mut(&self.owner) {
             holding.waits_for = None;
         }

@@ -178,6 +178,27 @@ pub struct WaitLimits {
     pub cancel: CancellationToken,
     /// `lock_timeout`; `None` if only the statement's own time limit applies.
     pub lock_timeout: Option<Duration>,
+    /// The owner of the session's advisory locks, which can be part of a deadlock.
+    pub session: Owner,
+}
+
+impl WaitLimits {
+    /// Waits for a claim until the statement is cancelled or `lock_timeout` is over.
+    pub async fn wait<T>(
+        &self,
+        cluster: &DataCluster,
+        claim: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            claimed = claim => claimed,
+            () = self.cancel.cancelled() => Err(cancelled()),
+            () = lock_timeout(cluster, self.lock_timeout) => {
+                let message = "canceling statement due to lock timeout";
+                Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message))
+            }
+        }
+    }
 }
 
 impl OpenTransaction {
@@ -315,16 +336,9 @@ impl OpenTransaction {
             return Ok(Claim::Held);
         }
         let claims = &self.cluster.claims;
-        let claim = claims.claim(self.owner, key, mode, contended);
-        let claimed = tokio::select! {
-            biased;
-            claimed = claim => claimed?,
-            () = wait_limits.cancel.cancelled() => return Err(cancelled()),
-            () = lock_timeout(&self.cluster, wait_limits.lock_timeout) => {
-                let message = "canceling statement due to lock timeout";
-                return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
-            }
-        };
+        let owners = (self.owner, Some(wait_limits.session));
+        let claim = claims.claim_beside(owners, key, mode, contended);
+        let claimed = wait_limits.wait(&self.cluster, claim).await?;
         if claimed == Claimed::Skipped {
             return Ok(Claim::Skipped);
         }

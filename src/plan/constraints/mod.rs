@@ -185,6 +185,7 @@ impl Rules {
         // this session must not affect them.
         let for_keys = Arc::new(Context {
             limits: Arc::new(context.limits.for_keys()),
+            effects: None,
             ..context.over(schema)
         });
         let checks = checks.collect::<Result<Vec<_>>>()?;

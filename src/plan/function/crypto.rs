@@ -6,7 +6,7 @@ use hmac::Hmac;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use super::Call;
-use super::arguments::{bytes, text};
+use super::arguments::{bytes, int, text};
 use super::definition::{Definition, scalar};
 use super::digest::CHUNK_BYTES;
 use crate::error::{Error, Result, SqlState};
@@ -18,7 +18,23 @@ pub(super) const TABLE: &[Definition] = &[
     scalar("digest", "bytea text -> bytea", digest),
     scalar("hmac", "text text text -> bytea", keyed),
     scalar("hmac", "bytea bytea text -> bytea", keyed),
+    scalar("gen_random_bytes", "int4 -> bytea", random_bytes).volatile(),
 ];
+
+/// The most bytes that one call draws, as in PostgreSQL.
+const RANDOM_BYTES_MAX: i64 = 1024;
+
+fn random_bytes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let count @ 1..=RANDOM_BYTES_MAX = int(&arguments[0])? else {
+        return Err(Error::new(
+            SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION,
+            "Length not in range",
+        ));
+    };
+    let mut bytes = vec![0; count as usize];
+    call.effects()?.random_bytes(&mut bytes);
+    Ok(Value::Bytes(bytes.into()))
+}
 
 fn digest(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let hashed = hash(text(&arguments[1])?, data(&arguments[0])?)?;

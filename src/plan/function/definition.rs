@@ -11,6 +11,7 @@ pub(super) struct Definition {
     pub(super) operator: Option<&'static str>,
     pub(super) volatility: Volatility,
     pub(super) strict: bool,
+    pub(super) has_effects: bool,
     pub(super) body: FunctionBody,
 }
 
@@ -73,6 +74,7 @@ const fn define(name: &'static str, signature: &'static str, body: FunctionBody)
         operator: None,
         volatility: Volatility::Immutable,
         strict: true,
+        has_effects: false,
         body,
     }
 }
@@ -92,6 +94,12 @@ impl Definition {
     pub(super) const fn volatile(mut self) -> Definition {
         self.volatility = Volatility::Volatile;
         self
+    }
+
+    /// Marks a function that acts on its session or transaction.
+    pub(super) const fn with_effects(mut self) -> Definition {
+        self.has_effects = true;
+        self.volatile()
     }
 
     /// Makes the function non-strict, so that it is also called with NULL

@@ -20,7 +20,9 @@ mod definition;
 pub mod definitions;
 mod degrees;
 mod digest;
+mod effects;
 mod float;
+mod hashtext;
 mod integer;
 mod json;
 mod json_build;
@@ -56,8 +58,9 @@ pub use system::SERVER_VERSION;
 
 use std::fmt;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::plan::context::Context;
+use crate::plan::effects::Effects;
 use crate::plan::expression::Expression;
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value};
@@ -81,6 +84,8 @@ pub struct Function {
     pub volatility: Volatility,
     /// Whether the result is NULL, without a call, if an argument is NULL.
     pub strict: bool,
+    /// Whether it acts on its session or transaction.
+    pub has_effects: bool,
     pub body: FunctionBody,
     /// The extension that must be created before a statement can call it.
     pub extension: Option<&'static str>,
@@ -197,6 +202,12 @@ pub trait Accumulator: Send {
 pub struct FunctionRef(pub &'static Function);
 
 impl Call<'_> {
+    /// Returns the session. Constraints and replicas evaluate without one.
+    fn effects(&self) -> Result<&dyn Effects> {
+        let effects = self.context.effects.as_deref();
+        effects.ok_or_else(|| Error::unsupported("a function that needs a session at this place"))
+    }
+
     /// Returns the type of an argument, or `unknown` if there is no such
     /// argument.
     pub fn argument_type(&self, index: usize) -> &Type {

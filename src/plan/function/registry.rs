@@ -32,6 +32,8 @@ const TOPICS: &[&[&[Definition]]] = &[
     records::TABLES,
     rows::TABLES,
     sequence::TABLES,
+    super::effects::TABLES,
+    super::hashtext::TABLES,
     system::TABLES,
     acl::TABLES,
     privilege::TABLES,
@@ -148,6 +150,7 @@ fn function(definition: &Definition) -> Function {
         result: signature.result,
         volatility: definition.volatility,
         strict: definition.strict,
+        has_effects: definition.has_effects,
         body: definition.body,
         extension: None,
     }

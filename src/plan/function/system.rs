@@ -47,21 +47,10 @@ const SESSION: &[Definition] = &[
     .stable(),
     scalar("current_setting", "text -> text", setting).stable(),
     scalar("current_setting", "text bool -> text", setting).stable(),
-    scalar("set_config", "text text bool -> text", |_, _| {
-        Err(Error::unsupported("set_config() beside other expressions"))
-    })
-    .volatile()
-    .lenient(),
     // The session waits, so that no thread of an engine is blocked.
     scalar("pg_sleep", "float8 -> void", sleep).volatile(),
     scalar("pg_sleep_for", "interval -> void", sleep).volatile(),
     scalar("pg_sleep_until", "timestamptz -> void", sleep).volatile(),
-    // Advisory locks are not supported, so there are none to release.
-    // Connection pools call this function when a connection is returned.
-    scalar("pg_advisory_unlock_all", "-> void", |_, _| {
-        Ok(Value::text(""))
-    })
-    .volatile(),
     scalar("pg_backend_pid", "-> int4", |call, _| {
         match call.context.variables.get("pyql.backend_pid") {
             Some(pid) => Ok(pid.parse().map_or(Value::Null, Value::Int)),
@@ -235,7 +224,12 @@ fn null(_: &Call<'_>, _: &[Value]) -> Result<Value> {
 fn setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let name = text(&arguments[0])?;
     let missing_ok = matches!(arguments.get(1), Some(flag) if boolean(flag)?);
-    match call.context.variables.get(name) {
+    let changed = call
+        .context
+        .effects
+        .as_ref()
+        .and_then(|it| it.setting(name));
+    match changed.or_else(|| call.context.variables.get(name)) {
         Some(value) => Ok(Value::text(value)),
         None if missing_ok => Ok(Value::Null),
         None => Err(Error::new(

@@ -47,6 +47,7 @@ pub(crate) fn context() -> Context {
         random: Mutex::new(RandomState(1)),
         sequences: None,
         variables: Arc::new(NoVariables),
+        effects: None,
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::Call;
-use super::arguments::text;
+use super::arguments::{float, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use crate::error::Result;
@@ -22,6 +22,13 @@ pub(super) const TABLE: &[Definition] = &[
         let texts = all.map(|it| Value::text(String::from_utf8_lossy(&it)));
         Ok(one_dimensional(Type::Text, texts.collect()))
     }),
+    scalar("set_limit", "float4 -> float4", |call, a| {
+        let value = (float(&a[0])? as f32).to_string();
+        call.effects()?
+            .set("pg_trgm.similarity_threshold", Some(&value), false)?;
+        Ok(a[0].clone())
+    })
+    .with_effects(),
     scalar("show_limit", "-> float4", |call, _| {
         Ok(real(Whole.threshold(call) as f32))
     })

@@ -5,7 +5,9 @@ use super::Parser;
 use super::keywords::Class;
 use super::lexer::Token;
 use crate::error::Result;
-use crate::plan::statement::{AdminStatement, ExplainFormat, NewPassword, SettingValue};
+use crate::plan::statement::{
+    AdminStatement, ChannelStatement, ExplainFormat, NewPassword, SessionStatement, SettingValue,
+};
 use crate::plan::syntax::{DropKind, Statement};
 
 /// The option values that CREATE DATABASE accepts. They are the only ones that
@@ -50,7 +52,8 @@ impl Parser<'_> {
             "lock" => self.lock_table(),
             "explain" => self.explain(),
             "comment" => self.comment(),
-            "unlisten" => self.unlisten(),
+            "listen" | "unlisten" | "notify" => self.channel_statement(word),
+            "do" => self.do_statement(),
             "reassign" => self.reassign_owned(),
             "call" => self.call_statement(),
             "grant" => self.grant(false),
@@ -67,9 +70,6 @@ impl Parser<'_> {
     fn refused(&mut self, word: &str) -> Result<Statement> {
         let name = match word {
             "merge" => "MERGE",
-            "do" => "DO",
-            "listen" => "LISTEN",
-            "notify" => "NOTIFY",
             "import" => "IMPORT FOREIGN SCHEMA",
             "load" => "LOAD",
             "security" => "SECURITY LABEL",
@@ -91,14 +91,22 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses UNLISTEN, which has no effect, since LISTEN is not supported.
-    /// Connection pools send it when a connection is returned.
-    fn unlisten(&mut self) -> Result<Statement> {
-        self.expect_keyword("unlisten")?;
-        if !self.take_operator("*") {
-            self.name()?;
-        }
-        Ok(Statement::Nothing { tag: "UNLISTEN" })
+    /// Parses LISTEN, UNLISTEN and NOTIFY.
+    fn channel_statement(&mut self, word: &str) -> Result<Statement> {
+        self.advance();
+        let statement = match word {
+            "listen" => ChannelStatement::Listen(self.name()?.text),
+            "unlisten" if self.take_operator("*") => ChannelStatement::Unlisten(None),
+            "unlisten" => ChannelStatement::Unlisten(Some(self.name()?.text)),
+            _ => ChannelStatement::Notify {
+                channel: self.name()?.text,
+                payload: match self.take_mark(",") {
+                    true => self.string()?,
+                    false => String::new(),
+                },
+            },
+        };
+        Ok(Statement::Session(SessionStatement::Channel(statement)))
     }
 
     fn call_statement(&mut self) -> Result<Statement> {

@@ -162,6 +162,7 @@ fn planned(schema: &Arc<Schema>, translation: &Translation) -> Result<Plan> {
         random: Mutex::new(RandomState(0)),
         sequences: None,
         variables: Arc::new(NoVariables),
+        effects: None,
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

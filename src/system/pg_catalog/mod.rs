@@ -46,6 +46,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),
     ("pg_language", support::languages),
+    ("pg_locks", session::locks),
     ("pg_matviews", view::materialized),
     ("pg_namespace", class::namespaces),
     ("pg_opclass", extension::operator_classes),

@@ -112,6 +112,7 @@ pub(crate) fn constant_context(schema: &Arc<Schema>) -> Context {
         random: Mutex::new(RandomState(0)),
         sequences: None,
         variables: Arc::new(NoVariables),
+        effects: None,
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

@@ -36,10 +36,11 @@ use std::sync::Arc;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::{scope, spend};
-use crate::plan::expression::Expression;
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::FunctionRef;
 use crate::plan::query::{CommonTableId, Query, RelationId, copied_queries};
 use crate::plan::visit;
+use crate::plan::visit::any_within;
 use crate::types::id::TableId;
 use crate::types::{Type, Value};
 
@@ -167,7 +168,8 @@ pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         made: 0,
-        lazy: 0,
+        // Settings must not be read before the query has changed them.
+        lazy: any_within(query, &mut changes_setting).into(),
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
         copied_before: copied_queries(),
@@ -178,6 +180,10 @@ pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
     renderer.out.columns = query.columns.iter().map(|c| c.ty.clone()).collect();
     scope::check()?;
     Ok(renderer.out)
+}
+
+fn changes_setting(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.name == "set_config")
 }
 
 /// The tables that a query reads, including those in subqueries.

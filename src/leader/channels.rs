@@ -1,0 +1,186 @@
+//! Passes the notifications of committed transactions to the sessions that listen.
+//!
+//! A transaction takes its place in a queue before it commits, so one that has seen its
+//! rows comes after it. A listener never misses a notification without being told: if it
+//! might, its session ends.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::claim::Owner;
+use crate::error::{Error, Result, SqlState};
+
+/// The maximum size of the notifications that wait for one listener, and of those that
+/// wait for a commit.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+
+/// The memory of a notification besides its texts.
+const OVERHEAD_BYTES: usize = 128;
+
+/// The channels of a data cluster.
+#[derive(Default)]
+pub struct Channels(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    listeners: HashMap<String, HashMap<Owner, Arc<Inbox>>>,
+    /// By their tickets, with the outcome of their transaction once it has ended.
+    queue: BTreeMap<u64, (Vec<Arc<Notification>>, Option<Outcome>)>,
+    queued_bytes: usize,
+    tickets: u64,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct Notification {
+    /// The process id of the session that sent it.
+    pub process: i32,
+    pub channel: String,
+    pub payload: String,
+}
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    Committed,
+    Failed,
+    Unknown,
+}
+
+/// The place of a committing transaction in the queue.
+pub struct Ticket<'a> {
+    channels: &'a Channels,
+    number: u64,
+    outcome: Outcome,
+}
+
+/// The notifications that a session has not sent to its client yet.
+#[derive(Default)]
+pub struct Inbox {
+    unread: Mutex<Unread>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct Unread {
+    notifications: Vec<Arc<Notification>>,
+    bytes: usize,
+    /// Why some are missing.
+    lost: Option<Error>,
+}
+
+impl Channels {
+    pub fn listen(&self, channel: &str, session: Owner, inbox: &Arc<Inbox>) {
+        let mut state = self.0.lock();
+        state
+            .listeners
+            .entry(channel.to_owned())
+            .or_default()
+            .insert(session, inbox.clone());
+    }
+
+    pub fn unlisten(&self, channel: &str, session: Owner) {
+        let mut state = self.0.lock();
+        if let Some(listeners) = state.listeners.get_mut(channel) {
+            listeners.remove(&session);
+            if listeners.is_empty() {
+                state.listeners.remove(channel);
+            }
+        }
+    }
+
+    /// Queues the notifications of a transaction that is about to commit.
+    pub fn enqueue(&self, notifications: Vec<Arc<Notification>>) -> Result<Ticket<'_>> {
+        let bytes: usize = notifications.iter().map(|it| it.bytes()).sum();
+        let mut state = self.0.lock();
+        if state.queued_bytes + bytes > QUEUE_BYTES_MAX {
+            return Err(queue_full());
+        }
+        state.queued_bytes += bytes;
+        state.tickets += 1;
+        let number = state.tickets;
+        state.queue.insert(number, (notifications, None));
+        Ok(Ticket {
+            channels: self,
+            number,
+            outcome: Outcome::Unknown,
+        })
+    }
+}
+
+impl Ticket<'_> {
+    /// Delivers or drops the notifications, according to the result of the commit.
+    pub fn finish(mut self, committed: &Result<()>) {
+        self.outcome = match committed.as_ref().map_err(Error::state) {
+            Ok(()) => Outcome::Committed,
+            Err(SqlState::OUTCOME_UNKNOWN) => Outcome::Unknown,
+            Err(_) => Outcome::Failed,
+        };
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.channels.0.lock();
+        state.queue.entry(self.number).or_default().1 = Some(self.outcome);
+        while let Some(first) = state.queue.first_entry()
+            && let Some(outcome) = first.get().1
+        {
+            for notification in first.remove().0 {
+                state.queued_bytes -= notification.bytes();
+                let listeners = state.listeners.get(&notification.channel);
+                for inbox in listeners.into_iter().flat_map(HashMap::values) {
+                    inbox.put(&notification, outcome);
+                }
+            }
+        }
+    }
+}
+
+impl Inbox {
+    /// Completes when there may be something to take.
+    pub async fn arrived(&self) {
+        self.arrived.notified().await;
+    }
+
+    /// Fails if notifications were lost. The session must then end.
+    pub fn take(&self) -> Result<Vec<Arc<Notification>>> {
+        let unread = std::mem::take(&mut *self.unread.lock());
+        unread.lost.map_or(Ok(unread.notifications), Err)
+    }
+
+    fn put(&self, notification: &Arc<Notification>, outcome: Outcome) {
+        let mut unread = self.unread.lock();
+        match outcome {
+            Outcome::Failed => return,
+            Outcome::Unknown => {
+                let message = "terminating connection because a notification may be lost";
+                unread.lost = Some(Error::new(SqlState::ADMIN_SHUTDOWN, message));
+            }
+            Outcome::Committed if unread.bytes > QUEUE_BYTES_MAX => {
+                unread.notifications = Vec::new();
+                unread.lost.get_or_insert_with(queue_full);
+            }
+            Outcome::Committed => {
+                unread.bytes += notification.bytes();
+                unread.notifications.push(notification.clone());
+            }
+        }
+        self.arrived.notify_one();
+    }
+}
+
+impl Notification {
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.channel.len() + self.payload.len()
+    }
+}
+
+fn queue_full() -> Error {
+    Error::new(
+        SqlState::PROGRAM_LIMIT_EXCEEDED,
+        "too many notifications in the NOTIFY queue",
+    )
+}

@@ -1,0 +1,322 @@
+//! What the functions of a statement do to its session, and what waits for the end of the
+//! transaction: advisory locks, notifications and settings.
+//!
+//! A statement may be evaluated several times. Its effects are therefore written to a
+//! journal. Locks are taken at once, and a repeated evaluation finds them taken; everything
+//! else happens when the statement has ended.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::variables::SessionVariables;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::channels::Notification;
+use crate::leader::claim::Owner;
+use crate::leader::cluster::DataCluster;
+use crate::limits::Kept;
+use crate::plan::effects::{AdvisoryLock, Effects};
+use crate::plan::parse::MAX_IDENTIFIER_BYTES;
+
+/// The maximum length of a notification's payload, as in PostgreSQL.
+const PAYLOAD_BYTES_MAX: usize = 7999;
+
+/// The maximum number of effects of one statement.
+const JOURNAL_MAX: usize = 1 << 20;
+
+/// The effects of a session. Dropping this releases its locks and ends its listening, even
+/// if a context still refers to them.
+pub(super) struct OwnEffects(pub(super) Arc<SessionEffects>);
+
+pub(super) struct SessionEffects {
+    cluster: Arc<DataCluster>,
+    /// The owner of its advisory locks, and its name as a listener.
+    pub(super) owner: Owner,
+    pub(super) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) process: i32,
+    /// Whether the session has ever asked for an advisory lock.
+    pub(super) has_locked: bool,
+    pub(super) channels: Vec<String>,
+    pub(super) pending: Vec<Pending>,
+    pub(super) transaction_number: Option<i64>,
+    pub(super) statement: Running,
+}
+
+/// The state of a statement that has effects.
+#[derive(Default)]
+pub(super) struct Running {
+    /// The settings at its start. `None` if no such statement runs.
+    pub(super) variables: Option<Arc<SessionVariables>>,
+    changed: Option<SessionVariables>,
+    pub(super) journal: Vec<Effect>,
+    /// How often each step of earlier evaluations has not been repeated yet.
+    earlier: BTreeMap<LockStep, usize>,
+    /// The lock for which the evaluation was given up.
+    pub(super) blocked: Option<AdvisoryLock>,
+    pub(super) has_new_lock: bool,
+}
+
+pub(super) enum Effect {
+    Step(LockStep),
+    /// The session has tried to release a lock that it does not have.
+    NotOwned(AdvisoryLock),
+    Notify(Notification),
+    Set {
+        name: String,
+        value: Option<String>,
+        is_local: bool,
+    },
+}
+
+/// A change to the locks that outlast the transaction.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LockStep {
+    Lock(AdvisoryLock),
+    Unlock(AdvisoryLock),
+}
+
+/// What is to be done at the end of the transaction.
+pub(super) enum Pending {
+    Unlock(AdvisoryLock),
+    /// Only if it commits. Until then the memory counts as the session's.
+    Commit {
+        action: Action,
+        _kept: Kept,
+    },
+}
+
+#[derive(Clone)]
+pub(super) enum Action {
+    Listen(String),
+    /// `None` stands for all channels.
+    Unlisten(Option<String>),
+    Notify(Arc<Notification>),
+}
+
+impl OwnEffects {
+    pub(super) fn new(cluster: &Arc<DataCluster>) -> OwnEffects {
+        OwnEffects(Arc::new(SessionEffects {
+            cluster: cluster.clone(),
+            owner: cluster.claims.new_owner(),
+            state: Mutex::default(),
+        }))
+    }
+}
+
+impl std::ops::Deref for OwnEffects {
+    type Target = SessionEffects;
+
+    fn deref(&self) -> &SessionEffects {
+        &self.0
+    }
+}
+
+impl Drop for OwnEffects {
+    fn drop(&mut self) {
+        let state = std::mem::take(&mut *self.state.lock());
+        self.cluster.advisory.leave(self.owner);
+        for channel in &state.channels {
+            self.cluster.channels.unlisten(channel, self.owner);
+        }
+    }
+}
+
+impl SessionEffects {
+    /// Returns the statement's journal. Locks that only an earlier evaluation has asked for
+    /// are released, since the client does not know them.
+    pub(super) fn end_statement(&self) -> Vec<Effect> {
+        let statement = std::mem::take(&mut self.state.lock().statement);
+        for (step, count) in statement.earlier {
+            if let LockStep::Lock(lock) = step {
+                for _ in 0..count {
+                    self.cluster.advisory.unlock(self.owner, lock);
+                }
+            }
+        }
+        statement.journal
+    }
+
+    /// Returns the place to which [`SessionEffects::roll_back`] can return.
+    pub(super) fn savepoint(&self) -> usize {
+        self.state.lock().pending.len()
+    }
+
+    pub(super) fn roll_back(&self, savepoint: usize) {
+        let mut state = self.state.lock();
+        let kept = savepoint.min(state.pending.len());
+        for pending in state.pending.split_off(kept) {
+            if let Pending::Unlock(lock) = pending {
+                self.cluster.advisory.unlock(self.owner, lock);
+            }
+        }
+    }
+
+    pub(super) fn end_transaction(&self) {
+        self.roll_back(0);
+        self.state.lock().transaction_number = None;
+    }
+
+    /// Returns the state if the journal can take another effect.
+    fn running(&self) -> Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
+        if state.statement.variables.is_none() {
+            return Err(Error::unsupported(
+                "a function that changes the session at this place",
+            ));
+        }
+        if state.statement.journal.len() >= JOURNAL_MAX {
+            let message = "the statement has too many effects on its session";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        Ok(state)
+    }
+}
+
+impl Running {
+    /// Whether an earlier evaluation has made this step, which now counts for this one.
+    fn repeats(&mut self, step: LockStep) -> bool {
+        let Some(count @ 1..) = self.earlier.get_mut(&step) else {
+            return false;
+        };
+        *count -= 1;
+        self.journal.push(Effect::Step(step));
+        true
+    }
+}
+
+impl Effects for SessionEffects {
+    fn lock(&self, lock: AdvisoryLock, waits: bool) -> Result<bool> {
+        let (mut state, step) = (self.running()?, LockStep::Lock(lock));
+        if state.statement.repeats(step) {
+            return Ok(true);
+        }
+        let count = self
+            .cluster
+            .advisory
+            .try_lock(self.owner, state.process, lock)?;
+        state.has_locked = true;
+        match count {
+            0 if waits => {
+                state.statement.blocked = Some(lock);
+                return Err(Error::new(
+                    SqlState::LOCK_NOT_AVAILABLE,
+                    "could not obtain an advisory lock",
+                ));
+            }
+            1.. if !lock.is_of_transaction => state.statement.journal.push(Effect::Step(step)),
+            1 => state.pending.push(Pending::Unlock(lock)),
+            _ => {}
+        }
+        state.statement.has_new_lock |= count == 1;
+        Ok(count > 0)
+    }
+
+    fn unlock(&self, lock: AdvisoryLock) -> Result<bool> {
+        let (mut state, step) = (self.running()?, LockStep::Unlock(lock));
+        if state.statement.repeats(step) {
+            return Ok(true);
+        }
+        let was_held = self.cluster.advisory.unlock(self.owner, lock);
+        state.statement.journal.push(if was_held {
+            Effect::Step(step)
+        } else {
+            Effect::NotOwned(lock)
+        });
+        Ok(was_held)
+    }
+
+    fn unlock_all(&self) -> Result<()> {
+        let mut state = self.running()?;
+        state.statement.earlier.clear();
+        self.cluster.advisory.unlock_all(self.owner);
+        Ok(())
+    }
+
+    fn notify(&self, channel: &str, payload: &str) -> Result<()> {
+        let mut state = self.running()?;
+        let notification = notification(state.process, channel, payload)?;
+        state.statement.journal.push(Effect::Notify(notification));
+        Ok(())
+    }
+
+    fn channels(&self) -> Vec<String> {
+        self.state.lock().channels.clone()
+    }
+
+    fn set(&self, name: &str, value: Option<&str>, is_local: bool) -> Result<String> {
+        let statement = &mut self.running()?.statement;
+        let initial = || statement.variables.as_deref().cloned().unwrap_or_default();
+        let changed = statement.changed.get_or_insert_with(initial);
+        changed.set(name, value)?;
+        statement.journal.push(Effect::Set {
+            name: name.to_owned(),
+            value: value.map(str::to_owned),
+            is_local,
+        });
+        changed.get(name)
+    }
+
+    fn setting(&self, name: &str) -> Option<String> {
+        self.state.lock().statement.changed.as_ref()?.get(name).ok()
+    }
+
+    fn transaction_number(&self, assigns: bool) -> Option<i64> {
+        let number = &mut self.state.lock().transaction_number;
+        if assigns && number.is_none() {
+            *number = Some(self.cluster.transaction_number());
+        }
+        *number
+    }
+
+    fn random_bytes(&self, bytes: &mut [u8]) {
+        self.cluster.runtime.random_bytes(bytes);
+    }
+
+    fn mark(&self) -> usize {
+        self.state.lock().statement.journal.len()
+    }
+
+    fn rewind(&self, mark: usize) {
+        let statement = &mut self.state.lock().statement;
+        statement.blocked = None;
+        for effect in statement
+            .journal
+            .split_off(mark.min(statement.journal.len()))
+        {
+            if let Effect::Step(step) = effect {
+                *statement.earlier.entry(step).or_default() += 1;
+            }
+        }
+        if let (Some(changed), Some(initial)) = (&mut statement.changed, &statement.variables) {
+            changed.clone_from(initial);
+            for effect in &statement.journal {
+                if let Effect::Set { name, value, .. } = effect {
+                    // It has succeeded before.
+                    let _ = changed.set(name, value.as_deref());
+                }
+            }
+        }
+    }
+}
+
+/// Checks the texts of a notification.
+pub(super) fn notification(process: i32, channel: &str, payload: &str) -> Result<Notification> {
+    let message = match channel.len() {
+        0 => "channel name cannot be empty",
+        length if length > MAX_IDENTIFIER_BYTES => "channel name too long",
+        _ if payload.len() > PAYLOAD_BYTES_MAX => "payload string too long",
+        _ => {
+            return Ok(Notification {
+                process,
+                channel: channel.to_owned(),
+                payload: payload.to_owned(),
+            });
+        }
+    };
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+}
