@@ -49,6 +49,7 @@ RESET search_path;
 ALTER TABLE b ALTER a_id TYPE bigint;
 ALTER TABLE b DROP note;
 DROP TABLE b;
+DROP VIEW v05;
 DROP SEQUENCE counter;
 DROP VIEW far.v01;
 DROP VIEW b;

@@ -190,6 +190,14 @@ impl Schema {
                 .column_mut(*table, *column)?
                 .default
                 .clone_from(default),
+            SchemaChange::SetGenerated {
+                table,
+                column,
+                generated,
+            } => self
+                .column_mut(*table, *column)?
+                .generated
+                .clone_from(generated),
             SchemaChange::SetNotNull {
                 table,
                 column,
@@ -233,6 +241,16 @@ impl Schema {
             SchemaChange::AddCheck { table, check } => {
                 self.use_object(check.id);
                 self.table_mut(*table)?.checks.push(check.clone());
+                Ok(())
+            }
+            SchemaChange::Validate { table, constraint } => {
+                let table = self.table_mut(*table)?;
+                for check in &mut table.checks {
+                    check.not_valid &= check.id != *constraint;
+                }
+                for key in &mut table.foreign_keys {
+                    key.not_valid &= key.id != *constraint;
+                }
                 Ok(())
             }
             SchemaChange::DropConstraint { table, constraint } => {
@@ -393,6 +411,7 @@ mod tests {
             not_null: hidden,
             default: None,
             identity: None,
+            generated: None,
             hidden,
         }
     }
@@ -484,6 +503,7 @@ mod tests {
         let check = Check {
             id: ObjectId(16387),
             name: "t_a_check".to_owned(),
+            not_valid: false,
             expression: "a > 0".to_owned(),
         };
         let (table, constraint) = (TABLE, check.id);

@@ -80,6 +80,11 @@ pub enum SchemaChange {
         column: ColumnId,
         default: Option<String>,
     },
+    SetGenerated {
+        table: TableId,
+        column: ColumnId,
+        generated: Option<String>,
+    },
     SetNotNull {
         table: TableId,
         column: ColumnId,
@@ -123,6 +128,11 @@ pub enum SchemaChange {
     },
     /// Drops a foreign key or check. `DropIndex` drops unique constraints.
     DropConstraint {
+        table: TableId,
+        constraint: ObjectId,
+    },
+    /// Removes NOT VALID from a foreign key or check.
+    Validate {
         table: TableId,
         constraint: ObjectId,
     },
@@ -183,6 +193,7 @@ impl SchemaChange {
             | SchemaChange::DropColumn { table, .. }
             | SchemaChange::SetType { table, .. }
             | SchemaChange::SetDefault { table, .. }
+            | SchemaChange::SetGenerated { table, .. }
             | SchemaChange::SetNotNull { table, .. }
             | SchemaChange::SetIdentity { table, .. }
             | SchemaChange::AddPrimaryKey { table, .. }
@@ -192,6 +203,7 @@ impl SchemaChange {
             | SchemaChange::AddForeignKey { table, .. }
             | SchemaChange::AddCheck { table, .. }
             | SchemaChange::DropConstraint { table, .. }
+            | SchemaChange::Validate { table, .. }
             | SchemaChange::RenameConstraint { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),
             SchemaChange::CreateSequence(_)

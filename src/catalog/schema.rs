@@ -122,6 +122,8 @@ pub struct View {
     pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
     /// The oids of the users' types in the query.
     pub types: BTreeSet<u32>,
+    /// The primary keys because of which it may select columns that it does not group by.
+    pub keys: BTreeSet<ObjectId>,
     /// The relation to which writes go, or the reason why there is none.
     pub base: Result<ViewBase, String>,
 }
@@ -175,6 +177,10 @@ pub struct Column {
     /// The default as canonical PostgreSQL text, evaluated at each insert.
     pub default: Option<String>,
     pub identity: Option<Identity>,
+    /// The expression of a generated column as canonical PostgreSQL text. The leader computes
+    /// its values, so engines store them like any others.
+    #[serde(default)]
+    pub generated: Option<String>,
     /// Whether the column is internal: clients neither see nor name it.
     pub hidden: bool,
 }
@@ -262,6 +268,9 @@ pub struct ForeignKey {
     pub on_delete: Action,
     pub on_update: Action,
     pub match_full: bool,
+    /// Whether it was added as NOT VALID and not validated since. All rows satisfy it anyway.
+    #[serde(default)]
+    pub not_valid: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
 }
@@ -283,6 +292,9 @@ pub struct Check {
     pub name: String,
     /// The condition over the table's columns as canonical PostgreSQL text.
     pub expression: String,
+    /// Whether older rows may violate it.
+    #[serde(default)]
+    pub not_valid: bool,
 }
 
 /// The definition of a sequence. Its position is stored in `Cluster::counters`.

@@ -134,7 +134,8 @@ impl Caller<'_> {
         let mut complete = Vec::with_capacity(rows.len());
         let mut returned = Vec::new();
         for row in rows {
-            let row = row_of_values(insert, row, self.parameters, self.context)?;
+            let mut row = row_of_values(insert, row, self.parameters, self.context)?;
+            rules.generated.fill(&mut row, self.context)?;
             rules.check(&row, self.context)?;
             claims.extend(
                 rules
@@ -188,7 +189,7 @@ impl Caller<'_> {
         if update
             .set
             .iter()
-            .any(|(place, _)| concerns_key(&rules, *place))
+            .any(|(place, _)| concerns_key(&rules, *place) || rules.generated.involves(*place))
         {
             return Ok(None);
         }

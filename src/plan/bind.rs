@@ -8,6 +8,7 @@
 mod alter;
 mod alter_constraint;
 mod alter_identity;
+mod alter_type;
 mod call;
 mod canonical;
 mod column;
@@ -20,6 +21,7 @@ mod drop;
 mod expression;
 mod extension;
 mod from;
+mod generated;
 mod grouping;
 mod grouping_sets;
 mod index;

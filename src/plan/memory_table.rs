@@ -42,6 +42,7 @@ pub fn table<'a>(id: TableId, types: impl Iterator<Item = &'a Type>) -> Arc<Tabl
             not_null: false,
             default: None,
             identity: None,
+            generated: None,
             hidden: false,
         })
         .collect();

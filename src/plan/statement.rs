@@ -196,6 +196,8 @@ pub struct SchemaStatement {
     /// Conditions that must hold before the change is written to the log. They
     /// are checked on a replica.
     pub checks: Vec<SchemaCheck>,
+    /// Conditions on the tables as they are after the change.
+    pub later_checks: Vec<SchemaCheck>,
     pub tag: &'static str,
     pub notices: Vec<String>,
     /// A new temporary table with an ON COMMIT clause.
@@ -233,6 +235,8 @@ impl SchemaStatement {
 pub struct ColumnFill {
     pub table: TableId,
     pub column: ColumnId,
+    /// Refers to the row in `value`.
+    pub relation: RelationId,
     pub value: Expression,
 }
 
@@ -264,9 +268,6 @@ pub enum SchemaCheck {
         relation: RelationId,
         condition: Expression,
         constraint: String,
-        /// Whether NOT VALID was specified. It is not supported if rows violate
-        /// the condition.
-        not_valid: bool,
     },
     /// Each row has a parent row for the foreign key.
     ForeignKey {
@@ -278,6 +279,7 @@ pub enum SchemaCheck {
         parent: TableId,
         parent_columns: Vec<usize>,
         constraint: String,
+        /// Whether NOT VALID was specified, which is not supported if rows have no parent.
         not_valid: bool,
     },
 }

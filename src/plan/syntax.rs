@@ -462,6 +462,7 @@ pub enum TableElement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LikeOption {
     Defaults,
+    Generated,
     Constraints,
     Identity,
     Indexes,
@@ -487,6 +488,7 @@ pub enum ColumnConstraintKind {
     Null,
     /// The default as an expression.
     Default(Expr),
+    Generated(Expr),
     Identity {
         always: bool,
         options: Vec<SequenceOption>,
@@ -521,6 +523,7 @@ pub enum TableConstraintKind {
     UsingIndex {
         primary: bool,
         index: Name,
+        options: KeyOptions,
     },
     ForeignKey {
         columns: Vec<Name>,
@@ -613,6 +616,7 @@ pub enum AlterAction {
     SetType {
         column: Name,
         ty: TypeName,
+        collation: Option<Path>,
         using: Option<Expr>,
     },
     AddIdentity {
@@ -629,6 +633,10 @@ pub enum AlterAction {
         column: Name,
         if_exists: bool,
     },
+    DropExpression {
+        column: Name,
+        if_exists: bool,
+    },
     AddConstraint(TableConstraint),
     DropConstraint {
         name: Name,
@@ -636,6 +644,7 @@ pub enum AlterAction {
         cascade: bool,
     },
     ValidateConstraint(Name),
+    DisableTriggers,
     /// The new values of DEFERRABLE and INITIALLY DEFERRED, as far as they are
     /// specified.
     AlterConstraint {

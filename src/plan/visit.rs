@@ -200,7 +200,8 @@ pub fn each_expression_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Express
     subqueries_mut(query, &mut |inner| each_expression_mut(inner, visit));
 }
 
-fn each_part_mut(expression: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
+/// Calls `visit` with an expression and all its parts, without entering subqueries.
+pub fn each_part_mut(expression: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
     visit(expression);
     walk::each_child(expression, &mut |child| each_part_mut(child, visit));
 }

@@ -205,7 +205,7 @@ fn expression_name(text: &str) -> String {
     let name = text.split('(').next().unwrap_or_default().trim();
     let word = |c: char| c.is_alphanumeric() || c == '_';
     match !name.is_empty() && text.ends_with(')') && name.chars().all(word) {
-        true => name.to_owned(),
+        true => name.to_lowercase(),
         false => "expr".to_owned(),
     }
 }

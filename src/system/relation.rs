@@ -115,6 +115,7 @@ fn table(oid: u32, namespace: Namespace, name: &str, columns: Vec<(&str, Type, b
         not_null,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     };
     Table {

@@ -59,7 +59,8 @@ impl Evaluator<'_> {
             let new = match change.set {
                 None => None,
                 Some(set) => {
-                    let new = self.updated(change, set, &old, &rest)?;
+                    let mut new = self.updated(change, set, &old, &rest)?;
+                    rules.generated.fill(&mut new, &self.context)?;
                     rules.check(&new, &self.context)?;
                     for check in change.checks {
                         self.check_view(check, (change.relation, change.table), &new)

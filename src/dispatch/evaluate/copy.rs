@@ -53,7 +53,10 @@ impl Evaluator<'_> {
         }
         let rules = self.rules(&copying.table)?;
         let complete = rows.into_iter().map(|row| self.complete(copying, row));
-        let rows: Vec<Row> = complete.collect::<Result<_>>()?;
+        let mut rows: Vec<Row> = complete.collect::<Result<_>>()?;
+        for row in &mut rows {
+            rules.generated.fill(row, &self.context)?;
+        }
         let empty = copying.empty == Some(true) && !rules.has_deferrable();
         let new = empty
             || self

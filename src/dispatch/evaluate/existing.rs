@@ -43,11 +43,10 @@ impl Evaluator<'_> {
                 relation,
                 condition,
                 constraint,
-                not_valid,
             } => {
                 let table = self.table(*table).await?;
-                let outcome = self.check_holds(&table, *relation, condition, constraint);
-                unless_not_valid(outcome.await, *not_valid)
+                self.check_holds(&table, *relation, condition, constraint)
+                    .await
             }
             SchemaCheck::Unique {
                 table,
@@ -225,7 +224,7 @@ impl Evaluator<'_> {
     }
 }
 
-fn contains_nulls(column: &str, table: &Table) -> Error {
+pub(super) fn contains_nulls(column: &str, table: &Table) -> Error {
     let message = format!(
         "column \"{column}\" of relation \"{}\" contains null values",
         table.name
@@ -237,7 +236,7 @@ fn contains_nulls(column: &str, table: &Table) -> Error {
 }
 
 /// Replaces a constraint violation by an error that NOT VALID is not supported.
-/// Other code relies on every row satisfying every constraint.
+/// Other code relies on every row satisfying every foreign key.
 fn unless_not_valid(outcome: Result<(), Refused>, not_valid: bool) -> Result<(), Refused> {
     match outcome {
         Err(Refused::Error(error)) if not_valid && error.state().class() == *b"23" => {

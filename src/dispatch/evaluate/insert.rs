@@ -73,13 +73,14 @@ impl Evaluator<'_> {
     }
 
     /// Inserts a complete row.
-    async fn insert_one(&mut self, inserting: &mut Inserting<'_>, row: Row) -> Attempt<()> {
+    async fn insert_one(&mut self, inserting: &mut Inserting<'_>, mut row: Row) -> Attempt<()> {
         let Inserting {
             insert,
             rules,
             touched,
             done,
         } = inserting;
+        rules.generated.fill(&mut row, &self.context)?;
         let inserted = match &insert.on_conflict {
             None => Some(self.insert_row(rules, row).await?),
             Some(conflict) => {

@@ -14,7 +14,7 @@ use crate::plan::bind::{self, Binding};
 use crate::plan::constraints::{Reference, Rules};
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::types::id::Index;
-use crate::types::{Row, Value};
+use crate::types::{Row, Value, cast};
 
 impl Evaluator<'_> {
     /// Claims the rows that a row newly references, and schedules the checks
@@ -104,18 +104,27 @@ impl Evaluator<'_> {
         let rules = self.rules(&reference.child)?;
         let mut changes = Vec::with_capacity(children.len());
         for child in children {
-            let new = match (action, &gained) {
+            let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
                 (Action::Cascade, Some(gained)) => {
                     let mut new = child.clone();
-                    for (place, value) in reference.child_places.iter().zip(gained) {
-                        new[*place] = value.clone();
+                    let places = reference.child_places.iter().zip(&reference.parent_places);
+                    for ((place, source), value) in places.zip(gained) {
+                        let (from, to) = (
+                            &reference.parent.columns[*source].ty,
+                            &reference.child.columns[*place].ty,
+                        );
+                        new[*place] = match from == to || value.is_null() {
+                            true => value.clone(),
+                            false => cast::cast(value, from, to, false, self.context.io())?,
+                        };
                     }
                     Some(new)
                 }
                 _ => Some(self.released(reference, action, &child)?),
             };
-            if let Some(new) = &new {
+            if let Some(new) = &mut new {
+                rules.generated.fill(new, &self.context)?;
                 rules.check(new, &self.context)?;
             }
             changes.push((child, new));

@@ -10,18 +10,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::evaluator::{Evaluator, Interrupted};
+use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{PrimaryKey, Table};
+use crate::dispatch::read;
 use crate::engine::sqlite::schema::check_storable;
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::ReadState;
 use crate::plan::evaluation::{from_table, of_select, plain};
 use crate::plan::query::Query;
-use crate::plan::statement::SchemaStatement;
-use crate::types::id::TableId;
+use crate::plan::statement::{SchemaCheck, SchemaStatement};
+use crate::types::id::{Index, TableId};
 use crate::types::{Row, Value};
 
 impl Evaluator<'_> {
@@ -36,10 +38,6 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.count_hidden_keys(change).await?;
         }
-        let filling = match &statement.fill {
-            Some(query) => Some(self.rows_locked(Arc::new(Query::clone(query))).await?),
-            None => None,
-        };
         check_storable(&self.schema.apply(&statement.changes)?)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
@@ -57,15 +55,21 @@ impl Evaluator<'_> {
         {
             temporary.set_on_commit(table, action);
         }
-        let count = filling.as_ref().map_or(0, |rows| rows.len() as u64);
+        for check in &statement.later_checks {
+            if let SchemaCheck::ForeignKey { table, parent, .. } = check {
+                self.claim_table(*table, Mode::Update).await?;
+                self.claim_table(*parent, Mode::Update).await?;
+            }
+            self.check_rows(check).await?;
+        }
         if let Some(table) = statement.emptied {
             self.truncate(&[table]).await?;
         }
         let filled = created(&statement.changes).next().map(|it| it.id);
-        if let (Some(rows), Some(table)) = (filling, statement.emptied.or(filled)) {
-            self.fill(table, rows).await?;
+        match (&statement.fill, statement.emptied.or(filled)) {
+            (Some(query), Some(table)) => self.fill(table, query).await,
+            _ => Ok(0),
         }
-        Ok(count)
     }
 
     /// Claims the schema and the tables that a statement changes.
@@ -121,32 +125,43 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Inserts the rows of a query into an empty table, with hidden keys.
-    async fn fill(&mut self, id: TableId, rows: Vec<Row>) -> Result<(), Refused> {
+    /// Inserts the rows of a query into an empty table, with hidden keys. Returns their number.
+    async fn fill(&mut self, id: TableId, query: &Query) -> Result<u64, Refused> {
         let Some(table) = self.schema.table(id).cloned() else {
-            return Ok(());
+            return Ok(0);
         };
-        let rules = self.rules(&table)?;
-        for (number, mut row) in rows.into_iter().enumerate() {
-            // The hidden key is the only column that is not in the query's
-            // result.
-            row.resize(table.columns.len(), Value::Int(number as i64 + 1));
-            self.add_row(&rules, row)
-                .await
-                .map_err(Interrupted::into_refused)?;
-            self.spill_if_large()
-                .await
-                .map_err(Interrupted::into_refused)?;
+        let (rules, query) = (self.rules(&table)?, Arc::new(query.clone()));
+        let mut found = match self.locking {
+            true => Found::at_once(Index(0), self.rows_locked(query).await?),
+            false => {
+                let question = self.question(query).await?;
+                Found::portions(read::read(&self.transaction.cluster, &question).await?)
+            }
+        };
+        let mut count = 0;
+        while let rows = found.next().await?
+            && !rows.is_empty()
+        {
+            for mut row in rows {
+                count += 1;
+                // The hidden key is the only column that is not in the query's result.
+                row.resize(table.columns.len(), Value::Int(count));
+                self.add_row(&rules, row)
+                    .await
+                    .map_err(Interrupted::into_refused)?;
+                self.spill_if_large()
+                    .await
+                    .map_err(Interrupted::into_refused)?;
+            }
         }
         if let PrimaryKey::Hidden { sequence, .. } = &table.key {
-            let count = self.transaction.written.count_rows(table.id)? as i64;
             let counter = Counter {
                 last_value: count.max(1),
                 is_called: count > 0,
             };
             self.transaction.sequences.own(*sequence, counter);
         }
-        Ok(())
+        Ok(count.unsigned_abs())
     }
 }
 

@@ -19,6 +19,7 @@ use std::slice;
 use std::sync::Arc;
 
 use super::evaluator::{Evaluator, Interrupted};
+use super::existing::contains_nulls;
 use super::found::Found;
 use super::queries::CHILD;
 use crate::catalog::Counter;
@@ -31,7 +32,7 @@ use crate::leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_ke
 use crate::leader::deferral::{Deferred, ForeignCheck};
 use crate::leader::refused::Refused;
 use crate::plan::constraints::Rules;
-use crate::plan::evaluate::{NoScope, evaluate};
+use crate::plan::evaluate::{RowScope, evaluate};
 use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
 use crate::plan::statement::ColumnFill;
 use crate::types::id::{ColumnId, TableId};
@@ -283,8 +284,15 @@ impl Evaluator<'_> {
             let at_once = self.transaction.written.bulk().is_none() && !id.is_temporary();
             for row in rows {
                 let mut filled = row.clone();
-                filled[place] = evaluate(&fill.value, &NoScope, &context)?;
-                rules.check(&filled, &context)?;
+                let scope = RowScope {
+                    relation: fill.relation,
+                    row: &row,
+                    parameters: &[],
+                };
+                filled[place] = evaluate(&fill.value, &scope, &context)?;
+                if table.columns[place].not_null && filled[place].is_null() {
+                    return Err(contains_nulls(&table.columns[place].name, &table).into());
+                }
                 let (key, written) = (rules.key_of(&row), &mut self.transaction.written);
                 written.put(&rules, key, Some(&row), Some(filled))?;
                 self.spill_if_large()

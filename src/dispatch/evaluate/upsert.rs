@@ -109,10 +109,11 @@ impl Evaluator<'_> {
             return Err(second_time().into());
         }
         // A row that the WHERE clause excluded may conflict again.
-        let Some(new) = self.upserted(&upsert, &existing).await? else {
+        let Some(mut new) = self.upserted(&upsert, &existing).await? else {
             return Ok(None);
         };
         touched.insert(key);
+        rules.generated.fill(&mut new, &self.context)?;
         rules.check(&new, &self.context)?;
         let changes = [(existing, Some(new.clone()))];
         self.change_rows(rules, &changes, read_state).await?;

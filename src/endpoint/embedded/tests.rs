@@ -51,6 +51,7 @@ fn schema(index: u64) -> Delivery {
             not_null: true,
             default: None,
             identity: None,
+            generated: None,
             hidden: false,
         }],
         next_column: 2,

@@ -61,6 +61,7 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
             always: identity.always,
             sequence: next(schema),
         }),
+        generated: None,
         hidden: false,
     });
     let mut described = catalog::Table {
@@ -131,6 +132,7 @@ fn foreign_key(
     Some(ForeignKey {
         id: next(schema),
         name: constraint.name.clone().unwrap_or_default(),
+        not_valid: false,
         columns: ids(table, &constraint.columns),
         parent: parent.id,
         parent_columns: ids(parent, parent_columns),

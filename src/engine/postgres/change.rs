@@ -224,8 +224,10 @@ impl Step<'_> {
                 name,
             } => self.rename_index(*table, *index, name).await,
             SchemaChange::SetDefault { .. }
+            | SchemaChange::SetGenerated { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }
             | SchemaChange::CreateSequence(_)

@@ -172,6 +172,7 @@ mod tests {
             not_null,
             default: None,
             identity: None,
+            generated: None,
             hidden: false,
         };
         Table {

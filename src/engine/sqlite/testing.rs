@@ -72,6 +72,7 @@ pub(in crate::engine::sqlite) fn table_of(
         not_null: number == 1,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     };
     Arc::new(Table {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::alter_constraint::has_constraint;
 use super::define::{Definer, TABLE_RELATION};
 use super::scope::Clause;
 use super::sequence::next_value_text;
@@ -14,8 +13,9 @@ use crate::plan::coerce::{self, Strength};
 use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::statement::{ColumnFill, SchemaCheck};
-use crate::plan::syntax::{AlterAction, AlterTable, ColumnDefinition, Expr, Name, Place, TypeName};
-use crate::plan::visit;
+use crate::plan::syntax::{
+    AlterAction, AlterTable, ColumnDefinition, Expr, Name, Place, TableConstraintKind, TypeName,
+};
 use crate::types::id::TableId;
 use crate::types::{Type, Value};
 
@@ -25,6 +25,13 @@ impl Definer<'_> {
         let Some(table) = self.heading(&alter.path)? else {
             if let Some(sequence) = self.find_sequence(&alter.path) {
                 return self.alter_as_sequence(alter, &sequence);
+            }
+            match (self.find_index(&alter.path), alter.actions.as_slice()) {
+                (Some(_), [AlterAction::RenameTable(name)]) => {
+                    return self.rename_index(&alter.path, name, false).map(|_| TAG);
+                }
+                (Some(_), [AlterAction::Nothing | AlterAction::Options(..)]) => return Ok(TAG),
+                _ => {}
             }
             if alter.if_exists {
                 self.notices.push(format!(
@@ -36,11 +43,14 @@ impl Definer<'_> {
             return Err(self.unknown_relation(&alter.path));
         };
         self.enter(table.namespace);
-        for action in &alter.actions {
+        let mut actions: Vec<_> = alter.actions.iter().collect();
+        actions.sort_by_key(|it| pass(it));
+        for action in actions {
             if !self.alter_view(table.id, action)? {
                 self.alter_action(table.id, action)?;
             }
         }
+        self.recheck_foreign_keys(table.id)?;
         Ok(TAG)
     }
 
@@ -77,7 +87,7 @@ impl Definer<'_> {
                 name,
                 if_exists,
                 cascade,
-            } => self.drop_column(&table, name, *if_exists, *cascade),
+            } => self.drop_used_column(&table, name, *if_exists, *cascade),
             AlterAction::RenameColumn { from, to } => self.rename_column(&table, from, to),
             AlterAction::RenameTable(name) => self.rename_table(&table, name),
             AlterAction::SetDefault { column, default } => {
@@ -86,7 +96,13 @@ impl Definer<'_> {
             AlterAction::SetNotNull { column, not_null } => {
                 self.set_not_null(&table, column, *not_null)
             }
-            AlterAction::SetType { column, ty, using } => {
+            AlterAction::SetType {
+                column,
+                ty,
+                collation,
+                using,
+            } => {
+                collation.iter().try_for_each(|it| self.collation(it))?;
                 self.set_type(&table, column, ty, using.as_ref())
             }
             AlterAction::AddIdentity {
@@ -102,6 +118,9 @@ impl Definer<'_> {
             AlterAction::DropIdentity { column, if_exists } => {
                 self.drop_identity(&table, column, *if_exists)
             }
+            AlterAction::DropExpression { column, if_exists } => {
+                self.drop_expression(&table, column, *if_exists)
+            }
             AlterAction::RenameConstraint { from, to } => self.rename_constraint(&table, from, to),
             AlterAction::AddConstraint(constraint) => self.add_constraint(&table, constraint),
             AlterAction::DropConstraint {
@@ -112,7 +131,8 @@ impl Definer<'_> {
             AlterAction::AlterConstraint { name, deferral } => {
                 self.alter_constraint(&table, name, *deferral)
             }
-            AlterAction::ValidateConstraint(name) => has_constraint(&table, &name.text),
+            AlterAction::ValidateConstraint(name) => self.validate(&table, &name.text),
+            AlterAction::DisableTriggers => self.disable_triggers(&table),
             AlterAction::Nothing | AlterAction::Options(..) => Ok(()),
         }
     }
@@ -157,7 +177,10 @@ impl Definer<'_> {
         for sequence in draft.sequences {
             self.change(SchemaChange::CreateSequence(sequence))?;
         }
-        let filled = self.filling(&column)?;
+        let filled = match &column.generated {
+            Some(text) => self.generated_value(text, table, &column)?,
+            None => self.filling(&column)?,
+        };
         let fill = match &filled.kind {
             ExpressionKind::Constant(value) => value.clone(),
             _ => Value::Null,
@@ -172,10 +195,12 @@ impl Definer<'_> {
             self.column_fills.push(ColumnFill {
                 table: table.id,
                 column: column.id,
+                relation: TABLE_RELATION,
                 value: filled.clone(),
             });
         }
-        self.replaced.insert(column.id, filled);
+        self.replaced
+            .insert(column.id, self.in_original(&filled, table)?);
         self.change(SchemaChange::AddColumn {
             table: table.id,
             column,
@@ -212,7 +237,7 @@ impl Definer<'_> {
         Ok(Expression::constant(constant, column.ty.clone()))
     }
 
-    fn drop_column(
+    pub(super) fn drop_column(
         &mut self,
         table: &Arc<Table>,
         name: &Name,
@@ -229,7 +254,7 @@ impl Definer<'_> {
         };
         let place = table.position(column.id).unwrap_or_default();
         let what = format!("column {} of table {}", column.name, table.name);
-        self.drop_views_using(&what, cascade, |view| view.uses_column(table.id, column.id))?;
+
         for key in &table.foreign_keys {
             let own = key.parent == table.id && key.parent_columns.contains(&column.id);
             if own || key.columns.contains(&column.id) {
@@ -280,14 +305,6 @@ impl Definer<'_> {
         })
     }
 
-    /// Whether a stored expression refers to the column at a position.
-    fn mentions(&self, text: &str, table: &Arc<Table>, place: usize) -> Result<bool> {
-        let expression = self.stored(text, table)?;
-        let mut found = false;
-        visit::columns(&expression, &mut |_, column| found |= column == place);
-        Ok(found)
-    }
-
     /// Returns the position of a column that can get a new name.
     pub(super) fn renamed_column(&self, table: &Table, from: &Name, to: &Name) -> Result<usize> {
         let Some((place, _)) = table.column_named(&from.text) else {
@@ -314,52 +331,7 @@ impl Definer<'_> {
         let column = &table.columns[place];
         let mut renamed = table.as_ref().clone();
         renamed.columns[place].name.clone_from(&to.text);
-        // Stored expressions that refer to the column are removed first, and
-        // added again with its new name.
-        let mut after = Vec::new();
-        for check in &table.checks {
-            if self.mentions(&check.expression, table, place)? {
-                let expression = self.stored(&check.expression, table)?;
-                let mut check = check.clone();
-                check.expression = self.deparse(&expression, Some(&renamed));
-                self.change(SchemaChange::DropConstraint {
-                    table: table.id,
-                    constraint: check.id,
-                })?;
-                after.push(SchemaChange::AddCheck {
-                    table: table.id,
-                    check,
-                });
-            }
-        }
-        for index in &table.indexes {
-            let mut index = index.clone();
-            let mut changed = false;
-            let texts = index
-                .columns
-                .iter_mut()
-                .filter_map(|key| match &mut key.key {
-                    IndexKey::Expression(text, _) => Some(text),
-                    IndexKey::Column(_) => None,
-                });
-            for text in texts.chain(&mut index.predicate) {
-                if self.mentions(text, table, place)? {
-                    let expression = self.stored(text, table)?;
-                    *text = self.deparse(&expression, Some(&renamed));
-                    changed = true;
-                }
-            }
-            if changed {
-                self.change(SchemaChange::DropIndex {
-                    table: table.id,
-                    index: index.id,
-                })?;
-                after.push(SchemaChange::AddIndex {
-                    table: table.id,
-                    index,
-                });
-            }
-        }
+        let after = self.restate(table, place, &Arc::new(renamed))?;
         self.change(SchemaChange::RenameColumn {
             table: table.id,
             column: column.id,
@@ -398,6 +370,13 @@ impl Definer<'_> {
                 ),
             )
             .hint("Use ALTER TABLE ... ALTER COLUMN ... DROP IDENTITY instead."));
+        }
+        if column.generated.is_some() {
+            let message = format!(
+                "column \"{}\" of relation \"{}\" is a generated column",
+                column.name, table.name
+            );
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }
         let default = match default {
             Some(expr) => self.default_text(expr, column)?,
@@ -451,6 +430,16 @@ impl Definer<'_> {
                     table: table.id,
                     column: column.name.clone(),
                 });
+            } else if let Some(place) = self.converted_from(column.id) {
+                self.checks.push(SchemaCheck::NotNull {
+                    table: table.id,
+                    column: place,
+                });
+            } else if let Some(place) = table.position(column.id) {
+                self.later_checks.push(SchemaCheck::NotNull {
+                    table: table.id,
+                    column: place,
+                });
             }
             return;
         }
@@ -473,7 +462,7 @@ impl Definer<'_> {
         let column = self.column(table, name)?.clone();
         let ty = self.type_name(ty)?;
         let place = table.position(column.id).unwrap_or_default();
-        self.expect_no_view_of(table, &column)?;
+
         self.check_type_change(table, &column, &ty)?;
         let (value, at) = match using {
             Some(expr) => {
@@ -491,7 +480,7 @@ impl Definer<'_> {
         let value = self.binder(Some(table), Clause::Transform, |binder| {
             binder.coerce(value, &ty, Strength::Assignment, at)
         })?;
-        let using = self.deparse(&value, Some(table));
+
         let default = self.converted_default(&column, &ty)?;
         // This condition is always true, but checking it converts the value of
         // every row. It fails if a value cannot be converted.
@@ -511,7 +500,6 @@ impl Definer<'_> {
                 ty: Type::Bool,
             },
             constraint: String::new(),
-            not_valid: false,
         });
         self.replaced.insert(column.id, original);
         if default.is_some() {
@@ -521,12 +509,7 @@ impl Definer<'_> {
                 default: None,
             })?;
         }
-        self.change(SchemaChange::SetType {
-            table: table.id,
-            column: column.id,
-            ty,
-            using,
-        })?;
+        self.convert(table, &column, ty, value)?;
         if let Some(default) = default {
             self.change(SchemaChange::SetDefault {
                 table: table.id,
@@ -537,39 +520,11 @@ impl Definer<'_> {
         self.recheck(table.id, &column)
     }
 
-    /// Fails if the column belongs to a foreign key, or if an identity column
-    /// would no longer be an integer.
-    fn check_type_change(&self, table: &Table, column: &Column, ty: &Type) -> Result<()> {
-        if column.ty.same_base(ty) {
-            return Ok(());
-        }
-        let child = table
-            .foreign_keys
-            .iter()
-            .any(|key| key.columns.contains(&column.id));
-        let parent = self
-            .schema
-            .children_of(table.id)
-            .any(|(_, key)| key.parent_columns.contains(&column.id));
-        if child || parent {
-            return Err(Error::unsupported(
-                "changing the type of a column of a foreign key",
-            ));
-        }
-        if column.identity.is_some() && !ty.is_integer() {
-            return Err(Error::new(
-                SqlState::INVALID_PARAMETER_VALUE,
-                "identity column type must be smallint, integer, or bigint",
-            ));
-        }
-        Ok(())
-    }
-
     fn converted_default(&self, column: &Column, ty: &Type) -> Result<Option<String>> {
         let Some(text) = &column.default else {
             return Ok(None);
         };
-        let value = self.binder(None, Clause::Default, |binder| {
+        self.binder(None, Clause::Default, |binder| {
             let value = binder.stored_expression(text)?;
             if !coerce::can_coerce(&value.ty, ty, Strength::Assignment) {
                 return Err(Error::new(
@@ -587,50 +542,7 @@ impl Definer<'_> {
                 Place(0),
             )
         })?;
-        Ok(Some(self.deparse(&value, None)))
-    }
-
-    /// Checks constraints and unique indexes again after the values of a column
-    /// have changed, with their expressions bound to its new type.
-    fn recheck(&mut self, id: TableId, column: &Column) -> Result<()> {
-        let table = self.current(id)?;
-        let place = table.position(column.id).unwrap_or_default();
-        for check in &table.checks {
-            if self.mentions(&check.expression, &table, place)? {
-                let condition = self.stored(&check.expression, &table)?;
-                self.check_holds(&table, &condition, &check.name, false)?;
-            }
-        }
-        for index in &table.indexes {
-            let mut retyped = index.clone();
-            for key in &mut retyped.columns {
-                if let IndexKey::Expression(text, ty) = &mut key.key
-                    && self.mentions(text, &table, place)?
-                {
-                    *ty = self.stored(text, &table)?.ty;
-                }
-            }
-            if retyped != *index {
-                self.change(SchemaChange::DropIndex {
-                    table: table.id,
-                    index: index.id,
-                })?;
-                self.change(SchemaChange::AddIndex {
-                    table: table.id,
-                    index: retyped,
-                })?;
-            }
-            if index.unique {
-                self.check_unique(&table, index)?;
-            }
-        }
-        if let PrimaryKey::Declared { columns, name, .. } = &table.key
-            && columns.contains(&column.id)
-        {
-            let (columns, name) = (columns.clone(), name.clone());
-            self.check_key(&table, &columns, &name)?;
-        }
-        Ok(())
+        Ok(Some(text.clone()))
     }
 }
 
@@ -660,4 +572,28 @@ fn convertible(value: &Expression, column: &Column, ty: &Type, using: bool) -> R
         ),
     )
     .hint(hint))
+}
+
+/// The order in which PostgreSQL runs the actions of one statement.
+fn pass(action: &AlterAction) -> u8 {
+    match action {
+        AlterAction::DropColumn { .. }
+        | AlterAction::DropConstraint { .. }
+        | AlterAction::DropIdentity { .. }
+        | AlterAction::DropExpression { .. }
+        | AlterAction::SetDefault { default: None, .. }
+        | AlterAction::SetNotNull {
+            not_null: false, ..
+        } => 0,
+        AlterAction::SetType { .. } => 1,
+        AlterAction::AddColumn { .. } => 2,
+        AlterAction::SetNotNull { .. } => 3,
+        AlterAction::AddConstraint(it)
+            if matches!(it.kind, TableConstraintKind::ForeignKey { .. }) =>
+        {
+            5
+        }
+        AlterAction::AddConstraint(_) | AlterAction::AddIdentity { .. } => 4,
+        _ => 6,
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::constraint::constraint_names;
+use super::constraint::{column_ids, constraint_names};
 use super::define::{Definer, TABLE_RELATION};
 use super::table::Draft;
 use crate::catalog::change::SchemaChange;
@@ -38,38 +38,72 @@ impl Definer<'_> {
                 })
             }
             TableConstraintKind::Check(expr) => {
-                let (check, condition) = self.check(table, expr, given)?;
-                self.check_holds(table, &condition, &check.name, constraint.not_valid)?;
+                let (mut check, condition) = self.check(table, expr, given)?;
+                check.not_valid = constraint.not_valid;
+                if !check.not_valid {
+                    self.check_holds(table, &condition, &check.name)?;
+                }
                 self.change(SchemaChange::AddCheck {
                     table: table.id,
                     check,
                 })
             }
             TableConstraintKind::ForeignKey { columns, reference } => {
-                let key = self.foreign_key(table, columns, reference, given)?;
-                self.check_foreign_key(table, &key, constraint.not_valid)?;
+                let mut key = self.foreign_key(table, columns, reference, given)?;
+                key.not_valid = constraint.not_valid;
+                self.check_foreign_key(table, &key)?;
                 self.change(SchemaChange::AddForeignKey {
                     table: table.id,
                     key,
                 })
             }
-            TableConstraintKind::UsingIndex { primary: true, .. } => Err(Error::unsupported(
-                "a primary key made from an existing index",
-            )),
-            TableConstraintKind::UsingIndex { index, .. } => {
-                self.constraint_of_index(table, index, given)
+            TableConstraintKind::UsingIndex {
+                primary,
+                index,
+                options,
+            } => {
+                let mut index = self.take_index(table, index, given)?;
+                if !primary {
+                    (index.options.deferrable, index.options.initially_deferred) =
+                        (options.deferrable, options.initially_deferred);
+                    return self.change(SchemaChange::AddIndex {
+                        table: table.id,
+                        index,
+                    });
+                }
+                let name = |text: &str| Name {
+                    text: text.to_owned(),
+                    place: constraint.place,
+                };
+                let names = |ids: &[ColumnId]| -> Vec<Name> {
+                    ids.iter()
+                        .filter_map(|id| Some(name(&table.column(*id)?.name)))
+                        .collect()
+                };
+                let options = KeyOptions {
+                    include: names(&index.options.include),
+                    ..options.clone()
+                };
+                let named = TableConstraint {
+                    name: Some(name(&index.name)),
+                    ..constraint.clone()
+                };
+                self.add_primary_key(
+                    table,
+                    (&names(&column_ids(&index).unwrap_or_default()), &options),
+                    &named,
+                )
             }
         }
     }
 
-    /// Handles UNIQUE USING INDEX: the index becomes that of the constraint and
-    /// gets its name.
-    fn constraint_of_index(
+    /// Handles USING INDEX: drops the index, and returns it as that of the constraint.
+    fn take_index(
         &mut self,
         table: &Arc<Table>,
         name: &Name,
         given: Option<&Name>,
-    ) -> Result<()> {
+    ) -> Result<Index> {
         let Some(index) = table.indexes.iter().find(|index| index.name == name.text) else {
             let message = format!("index \"{}\" does not exist", name.text);
             return Err(self.error(SqlState::UNDEFINED_OBJECT, name.place, message));
@@ -114,16 +148,16 @@ impl Definer<'_> {
         if let Some(given) = given
             && given.text != index.name
         {
+            if self.is_taken(&given.text) {
+                self.already_there(given, false, "ALTER TABLE")?;
+            }
             let old = std::mem::replace(&mut index.name, given.text.clone());
             self.notices.push(format!(
                 "ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{}\"",
                 given.text
             ));
         }
-        self.change(SchemaChange::AddIndex {
-            table: table.id,
-            index,
-        })
+        Ok(index)
     }
 
     /// Handles ALTER CONSTRAINT, which changes when a foreign key is checked.
@@ -259,7 +293,7 @@ impl Definer<'_> {
             if visit::any(&key, &mut generates_value) {
                 return Ok(());
             }
-            if !crate::plan::evaluate::is_immutable(&key) {
+            if visit::is_volatile(&key) {
                 return Err(Error::unsupported(
                     "UNIQUE over a column with a volatile default in the same statement",
                 ));
@@ -286,32 +320,62 @@ impl Definer<'_> {
         table: &Table,
         condition: &Expression,
         constraint: &str,
-        not_valid: bool,
     ) -> Result<()> {
-        let condition = self.in_original(condition, table)?;
-        if !crate::plan::evaluate::is_immutable(&condition)
-            && self.column_fills.iter().any(|fill| fill.table == table.id)
-        {
-            // The code that fills the column checks each row that it writes.
-            return Ok(());
-        }
-        self.checks.push(SchemaCheck::Holds {
+        let original = self.in_original(condition, table)?;
+        let (checks, condition) = match visit::is_volatile(&original) {
+            true => (&mut self.later_checks, condition.clone()),
+            false => (&mut self.checks, original),
+        };
+        checks.push(SchemaCheck::Holds {
             table: table.id,
             relation: TABLE_RELATION,
             condition,
             constraint: constraint.to_owned(),
-            not_valid,
         });
         Ok(())
     }
 
+    pub(super) fn validate(&mut self, table: &Arc<Table>, name: &str) -> Result<()> {
+        let check = table
+            .checks
+            .iter()
+            .find(|it| it.not_valid && it.name == name);
+        let key = table
+            .foreign_keys
+            .iter()
+            .find(|it| it.not_valid && it.name == name);
+        if let Some(check) = check {
+            self.check_holds(table, &self.stored(&check.expression, table)?, name)?;
+        }
+        match check.map(|it| it.id).or(key.map(|it| it.id)) {
+            Some(constraint) => self.change(SchemaChange::Validate {
+                table: table.id,
+                constraint,
+            }),
+            None => has_constraint(table, name),
+        }
+    }
+
+    /// Handles DISABLE TRIGGER ALL. In PostgreSQL, it also turns foreign keys off.
+    pub(super) fn disable_triggers(&self, table: &Table) -> Result<()> {
+        match table.foreign_keys.is_empty() && self.schema.children_of(table.id).next().is_none() {
+            true => Ok(()),
+            false => Err(Error::unsupported(
+                "DISABLE TRIGGER ALL on a table with foreign keys",
+            )),
+        }
+    }
+
     /// Requires that each existing row has a parent row.
-    fn check_foreign_key(
-        &mut self,
-        table: &Table,
-        key: &ForeignKey,
-        not_valid: bool,
-    ) -> Result<()> {
+    fn check_foreign_key(&mut self, table: &Table, key: &ForeignKey) -> Result<()> {
+        if key.parent == table.id
+            && key
+                .parent_columns
+                .iter()
+                .any(|it| self.replaced.contains_key(it))
+        {
+            return self.check_parents_later(table, key);
+        }
         let mut columns = Vec::with_capacity(key.columns.len());
         for id in &key.columns {
             let Some(place) = table.position(*id) else {
@@ -324,9 +388,7 @@ impl Definer<'_> {
                 return Ok(());
             }
             if !crate::plan::evaluate::is_immutable(&value) {
-                return Err(Error::unsupported(
-                    "a foreign key over a column with a volatile default in the same statement",
-                ));
+                return self.check_parents_later(table, key);
             }
             columns.push((column.name.clone(), value));
         }
@@ -335,9 +397,7 @@ impl Definer<'_> {
         };
         let places = key.parent_columns.iter().map(|id| parent.position(*id));
         let Some(parent_columns) = places.collect::<Option<Vec<usize>>>() else {
-            return Err(Error::unsupported(
-                "a foreign key to a column that is added by the same statement",
-            ));
+            return self.check_parents_later(table, key);
         };
         self.checks.push(SchemaCheck::ForeignKey {
             table: table.id,
@@ -346,7 +406,7 @@ impl Definer<'_> {
             parent: key.parent,
             parent_columns,
             constraint: key.name.clone(),
-            not_valid,
+            not_valid: key.not_valid,
         });
         Ok(())
     }
@@ -471,6 +531,9 @@ impl Definer<'_> {
         what: &str,
         cascade: bool,
     ) -> Result<()> {
+        if let PrimaryKey::Declared { id, .. } = &table.key {
+            self.drop_views_using(what, cascade, |view| view.keys.contains(id))?;
+        }
         let id = ColumnId(table.next_column);
         let (hidden, sequence) = self.hidden_key(table.id, &table.name, id);
         self.change(SchemaChange::DropPrimaryKey {
@@ -485,12 +548,11 @@ impl Definer<'_> {
 /// Whether a function call returns a new value each time.
 fn generates_value(part: &Expression) -> bool {
     matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if matches!(function.name, "nextval" | "gen_random_uuid"))
+        if matches!(function.name, "nextval" | "gen_random_uuid" | "uuid_generate_v4"))
 }
 
-/// Handles VALIDATE CONSTRAINT. All constraints are valid for all rows, so this
-/// only checks that the constraint exists.
-pub(super) fn has_constraint(table: &Table, name: &str) -> Result<()> {
+/// Fails unless a table has a constraint with this name.
+fn has_constraint(table: &Table, name: &str) -> Result<()> {
     match constraint_id(table, name) {
         Some(_) => Ok(()),
         None => Err(Error::new(

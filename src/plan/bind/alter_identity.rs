@@ -28,7 +28,7 @@ impl Definer<'_> {
                 ),
             );
         }
-        if column.identity.is_some() || column.default.is_some() {
+        if column.identity.is_some() || column.default.is_some() || column.generated.is_some() {
             let what = if column.identity.is_some() {
                 "is already an identity column"
             } else {

@@ -4,6 +4,7 @@
 //! The names are taken from another version of the schema than the one that the query was
 //! bound with, which is how views follow renamed objects.
 
+mod definition;
 mod expression;
 mod from;
 mod query;
@@ -15,7 +16,7 @@ use super::notes::Notes;
 use super::{Binder, Binding};
 use crate::catalog::schema::{Relation, Schema};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::expression::ExpressionKind;
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::shown;
 use crate::plan::query::{Query as Bound, RelationId};
 use crate::plan::syntax::{Expr, Name, Node, Place, Query};
@@ -63,7 +64,7 @@ impl Analysed {
     }
 
     fn by(mut binder: Binder<'_>, syntax: Query) -> Result<Analysed> {
-        binder.notes = Some(Box::default());
+        binder.notes = Some(Notes::new(binder.stored));
         let bound = binder.query(&syntax, true)?;
         if !binder.parameters.is_empty() {
             let message = format!("there is no parameter ${}", binder.parameters.len());
@@ -124,13 +125,7 @@ impl Analysed {
     /// The plan without the differences that have no effect.
     fn meaning(&self) -> Bound {
         let mut bound = self.bound.clone();
-        visit::each_expression_mut(&mut bound, &mut |part| match &mut part.kind {
-            ExpressionKind::Cast { explicit, .. } => *explicit = true,
-            ExpressionKind::Case { otherwise, .. } => {
-                otherwise.take_if(|it| it.is_null_constant());
-            }
-            _ => {}
-        });
+        visit::each_expression_mut(&mut bound, &mut level);
         bound
     }
 }
@@ -143,6 +138,36 @@ impl<'a> Rewriter<'a> {
             .chain(system.relations())
             .find(|it| it.oid == oid)
     }
+}
+
+/// Removes what has no effect on the value of a part of an expression.
+fn level(part: &mut Expression) {
+    match &mut part.kind {
+        ExpressionKind::Cast { explicit, .. } => *explicit = true,
+        ExpressionKind::Case { otherwise, .. } => {
+            otherwise.take_if(|it| it.is_null_constant());
+        }
+        ExpressionKind::InList {
+            operand,
+            list,
+            equal,
+            negated: false,
+        } if list.len() == 1 => {
+            part.kind = ExpressionKind::Call {
+                function: *equal,
+                arguments: vec![(**operand).clone(), list.remove(0)],
+            };
+        }
+        _ => {}
+    }
+}
+
+/// Whether two expressions differ at most in how they were written.
+pub(super) fn mean_the_same(one: &Expression, other: &Expression) -> bool {
+    let (mut one, mut other) = (one.clone(), other.clone());
+    visit::each_part_mut(&mut one, &mut level);
+    visit::each_part_mut(&mut other, &mut level);
+    one == other
 }
 
 fn name(text: &str) -> Name {

@@ -7,7 +7,7 @@ use super::naming::joined;
 use super::scope::Clause;
 use super::table::Draft;
 use crate::catalog::schema::{
-    Check, ForeignKey, Index, IndexColumn, IndexKey, IndexOptions, PrimaryKey, Table,
+    Action, Check, ForeignKey, Index, IndexColumn, IndexKey, IndexOptions, PrimaryKey, Table,
 };
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce;
@@ -223,7 +223,8 @@ impl Definer<'_> {
         let check = Check {
             id: self.object(),
             name,
-            expression: self.deparse(&condition, Some(table)),
+            not_valid: false,
+            expression: self.text_of(expr, &condition, Some(table)),
         };
         Ok((check, condition))
     }
@@ -276,6 +277,7 @@ impl Definer<'_> {
             None => return Err(self.unknown_relation(&reference.table)),
         };
         let columns = self.referencing(table, names)?;
+        keeps_generated(table, &columns, reference)?;
         let parent_columns = self.referenced(&parent, &reference.columns)?;
         if columns.len() != parent_columns.len() {
             return Err(Error::new(
@@ -309,6 +311,7 @@ impl Definer<'_> {
         Ok(ForeignKey {
             id: self.object(),
             name,
+            not_valid: false,
             columns,
             parent: parent.id,
             parent_columns,
@@ -357,7 +360,7 @@ impl Definer<'_> {
 
 /// Fails if the types of a foreign key column and its parent column cannot be
 /// compared.
-fn comparable(
+pub(super) fn comparable(
     table: &Table,
     own: ColumnId,
     parent: &Table,
@@ -385,6 +388,20 @@ fn comparable(
         own.ty.without_modifier(),
         other.ty.without_modifier()
     )))
+}
+
+/// Fails if the action of a foreign key would assign to a generated column.
+fn keeps_generated(table: &Table, columns: &[ColumnId], reference: &Reference) -> Result<()> {
+    let mut columns = columns.iter().filter_map(|id| table.column(*id));
+    let is_generated = columns.any(|it| it.generated.is_some());
+    let event = match (is_generated, reference.on_update, reference.on_delete) {
+        (true, Action::SetNull | Action::SetDefault | Action::Cascade, _) => "UPDATE",
+        (true, _, Action::SetNull | Action::SetDefault) => "DELETE",
+        _ => return Ok(()),
+    };
+    let message =
+        format!("invalid ON {event} action for foreign key constraint containing generated column");
+    Err(Error::new(SqlState::SYNTAX_ERROR, message))
 }
 
 fn not_referable(view: &Table) -> Error {

@@ -37,6 +37,7 @@ pub(super) struct Definer<'a> {
     pub(super) schema: Arc<Schema>,
     pub(super) changes: Vec<SchemaChange>,
     pub(super) checks: Vec<SchemaCheck>,
+    pub(super) later_checks: Vec<SchemaCheck>,
     pub(super) notices: Vec<String>,
     pub(super) fill: Option<Box<Query>>,
     pub(super) emptied: Option<TableId>,
@@ -62,6 +63,7 @@ impl Binder<'_> {
             schema: Arc::clone(self.binding.schema),
             changes: Vec::new(),
             checks: Vec::new(),
+            later_checks: Vec::new(),
             notices: Vec::new(),
             fill: None,
             emptied: None,
@@ -135,6 +137,7 @@ impl<'a> Definer<'a> {
         Planned::Schema(SchemaStatement {
             changes: self.changes,
             checks: self.checks,
+            later_checks: self.later_checks,
             tag,
             notices: self.notices,
             on_commit: self.on_commit,

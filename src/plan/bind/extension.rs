@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::Binder;
+use super::canonical::Analysed;
 use super::define::Definer;
 use super::drop::has_dependents;
 use crate::catalog::change::SchemaChange;
@@ -155,6 +156,11 @@ impl Definer<'_> {
 
     fn drop_extension(&mut self, name: &str, cascade: bool) -> Result<()> {
         let (what, mut dropped) = (format!("extension {name}"), Vec::new());
+        let binding = self.binding;
+        self.drop_views_using(&what, cascade, |view| {
+            let query = Analysed::stored(&view.query, &binding);
+            query.is_ok_and(|it| visit::any_within(&it.bound, &mut |part| calls(part, name)))
+        })?;
         for table in self.schema.tables.clone().values() {
             for (object, change) in self.extension_users(name, table)? {
                 dropped.push(object);

@@ -78,6 +78,9 @@ impl Binder<'_> {
             ExpressionKind::Column { relation, column } => {
                 let own = groups.relations.contains(relation);
                 if !own || groups.determined.contains(relation) {
+                    if let (true, Some(notes)) = (own, &self.notes) {
+                        notes.determined.borrow_mut().insert(*relation);
+                    }
                     return Ok(());
                 }
                 return Err(self.ungrouped(*relation, *column, in_subquery));

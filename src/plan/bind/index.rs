@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use super::define::{Definer, TABLE_RELATION};
 use super::naming::joined;
+use super::output::{UNNAMED, name_of};
 use super::scope::Clause;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::parse;
 use crate::plan::statement::SchemaCheck;
 use crate::plan::syntax::{CreateIndex, Name, Node, Path, SortItem};
 use crate::plan::visit;
@@ -56,7 +58,8 @@ impl Definer<'_> {
             nulls_not_distinct: create.nulls_not_distinct,
             predicate: filter
                 .as_ref()
-                .map(|filter| self.deparse(filter, Some(&table))),
+                .zip(create.filter.as_ref())
+                .map(|(filter, expr)| self.text_of(expr, filter, Some(&table))),
             options: IndexOptions {
                 include,
                 method,
@@ -111,7 +114,10 @@ impl Definer<'_> {
                     &bound,
                     "functions in index expression must be marked IMMUTABLE",
                 )?;
-                IndexKey::Expression(self.deparse(&bound, Some(table)), bound.ty.clone())
+                IndexKey::Expression(
+                    self.text_of(&item.by, &bound, Some(table)),
+                    bound.ty.clone(),
+                )
             }
         };
         let column = IndexColumn {
@@ -185,22 +191,25 @@ fn included(create: &CreateIndex, table: &Table) -> Result<Vec<ColumnId>> {
 pub(super) fn key_names(table: &Table, index: &Index) -> String {
     let name = |id: &ColumnId| table.column(*id).map_or("", |column| column.name.as_str());
     let included = index.options.include.iter().map(name);
-    let names = index.columns.iter().map(|column| match &column.key {
-        IndexKey::Column(id) => name(id),
-        IndexKey::Expression(text, _) => {
-            // A function call contributes its name, any other expression
-            // "expr".
-            match text.split_once('(') {
-                Some((name, _)) if !name.is_empty() && name.bytes().all(is_word) => name,
-                _ => "expr",
+    let mut names: Vec<String> = Vec::new();
+    for column in &index.columns {
+        let own = match &column.key {
+            IndexKey::Column(id) => name(id).to_owned(),
+            IndexKey::Expression(text, _) => {
+                let own = parse::parse_expression(text).map(|it| name_of(&it));
+                own.ok()
+                    .filter(|it| it != UNNAMED)
+                    .unwrap_or_else(|| "expr".to_owned())
             }
-        }
-    });
-    joined(names.chain(included))
-}
-
-fn is_word(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_'
+        };
+        let numbered = (1..=names.len()).map(|number| format!("{own}{number}"));
+        let free = [own.clone()]
+            .into_iter()
+            .chain(numbered)
+            .find(|it| !names.contains(it));
+        names.extend(free);
+    }
+    joined(names.iter().map(String::as_str).chain(included))
 }
 
 /// Fails unless an expression is immutable, since stored index keys must not

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use super::Binder;
-use super::returning::runs_twice;
+use super::canonical::mean_the_same;
+use super::returning::{not_generated, runs_twice};
 use super::row_by_row::take_volatile;
 use super::scope::{Clause, Item, Scope};
 use super::view::write::Written;
@@ -154,6 +155,7 @@ impl Binder<'_> {
                 if matches!(expr.node, Node::Default) {
                     continue;
                 }
+                not_generated(column, true)?;
                 match (&column.identity, insert.overriding) {
                     (Some(_), Some(Overriding::User)) => continue,
                     (Some(_), None) => self.identity_allows(column)?,
@@ -195,6 +197,7 @@ impl Binder<'_> {
         for ((target, output), place) in targets.iter().zip(&bound.columns).zip(&places) {
             let column = &table.columns[*target];
             self.check_assignable(&output.ty, column, *place)?;
+            not_generated(column, true)?;
             if column.identity.is_some() && insert.overriding.is_none() {
                 self.identity_allows(column)?;
             }
@@ -383,8 +386,11 @@ impl Binder<'_> {
                 }
             }
         }
-        let expressions_match = others.iter().all(|one| expressions.contains(one))
-            && expressions.iter().all(|one| others.contains(one));
+        let covers = |all: &[Expression], some: &[Expression]| {
+            some.iter()
+                .all(|one| all.iter().any(|it| mean_the_same(it, one)))
+        };
+        let expressions_match = covers(expressions, &others) && covers(&others, expressions);
         if !same_set(&columns, ids) || !expressions_match {
             return Ok(false);
         }
@@ -392,7 +398,7 @@ impl Binder<'_> {
             None => Ok(true),
             Some(text) => {
                 let predicate = self.table_text(text, table, relation)?;
-                Ok(filter == Some(&predicate))
+                Ok(filter.is_some_and(|it| mean_the_same(it, &predicate)))
             }
         }
     }

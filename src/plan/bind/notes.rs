@@ -1,17 +1,18 @@
 //! What the names and literals of a query were resolved to. The binder takes these notes
 //! while a view is defined, and [`super::canonical`] writes them into the query.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use super::output::start;
-use crate::catalog::schema::{FIRST_USER_OID, Table};
+use crate::catalog::schema::{FIRST_USER_OID, PrimaryKey, Table};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
 use crate::plan::syntax::{Expr, FromItem, Node, Place};
 use crate::plan::visit;
-use crate::types::id::ColumnId;
+use crate::types::id::{ColumnId, ObjectId};
 use crate::types::{Type, Value};
 
 /// Identifies an expression in the text.
@@ -22,6 +23,10 @@ pub(super) type Operands = BTreeMap<Place, (Key, Expression)>;
 
 #[derive(Default)]
 pub(super) struct Notes {
+    /// Whether the text is a stored one.
+    pub(super) is_stored: bool,
+    /// The tables of which columns are determined by a grouped primary key.
+    pub(super) determined: RefCell<BTreeSet<RelationId>>,
     pub(super) operands: Operands,
     pub(super) types: HashMap<Key, Type>,
     /// The values of literals.
@@ -62,6 +67,13 @@ pub(super) fn place_of(item: &FromItem) -> Place {
 }
 
 impl Notes {
+    pub(super) fn new(is_stored: bool) -> Box<Notes> {
+        Box::new(Notes {
+            is_stored,
+            ..Notes::default()
+        })
+    }
+
     /// Notes a bound expression. `beside` are the earlier operands of the one around it.
     pub(super) fn bound(&mut self, expr: &Expr, bound: &Expression, beside: Operands) {
         self.operands = beside;
@@ -121,6 +133,19 @@ impl Notes {
             });
         }
         uses.split_off(&FIRST_USER_OID)
+    }
+
+    /// The primary keys that the query relies on.
+    pub(super) fn keys(&self) -> BTreeSet<ObjectId> {
+        let items = self
+            .items
+            .values()
+            .filter(|it| self.determined.borrow().contains(&it.relation));
+        let keys = items.filter_map(|it| match it.table.as_ref()?.key {
+            PrimaryKey::Declared { id, .. } => Some(id),
+            _ => None,
+        });
+        keys.collect()
     }
 
     /// The oids of the users' types in the query.

@@ -137,6 +137,9 @@ impl Binder<'_> {
         {
             return self.next_value(sequence);
         }
+        if column.generated.is_some() {
+            return Ok(Expression::constant(Value::Null, column.ty.clone()));
+        }
         if let Some(identity) = &column.identity {
             let value = self.next_value(identity.sequence)?;
             return self.coerce(value, &column.ty, Strength::Assignment, Place(0));
@@ -200,4 +203,16 @@ pub(super) fn runs_twice(with: &[CommonTable]) -> Result<()> {
         )),
         false => Ok(()),
     }
+}
+
+/// Fails if a value is specified for a generated column.
+pub(super) fn not_generated(column: &Column, is_insert: bool) -> Result<()> {
+    let name = &column.name;
+    let message = match (&column.generated, is_insert) {
+        (None, _) => return Ok(()),
+        (_, true) => format!("cannot insert a non-DEFAULT value into column \"{name}\""),
+        (_, false) => format!("column \"{name}\" can only be updated to DEFAULT"),
+    };
+    Err(Error::new(SqlState::GENERATED_ALWAYS, message)
+        .detail(format!("Column \"{name}\" is a generated column.")))
 }

@@ -65,6 +65,7 @@ pub(super) enum Clause {
     Index,
     Predicate,
     Transform,
+    Generated,
     Window,
     /// The arguments of a procedure.
     Call,
@@ -90,6 +91,7 @@ impl Clause {
             Clause::Index => "index expressions",
             Clause::Predicate => "index predicates",
             Clause::Transform => "transform expressions",
+            Clause::Generated => "column generation expressions",
             Clause::Call => "CALL arguments",
         })
     }
@@ -113,6 +115,7 @@ impl Clause {
             Clause::Index => "index expression",
             Clause::Predicate => "index predicate",
             Clause::Transform => "transform expression",
+            Clause::Generated => "column generation expression",
             Clause::Call => "CALL argument",
             _ => return None,
         })

@@ -165,21 +165,11 @@ impl Definer<'_> {
         for option in options {
             match option {
                 SequenceOption::Type(name) => {
-                    let before = limits(&sequence.ty);
-                    sequence.ty = self.type_name(name)?;
+                    set_sequence_type(sequence, self.type_name(name)?);
                     if !sequence.ty.is_integer() {
                         return Err(invalid(
                             "sequence type must be smallint, integer, or bigint".to_owned(),
                         ));
-                    }
-                    // A limit that was the default of the old type becomes that
-                    // of the new type.
-                    let after = limits(&sequence.ty);
-                    if sequence.max == before.1 {
-                        sequence.max = after.1;
-                    }
-                    if sequence.min == before.0 {
-                        sequence.min = after.0;
                     }
                 }
                 SequenceOption::Start(value) => start = Some(*value),
@@ -280,6 +270,7 @@ impl Definer<'_> {
             not_null: true,
             default: None,
             identity: None,
+            generated: None,
             hidden: true,
         };
         (column, sequence)
@@ -335,6 +326,18 @@ pub(super) fn next_value_text(sequence: &Sequence) -> String {
 fn regclass_text(sequence: &Sequence) -> String {
     let name = literal(&stored_name(sequence.namespace, &sequence.name));
     format!("{name}::regclass")
+}
+
+/// Sets the type. A limit that was the default of the old type becomes that of the new one.
+pub(super) fn set_sequence_type(sequence: &mut Sequence, ty: Type) {
+    let (before, after) = (limits(&sequence.ty), limits(&ty));
+    sequence.ty = ty;
+    if sequence.max == before.1 {
+        sequence.max = after.1;
+    }
+    if sequence.min == before.0 {
+        sequence.min = after.0;
+    }
 }
 
 fn limits(ty: &Type) -> (i64, i64) {

@@ -117,6 +117,7 @@ impl Definer<'_> {
             not_null: serial.is_some(),
             default: None,
             identity: None,
+            generated: None,
             hidden: false,
         };
         draft.edit().next_column += 1;
@@ -124,6 +125,11 @@ impl Definer<'_> {
             let sequence = self.own_sequence(draft, &column, &[])?;
             column.default = Some(next_value_text(&sequence));
             draft.sequences.push(sequence);
+        }
+        if let Some(expr) = self.generation(definition, &draft.table, &column)? {
+            // The text follows when all columns are known.
+            column.generated = Some(String::new());
+            draft.defaults.push((column.id, expr.clone()));
         }
         self.column_constraints(draft, &mut column, definition)?;
         draft.edit().columns.push(column);
@@ -144,10 +150,18 @@ impl Definer<'_> {
             Arc::make_mut(&mut self.schema).sequences.extend(sequences);
         }
         let bound = defaults.iter().try_for_each(|(id, expr)| {
-            let mut columns = draft.edit().columns.iter_mut();
-            let column = columns.find(|column| column.id == *id);
-            let column = column.ok_or_else(|| Error::internal("a column was not drafted"))?;
-            column.default = self.default_text(expr, column)?;
+            let at = draft
+                .table
+                .position(*id)
+                .ok_or_else(|| Error::internal("a column was not drafted"))?;
+            let mut column = draft.table.columns[at].clone();
+            match column.generated {
+                Some(_) => {
+                    column.generated = Some(self.generation_text(expr, &draft.table, &column)?)
+                }
+                None => column.default = self.default_text(expr, &column)?,
+            }
+            draft.edit().columns[at] = column;
             Ok(())
         });
         self.schema = before;
@@ -173,6 +187,7 @@ impl Definer<'_> {
             not_null |= constraint.kind == ColumnConstraintKind::NotNull;
             let kind = match &constraint.kind {
                 ColumnConstraintKind::NotNull | ColumnConstraintKind::Null => None,
+                ColumnConstraintKind::Generated(_) => None,
                 ColumnConstraintKind::Default(expr) => {
                     if has_default || column.identity.is_some() {
                         let what = "multiple default values specified";
@@ -208,10 +223,7 @@ impl Definer<'_> {
                         reference: reference.clone(),
                     })
                 }
-                ColumnConstraintKind::Collate(path) => {
-                    self.collation(path)?;
-                    None
-                }
+                ColumnConstraintKind::Collate(path) => self.collation(path).map(|()| None)?,
             };
             if null && not_null {
                 let what = "conflicting NULL/NOT NULL declarations";
@@ -252,7 +264,7 @@ impl Definer<'_> {
         Ok(())
     }
 
-    fn collation(&self, path: &Path) -> Result<()> {
+    pub(super) fn collation(&self, path: &Path) -> Result<()> {
         match path.last().map(|name| name.text.as_str()) {
             Some("C" | "POSIX" | "default" | "ucs_basic") => Ok(()),
             _ => Err(Error::unsupported(format!(
@@ -308,10 +320,10 @@ impl Definer<'_> {
             let base = column.ty.without_modifier();
             binder.coerce(value, &base, Strength::Assignment, expr.place)
         })?;
-        if value.is_null_constant() {
+        if value.is_null_constant() && column.ty.modifier() == -1 {
             return Ok(None);
         }
-        Ok(Some(self.deparse(&value, None)))
+        Ok(Some(self.text_of(expr, &value, None)))
     }
 
     /// Handles LIKE: copies the columns of another table, and the parts that
@@ -334,6 +346,10 @@ impl Definer<'_> {
                 id: ColumnId(draft.table.next_column),
                 default: None,
                 identity: None,
+                generated: original
+                    .generated
+                    .clone()
+                    .filter(|_| options.contains(&LikeOption::Generated)),
                 ..original.clone()
             };
             draft.edit().next_column += 1;
@@ -502,6 +518,7 @@ impl Definer<'_> {
                 not_null: false,
                 default: None,
                 identity: None,
+                generated: None,
                 hidden: false,
             });
             table.next_column += 1;

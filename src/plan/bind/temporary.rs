@@ -92,7 +92,10 @@ fn names_temporary(text: &str) -> bool {
 }
 
 fn expressions(table: &Table) -> impl Iterator<Item = &String> {
-    let defaults = table.columns.iter().flat_map(|it| &it.default);
+    let defaults = table
+        .columns
+        .iter()
+        .flat_map(|it| it.default.iter().chain(&it.generated));
     let checks = table.checks.iter().map(|it| &it.expression);
     let predicates = table.indexes.iter().flat_map(|it| &it.predicate);
     let keys = table.indexes.iter().flat_map(|it| &it.columns);

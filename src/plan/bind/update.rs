@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Binder;
+use super::returning::not_generated;
 use super::scope::{Clause, Scope};
 use super::view::write::Written;
 use crate::catalog::schema::Table;
@@ -171,6 +172,7 @@ impl Binder<'_> {
                         None => self.column_of_query(&query, at),
                     };
                     let column = &table.columns[place];
+                    not_generated(column, false)?;
                     values.push((name, self.assigned(value, column, assignment.value.place)?));
                 }
                 Ok(values)
@@ -229,6 +231,7 @@ impl Binder<'_> {
         if matches!(value.node, Node::Default) {
             return self.default_of(table, place);
         }
+        not_generated(column, false)?;
         if column
             .identity
             .as_ref()

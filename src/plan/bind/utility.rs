@@ -276,10 +276,7 @@ impl Binder<'_> {
             format!("cannot copy to {kind} \"{name}\"")
         })?;
         let table = self.written_table(path)?;
-        let columns = match names {
-            Some(names) => self.written_columns(&table, names)?,
-            None => table.visible().map(|(place, _)| place).collect(),
-        };
+        let columns = self.copied_columns(&table, names)?;
         let mut defaults = Vec::new();
         for place in 0..table.columns.len() {
             if !columns.contains(&place) {
@@ -294,6 +291,29 @@ impl Binder<'_> {
         Ok((direction, Vec::new()))
     }
 
+    /// Returns the positions of the columns of COPY, which leaves out generated ones.
+    fn copied_columns(
+        &self,
+        table: &Table,
+        names: Option<&[crate::plan::syntax::Name]>,
+    ) -> Result<Vec<usize>> {
+        let is_generated = |at: &usize| table.columns[*at].generated.is_some();
+        let Some(names) = names else {
+            return Ok(table
+                .visible()
+                .map(|it| it.0)
+                .filter(|at| !is_generated(at))
+                .collect());
+        };
+        let places = self.written_columns(table, names)?;
+        if let Some(at) = places.iter().position(is_generated) {
+            let message = format!("column \"{}\" is a generated column", names[at].text);
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+                .detail("Generated columns cannot be used in COPY."));
+        }
+        Ok(places)
+    }
+
     /// Converts COPY table TO into a query of the table's columns.
     fn copy_table(
         &mut self,
@@ -304,10 +324,7 @@ impl Binder<'_> {
             format!("cannot copy from {kind} \"{name}\"")
         })?;
         let table = self.table(path)?;
-        let places = match names {
-            Some(names) => self.written_columns(&table, names)?,
-            None => table.visible().map(|(place, _)| place).collect(),
-        };
+        let places = self.copied_columns(&table, names)?;
         let relation = self.relation();
         let item = Item::table(&table, relation, None);
         self.scopes.push(Scope::default());

@@ -4,6 +4,7 @@
 //! that look up keys on a replica. [`violation`] has their errors.
 
 mod entry_size;
+pub mod generated;
 pub mod violation;
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
 use crate::types::{Row, Type, Value};
 use entry_size::EntrySizes;
+use generated::Generated;
 use violation::columns_text;
 
 /// The relation id of the table in lookup queries.
@@ -41,6 +43,7 @@ pub struct Rules {
     /// Whether the CHECK constraints are cheap enough for replicas to evaluate
     /// while all other writes wait.
     pub has_quick_checks: bool,
+    pub generated: Generated,
     pub parents: Vec<Arc<Reference>>,
     pub children: Vec<Arc<Reference>>,
     sizes: EntrySizes,
@@ -194,6 +197,7 @@ impl Rules {
             table: table.clone(),
             key: table.key_positions(),
             uniques: uniques(table, &binding)?,
+            generated: Generated::of(table, &binding)?,
             checks,
             parents: parents.collect::<Result<_>>()?,
             children: children.collect::<Result<_>>()?,

@@ -435,10 +435,14 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
     }
     if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
         let shown = shown::expression(&check.expression, Some(table), context, is_pretty);
-        return Some(format!("CHECK ({})", shown.text));
+        return Some(format!(
+            "CHECK ({}){}",
+            shown.text,
+            validity(check.not_valid)
+        ));
     }
     if let Some(key) = table.foreign_keys.iter().find(|key| is(&key.id)) {
-        return Some(foreign_key(context, table, key));
+        return Some(foreign_key(context, table, key) + validity(key.not_valid));
     }
     let index = table
         .indexes
@@ -481,6 +485,10 @@ fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
         true => String::new(),
         false => format!("{word} ({})", all.join(", ")),
     }
+}
+
+fn validity(not_valid: bool) -> &'static str {
+    if not_valid { " NOT VALID" } else { "" }
 }
 
 /// Returns ` INCLUDE (a, b)`, or an empty text if there are no such columns.
@@ -532,7 +540,7 @@ fn serial_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let oid = names::relation_oid(table_name, call.context)?
         .ok_or_else(|| names::unknown_relation(table_name))?;
     let schema = &call.context.schema;
-    let table = schema.tables.values().find(|table| table.id.0 == oid);
+    let table = schema.heading(TableId(oid));
     let table = table.ok_or_else(|| names::unknown_relation(table_name))?;
     let Some((_, column)) = table.column_named(column_name) else {
         return Err(Error::new(

@@ -272,7 +272,8 @@ fn on_column(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 2)?;
     let oid = relation(call, &object[0])?;
     let schemas = call.context.schemas().into_iter();
-    let mut tables = schemas.flat_map(|schema| schema.tables.values());
+    let mut tables =
+        schemas.flat_map(|schema| schema.tables.values().chain(schema.view_headings()));
     let table = tables.find(|table| i64::from(table.id.0) == oid);
     let exists = match table {
         Some(table) => has_column(table, &object[1])?,

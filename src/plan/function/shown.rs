@@ -4,14 +4,11 @@
 //! Stored text is independent of the session. What is shown depends on
 //! `search_path` and on the settings for dates and intervals, and psql asks for
 //! a form without redundant parentheses.
-//!
-//! Not handled: outside views, `substring(a, 1, 2)` and `SUBSTRING(a FROM 1 FOR 2)` are
-//! stored in the same way and shown as the first.
 
 mod clause;
 mod query;
 
-pub use query::{stored_query, view_query};
+pub use query::{stored_expression, stored_query, view_query};
 
 use super::string::quote_identifier;
 use super::{Parameter, names, registry};
@@ -69,7 +66,7 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
 
 fn is_call(expr: &Expr) -> bool {
     match &expr.node {
-        Node::Call(call) => name_of(call) != "timezone",
+        Node::Call(call) => !call.has_keywords || name_of(call) != "timezone",
         Node::Coalesce(_) | Node::Extreme { .. } | Node::NullIf(..) | Node::Special { .. } => true,
         _ => false,
     }
@@ -96,8 +93,8 @@ enum Form {
     Expression,
     /// The query of a view, for the session's user.
     Query,
-    /// The query of a view, for the schema.
-    StoredQuery,
+    /// A query or an expression, for the schema.
+    Stored,
 }
 
 struct Printer<'a> {
@@ -171,7 +168,7 @@ impl Printer<'_> {
                 all,
                 right: Quantified::Array(right),
             } => self.quantified(left, symbol, *all, right),
-            Node::Cast { operand, ty } if self.form == Form::StoredQuery => {
+            Node::Cast { operand, ty } if self.form == Form::Stored => {
                 self.stored_cast(operand, ty)
             }
             Node::Cast { operand, ty } => self.cast(operand, ty),
@@ -410,7 +407,7 @@ impl Printer<'_> {
     }
 
     fn call(&mut self, call: &Call) {
-        if self.form != Form::Expression && !call.has_keywords {
+        if !call.has_keywords {
             return self.plain_call(call);
         }
         let name = name_of(call);
@@ -439,9 +436,7 @@ impl Printer<'_> {
                 self.expression(text);
                 self.push("))");
             }
-            ("btrim" | "ltrim" | "rtrim", [text, characters @ ..])
-                if call.has_keywords || name == "btrim" =>
-            {
+            ("btrim" | "ltrim" | "rtrim", [text, characters @ ..]) => {
                 self.push(match name {
                     "ltrim" => "TRIM(LEADING",
                     "rtrim" => "TRIM(TRAILING",
@@ -468,7 +463,7 @@ impl Printer<'_> {
                 }
                 self.push(")");
             }
-            ("substring", [text, from, length @ ..]) if call.has_keywords => {
+            ("substring", [text, from, length @ ..]) => {
                 self.prefixed("SUBSTRING(", [text]);
                 self.prefixed(" FROM ", [from]);
                 self.prefixed(" FOR ", length);

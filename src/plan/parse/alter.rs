@@ -9,6 +9,7 @@ impl Parser<'_> {
         let if_exists = self.if_exists();
         self.take_keyword("only");
         let path = self.path()?;
+        self.take_operator("*");
         if self.take_keywords(&["set", "schema"]) {
             return self.set_schema("ALTER TABLE", path, if_exists);
         }
@@ -83,6 +84,9 @@ impl Parser<'_> {
                     return Ok(AlterAction::Options(self.parameters()?, true));
                 }
                 if self.take_keywords(&["without", "cluster"])
+                    || self.take_keywords(&["without", "oids"])
+                    || self.take_keywords(&["tablespace", "pg_default"])
+                    || self.take_keywords(&["access", "method", "heap"])
                     || self.take_one_of(&["logged", "unlogged"]).is_some()
                 {
                     return Ok(AlterAction::Nothing);
@@ -92,6 +96,9 @@ impl Parser<'_> {
             Some("reset") => {
                 self.advance();
                 Ok(AlterAction::Options(self.parameters()?, false))
+            }
+            _ if self.take_keywords(&["disable", "trigger", "all"]) => {
+                Ok(AlterAction::DisableTriggers)
             }
             _ if self.alters_nothing()? => Ok(AlterAction::Nothing),
             Some(
@@ -177,21 +184,31 @@ impl Parser<'_> {
             let not_null = false;
             return Ok(AlterAction::SetNotNull { column, not_null });
         }
+        if self.take_keywords(&["drop", "expression"]) {
+            let if_exists = self.if_exists();
+            return Ok(AlterAction::DropExpression { column, if_exists });
+        }
         if self.take_keywords(&["drop", "identity"]) {
             let if_exists = self.if_exists();
             return Ok(AlterAction::DropIdentity { column, if_exists });
         }
         if self.take_keywords(&["set", "data", "type"]) || self.take_keyword("type") {
             let ty = self.type_name()?;
-            if self.take_keyword("collate") {
-                return self.unsupported("COLLATE in ALTER COLUMN TYPE");
-            }
+            let collation = self
+                .take_keyword("collate")
+                .then(|| self.path())
+                .transpose()?;
             let using = if self.take_keyword("using") {
                 Some(self.expression()?)
             } else {
                 None
             };
-            return Ok(AlterAction::SetType { column, ty, using });
+            return Ok(AlterAction::SetType {
+                column,
+                ty,
+                collation,
+                using,
+            });
         }
         self.alter_generated(column)
     }
@@ -211,30 +228,6 @@ impl Parser<'_> {
                 options,
             });
         }
-        if self.take_keywords(&["set", "generated"]) {
-            let always = self.take_keyword("always");
-            if !always {
-                self.expect_keywords(&["by", "default"])?;
-            }
-            return Ok(AlterAction::SetIdentity {
-                column,
-                always: Some(always),
-                options: Vec::new(),
-            });
-        }
-        if self.take_keyword("restart") {
-            self.take_keyword("with");
-            let value = if self.at_end() || self.is_mark(",") {
-                None
-            } else {
-                Some(self.signed_integer()?)
-            };
-            return Ok(AlterAction::SetIdentity {
-                column,
-                always: None,
-                options: vec![crate::plan::syntax::SequenceOption::Restart(value)],
-            });
-        }
         if self.take_keywords(&["set", "statistics"]) {
             self.signed_integer()?;
             return Ok(AlterAction::Nothing);
@@ -243,15 +236,32 @@ impl Parser<'_> {
             self.label()?;
             return Ok(AlterAction::Nothing);
         }
-        if self.is_keyword("set") {
-            self.advance();
-            if self.is_mark("(") {
-                self.parameters()?;
-                return Ok(AlterAction::Nothing);
-            }
-            return self.unsupported("this form of ALTER COLUMN SET");
+        if self.mark_ahead(1, "(") && self.take_one_of(&["set", "reset"]).is_some() {
+            self.parameters()?;
+            return Ok(AlterAction::Nothing);
         }
-        self.unexpected()
+        let (start, mut always, mut options) = (self.at, None, Vec::new());
+        while self.is_keyword("restart") || self.take_keyword("set") {
+            let before = self.at;
+            if self.take_keywords(&["generated", "always"]) {
+                always = Some(true);
+            } else if self.take_keywords(&["generated", "by", "default"]) {
+                always = Some(false);
+            } else {
+                options.extend(self.sequence_options()?);
+            }
+            if self.at == before {
+                return self.unexpected();
+            }
+        }
+        match self.at == start {
+            true => self.unexpected(),
+            false => Ok(AlterAction::SetIdentity {
+                column,
+                always,
+                options,
+            }),
+        }
     }
 
     pub(super) fn alter_index(&mut self) -> Result<Statement> {
@@ -264,6 +274,9 @@ impl Parser<'_> {
                 name,
                 if_exists,
             });
+        }
+        if self.take_keywords(&["set", "tablespace", "pg_default"]) {
+            return Ok(Statement::Nothing { tag: "ALTER INDEX" });
         }
         if self.take_one_of(&["set", "reset"]).is_some() && self.is_mark("(") {
             self.parameters()?;

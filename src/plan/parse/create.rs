@@ -146,6 +146,7 @@ impl Parser<'_> {
             let parts: &[LikeOption] = match part.as_str() {
                 "all" => &[
                     LikeOption::Defaults,
+                    LikeOption::Generated,
                     LikeOption::Constraints,
                     LikeOption::Identity,
                     LikeOption::Indexes,
@@ -154,7 +155,8 @@ impl Parser<'_> {
                 "constraints" => &[LikeOption::Constraints],
                 "identity" => &[LikeOption::Identity],
                 "indexes" => &[LikeOption::Indexes],
-                "comments" | "statistics" | "storage" | "compression" | "generated" => &[],
+                "comments" | "statistics" | "storage" | "compression" => &[],
+                "generated" => &[LikeOption::Generated],
                 _ => return self.unexpected(),
             };
             options.retain(|option| !parts.contains(option));
@@ -270,8 +272,11 @@ impl Parser<'_> {
             self.expect_keywords(&["by", "default"])?;
         }
         self.expect_keyword("as")?;
-        if self.is_mark("(") {
-            return self.unsupported("a generated column");
+        if always && self.take_mark("(") {
+            let value = self.expression()?;
+            self.expect_mark(")")?;
+            self.expect_keyword("stored")?;
+            return Ok(ColumnConstraintKind::Generated(value));
         }
         self.expect_keyword("identity")?;
         let options = self.identity_options()?;
@@ -357,10 +362,10 @@ impl Parser<'_> {
                 self.advance();
                 let nulls_not_distinct = self.nulls_not_distinct();
                 if self.take_keywords(&["using", "index"]) {
-                    let index = self.name()?;
                     TableConstraintKind::UsingIndex {
                         primary: false,
-                        index,
+                        index: self.name()?,
+                        options: KeyOptions::default(),
                     }
                 } else {
                     let (columns, options) = self.key_columns()?;
@@ -376,10 +381,10 @@ impl Parser<'_> {
             Some("primary") => {
                 self.expect_keywords(&["primary", "key"])?;
                 if self.take_keywords(&["using", "index"]) {
-                    let index = self.name()?;
                     TableConstraintKind::UsingIndex {
                         primary: true,
-                        index,
+                        index: self.name()?,
+                        options: KeyOptions::default(),
                     }
                 } else {
                     let (columns, options) = self.key_columns()?;
@@ -420,12 +425,10 @@ impl Parser<'_> {
                         reference.initially_deferred = deferred;
                     }
                     TableConstraintKind::Unique { options, .. }
+                    | TableConstraintKind::UsingIndex { options, .. }
                     | TableConstraintKind::PrimaryKey { options, .. } => {
                         options.deferrable = deferrable;
                         options.initially_deferred = deferred;
-                    }
-                    TableConstraintKind::UsingIndex { .. } if deferrable => {
-                        return self.unsupported("a deferrable constraint of an existing index");
                     }
                     TableConstraintKind::Check(_) if deferrable => {
                         return Err(Error::new(

@@ -101,7 +101,6 @@ fn refusals_name_the_construct() {
             "MERGE INTO a USING b ON true WHEN MATCHED THEN DELETE",
             "MERGE is not supported",
         ),
-        ("CREATE VIEW v AS SELECT 1", "CREATE VIEW is not supported"),
         ("SELECT B'101'", "a bit string literal is not supported"),
     ];
     for (sql, message) in cases {

@@ -21,6 +21,7 @@ fn column(id: u16, name: &str, ty: Type) -> Column {
         not_null: id == 1,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     }
 }
@@ -48,6 +49,7 @@ fn refer(table: &mut Table, column: u16, parent: u32) {
     table.foreign_keys.push(ForeignKey {
         id: ObjectId(u32::from(column) + 200),
         name: "key".to_owned(),
+        not_valid: false,
         columns: vec![ColumnId(column)],
         parent: TableId(parent),
         parent_columns: vec![ColumnId(1)],

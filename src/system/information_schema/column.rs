@@ -33,6 +33,7 @@ const COLUMNS: &[&str] = &[
     "identity_cycle",
     "is_generated",
     "is_updatable",
+    "generation_expression",
     "identity_generation",
     "identity_start",
     "identity_increment",
@@ -66,11 +67,19 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
                 yes_or_no(column.identity.is_some()),
             ]);
             row.extend(identity(view, column));
-            row.insert(21, Value::text("NEVER"));
+            row.insert(
+                21,
+                Value::text(column.generated.as_ref().map_or("NEVER", |_| "ALWAYS")),
+            );
             row.insert(
                 22,
                 yes_or_no(view.schema.is_writable(shown.table.id, Some(column.id))),
             );
+            let generated = column
+                .generated
+                .as_ref()
+                .map(|it| view.shown(it, shown.table));
+            row.insert(23, generated.map_or(Value::Null, Value::text));
             rows.push(row);
         }
     }

@@ -171,6 +171,7 @@ const ATTRIBUTE_COLUMNS: &[&str] = &[
     "attcacheoff",
     "attndims",
     "attisdropped",
+    "attgenerated",
 ];
 
 pub(crate) fn attributes(view: &CatalogView) -> Rows {
@@ -183,7 +184,8 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             let identity = column.identity.as_ref().map(|identity| identity.always);
             let mut row = attribute(shown.oid(), &column.name, &column.ty, column.id.0);
             row[9] = Value::Bool(column.not_null);
-            row[10] = Value::Bool(column.default.is_some());
+            row[10] = Value::Bool(column.default.is_some() || column.generated.is_some());
+            row.extend(column.generated.as_ref().map(|_| letter('s')));
             row[11] = Value::text(match identity {
                 None => "",
                 Some(true) => "a",
@@ -257,7 +259,7 @@ pub(crate) fn defaults(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for column in shown.columns() {
-            if let Some(text) = &column.default {
+            if let Some(text) = column.default.as_ref().or(column.generated.as_ref()) {
                 rows.push(vec![
                     oid(default_oid(shown.oid(), column)),
                     oid(shown.oid()),

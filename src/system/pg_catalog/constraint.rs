@@ -59,6 +59,7 @@ pub(crate) fn constraints(view: &CatalogView) -> Rows {
         let used = view.columns_of_checks(shown.table);
         for (check, used) in shown.table.checks.iter().zip(used) {
             let mut row = constraint(shown, check.id.0, &check.name, 'c');
+            row[6] = Value::Bool(!check.not_valid);
             row[14] = Value::Bool(false);
             row[15] = numbers(used.iter().map(|id| id.0.into()));
             row[17] = optional(Some(&check.expression));
@@ -97,6 +98,7 @@ fn foreign_key(view: &CatalogView, shown: Shown<'_>, key: &ForeignKey) -> Row {
     let index = object::referenced_index(&view.schema, key);
     row[4] = Value::Bool(key.deferrable);
     row[5] = Value::Bool(key.initially_deferred);
+    row[6] = Value::Bool(!key.not_valid);
     row[8] = oid(index.map_or(0, |index| index.id.0));
     row[9] = oid(key.parent.0);
     row[10] = letter(action(key.on_update));
@@ -234,6 +236,10 @@ fn view_dependencies(view: &CatalogView) -> Vec<Row> {
                 .chain(columns.is_empty().then_some(0));
             rows.extend(numbers.map(|number| on(CLASS, *oid, number, 'n')));
         }
+        rows.extend(defined.keys.iter().map(|id| on(CONSTRAINT, id.0, 0, 'n')));
+        // pg_dump begins with this row when it orders REFRESH statements.
+        let namespace = view.schema.heading(defined.id).map(|it| it.namespace.oid());
+        rows.extend(namespace.map(|oid| dependency((CLASS, defined.id.0), NAMESPACE, oid, 0, 'n')));
         rows.extend(defined.types.iter().map(|oid| on(TYPE, *oid, 0, 'n')));
     }
     rows
@@ -243,13 +249,14 @@ fn default_dependencies(view: &CatalogView) -> Vec<Row> {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for column in shown.columns() {
-            let Some(text) = &column.default else {
+            let Some(text) = column.default.as_ref().or(column.generated.as_ref()) else {
                 continue;
             };
             let default = class::default_oid(shown.oid(), column);
             let on =
                 |table, column, kind| dependency((DEFAULT, default), CLASS, table, column, kind);
-            rows.push(on(shown.oid(), column.id.0, 'a'));
+            let kind = if column.generated.is_some() { 'i' } else { 'a' };
+            rows.push(on(shown.oid(), column.id.0, kind));
             let named = definitions::relation_names(text).into_iter();
             let named = named.filter_map(|range| {
                 let name = text[range].replace("''", "'");

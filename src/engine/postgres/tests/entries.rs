@@ -126,6 +126,7 @@ async fn schema_changes_write_rows() {
             not_null: true,
             default: None,
             identity: None,
+            generated: None,
             hidden: false,
         },
         fill: Value::Null,

@@ -32,6 +32,7 @@ fn column(id: u16, name: &str, ty: Type, not_null: bool) -> Column {
         not_null,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     }
 }
@@ -91,6 +92,7 @@ fn tables() -> Vec<SchemaChange> {
     child.foreign_keys.push(ForeignKey {
         id: ObjectId(22),
         name: "c_p_fkey".to_owned(),
+        not_valid: false,
         columns: vec![ColumnId(2)],
         parent: PARENT,
         parent_columns: vec![ColumnId(1)],

@@ -114,8 +114,10 @@ impl Step<'_> {
             }
             SchemaChange::DropIndex { table, index } => self.drop_index(*table, *index),
             SchemaChange::SetDefault { .. }
+            | SchemaChange::SetGenerated { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::RenameIndex { .. }
+            | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)

@@ -27,6 +27,7 @@ fn column(id: u16, name: &str, ty: Type) -> Column {
         not_null: false,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     }
 }
@@ -430,6 +431,7 @@ fn foreign_keys_come_and_go() {
         key: ForeignKey {
             id: ObjectId(400),
             name: "o_id_fkey".to_owned(),
+            not_valid: false,
             columns: vec![ColumnId(1)],
             parent: TABLE,
             parent_columns: vec![ColumnId(1)],
@@ -491,6 +493,7 @@ fn checks_and_assignments_are_evaluated() {
         check: Check {
             id: ObjectId(401),
             name: "t_amount_check".to_owned(),
+            not_valid: false,
             expression: "amount < 10".to_owned(),
         },
     }]);

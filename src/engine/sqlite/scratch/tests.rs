@@ -16,6 +16,7 @@ fn table() -> Arc<Table> {
         not_null: false,
         default: None,
         identity: None,
+        generated: None,
         hidden: false,
     };
     Arc::new(Table {

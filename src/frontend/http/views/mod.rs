@@ -156,6 +156,7 @@ impl View {
                 not_null: at == 0,
                 default: None,
                 identity: None,
+                generated: None,
                 hidden: false,
             })
             .collect();

@@ -22,15 +22,8 @@ impl<'a> Rewriter<'a> {
         }
         let own = self.type_of(expr);
         match &mut expr.node {
-            Node::Cast { operand, ty } => {
-                let own = own.ok_or_else(unresolved)?;
-                let constant = self.notes.constants.get(&key(operand)).map(|it| &it.ty);
-                let is_needless = constant.or(self.type_of(operand)) == Some(own);
-                self.expression(operand)?;
-                match is_needless {
-                    true => *expr = (**operand).clone(),
-                    false => *ty = self.type_name(own)?,
-                }
+            Node::Cast { operand, .. } => {
+                *expr = self.written_cast(operand, own.ok_or_else(unresolved)?)?;
                 return Ok(());
             }
             Node::Row(items) => {
@@ -68,6 +61,35 @@ impl<'a> Rewriter<'a> {
         match self.style {
             Style::Complete => self.complete(expr, own, is_varchar),
             _ => Ok(()),
+        }
+    }
+
+    /// Returns an operand with a cast, unless it has the type anyway.
+    fn written_cast(&mut self, operand: &mut Expr, ty: &Type) -> Result<Expr> {
+        let constant = self.notes.constants.get(&key(operand)).map(|it| &it.ty);
+        let mut is_needed = constant.or(self.type_of(operand)) != Some(ty);
+        // After ANY, a subquery is one array only with its cast.
+        is_needed |= matches!((&operand.node, ty), (Node::Scalar(_), Type::Array(_)));
+        let is_flat = |items: &[Expr]| {
+            items
+                .iter()
+                .all(|it| !matches!(self.type_of(it), None | Some(Type::Array(_))))
+        };
+        match (&mut operand.node, ty) {
+            (Node::Array(items), Type::Array(element))
+                if !self.notes.is_stored && is_flat(items) =>
+            {
+                is_needed = items.is_empty();
+                for item in items {
+                    *item = self.written_cast(item, element)?;
+                }
+            }
+            _ => self.expression(operand)?,
+        }
+        let operand = std::mem::replace(operand, node(Node::Null));
+        match is_needed {
+            true => self.cast(operand, ty),
+            false => Ok(operand),
         }
     }
 
@@ -121,7 +143,8 @@ impl<'a> Rewriter<'a> {
             ExpressionKind::Column { relation, column } => {
                 let (alias, columns) = self.relations.get(relation).ok_or_else(unresolved)?;
                 let column = columns.get(*column).ok_or_else(unresolved)?;
-                Ok(node(Node::Column(vec![name(alias), name(column)])))
+                let path = [alias, column].into_iter().filter(|it| !it.is_empty());
+                Ok(node(Node::Column(path.map(|it| name(it)).collect())))
             }
             ExpressionKind::Cast { operand, .. } => self.cast(self.column(operand)?, &value.ty),
             ExpressionKind::Coalesce(sides) => {

@@ -134,6 +134,7 @@ impl Definer<'_> {
             options,
             uses: query.notes.uses(),
             types: query.notes.user_types(),
+            keys: query.notes.keys(),
             base: base.map_err(|which| format!("Views {which} are not automatically updatable.")),
             query: query.text,
         })

@@ -150,7 +150,7 @@ impl Definer<'_> {
     }
 
     /// Writes the names that the statement has changed into the queries of views. Fails if
-    /// it has taken away something that one needs, such as the key that it groups by.
+    /// it has taken away something that one needs.
     pub(in crate::plan::bind) fn rewrite_views(&mut self) -> Result<()> {
         for old in self.binding.schema.views.values() {
             let view = self

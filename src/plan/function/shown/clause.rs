@@ -1,6 +1,6 @@
 //! Prints calls with their clauses, windows, sort keys and subqueries.
 
-use super::{Around, Form, Printer, name_of};
+use super::{Around, Form, Printer, name_of, type_named};
 use crate::plan::expression::{Exclusion, FrameUnits};
 use crate::plan::function::string::quote_identifier;
 use crate::plan::function::{names, registry};
@@ -40,13 +40,16 @@ impl Printer<'_> {
     }
 
     pub(super) fn stored_cast(&mut self, operand: &Expr, ty: &TypeName) {
-        self.enclosed(true, |it| it.expression(operand));
+        let is_literal = matches!(operand.node, Node::String(_) | Node::Null);
+        self.enclosed(!is_literal, |it| it.expression(operand));
         self.push("::");
         self.stored_type(ty);
     }
 
-    /// Prints a type by its name in the catalog.
     pub(super) fn stored_type(&mut self, ty: &TypeName) {
+        if let ([_], Some(built_in)) = (ty.path.as_slice(), type_named(ty)) {
+            return self.push(&built_in.to_string());
+        }
         self.separated(&ty.path, ".", |it, name| it.push(&quote_identifier(name)));
         self.enclosed(!ty.modifiers.is_empty(), |it| {
             it.separated(&ty.modifiers, ",", |it, number| {
@@ -153,7 +156,7 @@ impl Printer<'_> {
     /// Prints a call that has no syntax of its own.
     pub(super) fn plain_call(&mut self, call: &Call) {
         let name = name_of(call);
-        if self.form != Form::StoredQuery {
+        if self.form != Form::Stored {
             let extension = registry::named(name).next().and_then(|it| it.extension);
             self.push(&names::extension_prefix(extension, self.context));
         }

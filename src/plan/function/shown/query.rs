@@ -23,13 +23,19 @@ pub fn view_query(view: &View, context: &Context, pretty: bool, width: usize) ->
         width,
         ..Printer::of(Form::Query, context)
     };
-    let text = parse::parse_query(&view.query).and_then(|query| printer.finish(&query));
+    let text =
+        parse::parse_query(&view.query).and_then(|query| printer.finish(|it| it.query(&query)));
     text.unwrap_or_else(|_| view.query.clone()) + ";"
 }
 
 /// Returns the text of a query with all names and constants as they are.
 pub fn stored_query(query: &Query, context: &Context) -> Result<String> {
-    Printer::of(Form::StoredQuery, context).finish(query)
+    Printer::of(Form::Stored, context).finish(|it| it.query(query))
+}
+
+/// The same for an expression.
+pub fn stored_expression(expr: &Expr, context: &Context) -> Result<String> {
+    Printer::of(Form::Stored, context).finish(|it| it.expression(expr))
 }
 
 impl<'a> Printer<'a> {
@@ -47,8 +53,8 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn finish(mut self, query: &Query) -> Result<String> {
-        self.query(query);
+    fn finish(mut self, print: impl FnOnce(&mut Self)) -> Result<String> {
+        print(&mut self);
         match self.failed {
             true => Err(Error::unsupported("a view with this query")),
             false => Ok(self.out),
@@ -370,7 +376,7 @@ impl<'a> Printer<'a> {
     /// Prints a type as a cast shows it.
     fn column_type(&mut self, ty: &TypeName) {
         self.push(" ");
-        if self.form == Form::StoredQuery {
+        if self.form == Form::Stored {
             return self.stored_type(ty);
         }
         let before = std::mem::take(&mut self.out);

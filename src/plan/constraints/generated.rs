@@ -1,0 +1,64 @@
+//! Computes generated columns.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::catalog::schema::Table;
+use crate::error::Result;
+use crate::plan::bind::{self, Binding};
+use crate::plan::coerce::{Strength, coerce};
+use crate::plan::context::Context;
+use crate::plan::evaluate::{RowScope, evaluate};
+use crate::plan::expression::Expression;
+use crate::plan::query::RelationId;
+use crate::plan::visit;
+use crate::types::Row;
+
+/// The generated columns of a table.
+#[derive(Default)]
+pub struct Generated {
+    /// The position of each, and its value over the row.
+    values: Vec<(usize, Expression, RelationId)>,
+    /// Their positions and those of the columns that they are computed from.
+    involved: BTreeSet<usize>,
+}
+
+impl Generated {
+    pub(super) fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Generated> {
+        let mut all = Generated::default();
+        for (place, column) in table.visible() {
+            let Some(text) = &column.generated else {
+                continue;
+            };
+            let (value, relation) = bind::table_expression(text, table, binding)?;
+            let value = coerce(
+                value,
+                &column.ty,
+                Strength::Assignment,
+                binding.context.io(),
+            )?;
+            all.involved.insert(place);
+            visit::columns(&value, &mut |_, input| all.involved.extend([input]));
+            all.values.push((place, value, relation));
+        }
+        Ok(all)
+    }
+
+    /// Whether they must be computed again after an assignment to a column.
+    pub fn involves(&self, place: usize) -> bool {
+        self.involved.contains(&place)
+    }
+
+    /// Computes them in a new or changed row.
+    pub fn fill(&self, row: &mut Row, context: &Context) -> Result<()> {
+        for (place, value, relation) in &self.values {
+            let scope = RowScope {
+                relation: *relation,
+                row,
+                parameters: &[],
+            };
+            row[*place] = evaluate(value, &scope, context)?;
+        }
+        Ok(())
+    }
+}
