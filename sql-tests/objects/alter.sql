@@ -23,6 +23,16 @@ ALTER TABLE parent ALTER id SET START WITH 7, ALTER id SET NO CYCLE, ALTER id SE
 \d parent
 \d parent_id_seq
 \d child
+-- As Rails loads fixtures.
+BEGIN;
+ALTER TABLE child DISABLE TRIGGER ALL; ALTER TABLE parent DISABLE TRIGGER ALL;
+DELETE FROM parent;
+INSERT INTO child (parent_id) VALUES (3);
+INSERT INTO parent OVERRIDING SYSTEM VALUE VALUES (1, 'a'), (3, 'c');
+ALTER TABLE child ENABLE TRIGGER ALL; ALTER TABLE parent ENABLE TRIGGER ALL;
+COMMIT;
+DELETE FROM parent WHERE id = 3;
+TABLE child;
 -- Other forms.
 CREATE TABLE t (id int, a text DEFAULT 'x', b int NOT NULL DEFAULT 0, c text);
 INSERT INTO t VALUES (1, '1', 1, 'p'), (2, '2', 2, NULL);

@@ -243,6 +243,12 @@ impl Schema {
                 self.table_mut(*table)?.checks.push(check.clone());
                 Ok(())
             }
+            SchemaChange::SetTriggers { table, enabled } => {
+                self.disabled_triggers
+                    .retain(|id| id != table && self.tables.contains_key(id));
+                self.disabled_triggers.extend((!enabled).then_some(*table));
+                Ok(())
+            }
             SchemaChange::Validate { table, constraint } => {
                 let table = self.table_mut(*table)?;
                 for check in &mut table.checks {

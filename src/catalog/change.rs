@@ -131,6 +131,10 @@ pub enum SchemaChange {
         table: TableId,
         constraint: ObjectId,
     },
+    SetTriggers {
+        table: TableId,
+        enabled: bool,
+    },
     /// Removes NOT VALID from a foreign key or check.
     Validate {
         table: TableId,
@@ -203,6 +207,7 @@ impl SchemaChange {
             | SchemaChange::AddForeignKey { table, .. }
             | SchemaChange::AddCheck { table, .. }
             | SchemaChange::DropConstraint { table, .. }
+            | SchemaChange::SetTriggers { table, .. }
             | SchemaChange::Validate { table, .. }
             | SchemaChange::RenameConstraint { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),

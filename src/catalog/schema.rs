@@ -41,6 +41,9 @@ pub struct Schema {
     #[serde(default)]
     pub views: BTreeMap<TableId, Arc<View>>,
     pub sequences: BTreeMap<ObjectId, Arc<Sequence>>,
+    /// The tables after DISABLE TRIGGER ALL. Foreign keys from and to them are deferred.
+    #[serde(default)]
+    pub disabled_triggers: BTreeSet<TableId>,
     /// The texts of COMMENT ON.
     #[serde(default)]
     pub comments: BTreeMap<CommentTarget, String>,

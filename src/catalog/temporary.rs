@@ -25,6 +25,7 @@ impl Schema {
         let mut both = Schema::clone(self);
         both.created_namespaces.insert(Namespace::Temporary);
         both.tables.extend(temporary.tables.clone());
+        both.disabled_triggers.extend(&temporary.disabled_triggers);
         both.sequences.extend(temporary.sequences.clone());
         both.comments.extend(temporary.comments.clone());
         both.next_temporary = temporary.next_temporary;

@@ -644,7 +644,8 @@ pub enum AlterAction {
         cascade: bool,
     },
     ValidateConstraint(Name),
-    DisableTriggers,
+    /// ENABLE or DISABLE TRIGGER ALL.
+    SetTriggers(bool),
     /// The new values of DEFERRABLE and INITIALLY DEFERRED, as far as they are
     /// specified.
     AlterConstraint {

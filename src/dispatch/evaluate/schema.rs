@@ -24,7 +24,7 @@ use crate::plan::evaluation::{from_table, of_select, plain};
 use crate::plan::query::Query;
 use crate::plan::statement::{SchemaCheck, SchemaStatement};
 use crate::types::id::{Index, TableId};
-use crate::types::{Row, Value};
+use crate::types::Value;
 
 impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.

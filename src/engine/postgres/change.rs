@@ -227,6 +227,7 @@ impl Step<'_> {
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::SetTriggers { .. }
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }

@@ -21,6 +21,7 @@ use crate::engine::sqlite::apply::constant_context;
 use crate::engine::sqlite::schema::has_side_table;
 use crate::plan::context::Context;
 use crate::plan::function::definitions;
+use crate::plan::function::shown;
 use crate::plan::function::string::quote_literal;
 use crate::types::id::ObjectId;
 use crate::types::name::quote;
@@ -115,11 +116,42 @@ fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
         }
         statements.extend(position(sequence, schema, &context));
     }
+    add_views(schema, &context, &mut statements);
     statements.extend(schema.comments.iter().filter_map(|(target, text)| {
         let object = commented(*target, schema)?;
         Some(format!("COMMENT ON {object} IS {}", quote_literal(text)))
     }));
     statements
+}
+
+/// Creates the views, each after those that it uses. Materialized ones stay tables.
+fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let mut waiting: Vec<_> = schema
+        .views
+        .values()
+        .filter_map(|it| Some((it, it.heading()?)))
+        .collect();
+    while let Some(at) = waiting
+        .iter()
+        .position(|(view, _)| waiting.iter().all(|(it, _)| !view.depends_on(it.id.0)))
+    {
+        let (view, heading) = waiting.remove(at);
+        let (name, query) = (
+            heading.qualified(),
+            shown::view_query(view, context, false, 0),
+        );
+        statements.push(format!(
+            "CREATE VIEW {name} AS {}",
+            query.trim_end_matches(';')
+        ));
+        for (option, value) in &view.options {
+            statements.push(format!(
+                "ALTER VIEW {name} SET ({option} = {})",
+                quote_literal(value)
+            ));
+        }
+        add_columns(heading, schema, context, statements);
+    }
 }
 
 fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &mut Vec<String>) {
@@ -248,6 +280,7 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
         CommentTarget::Relation(id) => {
             let kind = match () {
                 () if tables.any(|table| table.id.0 == id.0) => "TABLE",
+                () if schema.view_headings().any(|view| view.id.0 == id.0) => "VIEW",
                 () if schema.sequences.contains_key(&id) => "SEQUENCE",
                 () => "INDEX",
             };
@@ -258,7 +291,7 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
             ))
         }
         CommentTarget::Column(table, column) => {
-            let table = schema.table(table)?;
+            let table = schema.heading(table)?;
             let column = quote(&table.column(column)?.name);
             Some(format!("COLUMN {}.{column}", table.qualified()))
         }

@@ -132,7 +132,7 @@ impl Definer<'_> {
                 self.alter_constraint(&table, name, *deferral)
             }
             AlterAction::ValidateConstraint(name) => self.validate(&table, &name.text),
-            AlterAction::DisableTriggers => self.disable_triggers(&table),
+            AlterAction::SetTriggers(enabled) => self.set_triggers(&table, *enabled),
             AlterAction::Nothing | AlterAction::Options(..) => Ok(()),
         }
     }

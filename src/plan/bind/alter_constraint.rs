@@ -356,13 +356,17 @@ impl Definer<'_> {
         }
     }
 
-    /// Handles DISABLE TRIGGER ALL. In PostgreSQL, it also turns foreign keys off.
-    pub(super) fn disable_triggers(&self, table: &Table) -> Result<()> {
-        match table.foreign_keys.is_empty() && self.schema.children_of(table.id).next().is_none() {
-            true => Ok(()),
-            false => Err(Error::unsupported(
-                "DISABLE TRIGGER ALL on a table with foreign keys",
-            )),
+    /// Handles ENABLE and DISABLE TRIGGER ALL. The only triggers are those of foreign keys.
+    pub(super) fn set_triggers(&mut self, table: &Table, enabled: bool) -> Result<()> {
+        let has_keys =
+            !table.foreign_keys.is_empty() || self.schema.children_of(table.id).next().is_some();
+        match self.schema.disabled_triggers.contains(&table.id) == enabled && (enabled || has_keys)
+        {
+            true => self.change(SchemaChange::SetTriggers {
+                table: table.id,
+                enabled,
+            }),
+            false => Ok(()),
         }
     }
 

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::catalog::schema::{ForeignKey, IndexKey, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
@@ -179,11 +179,11 @@ impl Rules {
         });
         let parents = table.foreign_keys.iter().map(|key| {
             let parent = schema.table(key.parent).ok_or_else(|| missing(key))?;
-            reference(key, table, parent)
+            reference(&in_effect(key, table, schema), table, parent)
         });
         let children = schema
             .children_of(table.id)
-            .map(|(child, key)| reference(key, child, table));
+            .map(|(child, key)| reference(&in_effect(key, child, schema), child, table));
         // Other sessions use these constraints as well, so a cancel request of
         // this session must not affect them.
         let for_keys = Arc::new(Context {
@@ -389,6 +389,21 @@ impl Reference {
         let key = columns_text(&self.parent, &self.parent_places, values, context.io());
         violation::still_referenced(&self.parent, &self.child, &self.key.name, &key)
     }
+}
+
+/// Returns a foreign key as DISABLE TRIGGER ALL leaves it. Replicas rely on every row having
+/// its parent, so it is deferred where PostgreSQL would not check it at all.
+fn in_effect(key: &ForeignKey, child: &Table, schema: &Schema) -> ForeignKey {
+    let mut key = key.clone();
+    let [of_child, of_parent] =
+        [child.id, key.parent].map(|it| schema.disabled_triggers.contains(&it));
+    if of_child || of_parent {
+        (key.deferrable, key.initially_deferred) = (true, true);
+    }
+    if of_parent {
+        (key.on_delete, key.on_update) = (Action::NoAction, Action::NoAction);
+    }
+    key
 }
 
 fn missing(key: &ForeignKey) -> Error {

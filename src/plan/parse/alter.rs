@@ -97,8 +97,10 @@ impl Parser<'_> {
                 self.advance();
                 Ok(AlterAction::Options(self.parameters()?, false))
             }
-            _ if self.take_keywords(&["disable", "trigger", "all"]) => {
-                Ok(AlterAction::DisableTriggers)
+            Some(verb @ ("enable" | "disable"))
+                if self.take_keywords(&[verb, "trigger", "all"]) =>
+            {
+                Ok(AlterAction::SetTriggers(verb == "enable"))
             }
             _ if self.alters_nothing()? => Ok(AlterAction::Nothing),
             Some(
@@ -121,8 +123,7 @@ impl Parser<'_> {
             }
             return Ok(true);
         }
-        Ok(self.take_keywords(&["enable", "trigger", "all"])
-            || self.take_keywords(&["enable", "trigger", "user"])
+        Ok(self.take_keywords(&["enable", "trigger", "user"])
             || self.take_keywords(&["disable", "trigger", "user"])
             || self.take_keywords(&["disable", "row", "level", "security"])
             || self.take_keywords(&["no", "force", "row", "level", "security"]))

@@ -117,6 +117,7 @@ impl Step<'_> {
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::RenameIndex { .. }
+            | SchemaChange::SetTriggers { .. }
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }

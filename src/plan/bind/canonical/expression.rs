@@ -282,6 +282,26 @@ fn with_operators(written: Node) -> Result<Expr> {
             mut list,
             negated,
         } if list.len() == 1 => binary(*operand, if negated { "<>" } else { "=" }, list.remove(0)),
+        Node::Operator {
+            symbol,
+            left: Some(left),
+            right,
+        } => by_columns(*left, &symbol, *right),
         other => node(other),
+    })
+}
+
+/// Returns a binary operator, or one for each column if it tests rows for equality.
+fn by_columns(left: Expr, symbol: &str, right: Expr) -> Expr {
+    let (Node::Row(one), Node::Row(other), "=" | "<>") = (&left.node, &right.node, symbol) else {
+        return binary(left, symbol, right);
+    };
+    let each = one
+        .iter()
+        .zip(other)
+        .map(|(left, right)| binary(left.clone(), symbol, right.clone()));
+    node(match symbol {
+        "=" => Node::And(each.collect()),
+        _ => Node::Or(each.collect()),
     })
 }
