@@ -154,6 +154,14 @@ impl Schema {
             CommentTarget::Namespace(oid) => {
                 self.created_namespaces.iter().any(|it| it.oid() == *oid)
             }
+            CommentTarget::Column(table, column)
+                if self
+                    .types
+                    .values()
+                    .any(|it| it.has_attribute(table.0, column.0)) =>
+            {
+                true
+            }
             CommentTarget::Column(table, column) => {
                 let table = tables
                     .get(table)
@@ -165,7 +173,11 @@ impl Schema {
                     tables.contains_key(&TableId(id.0)) || self.views.contains_key(&TableId(id.0));
                 table || sequences.contains_key(id) || objects.contains(id)
             }
-            CommentTarget::Constraint(id) => objects.contains(id),
+            CommentTarget::Constraint(id) => {
+                let mut of_domains = self.types.values().flat_map(|it| &it.checks);
+                objects.contains(id) || of_domains.any(|it| it.id == *id)
+            }
+            CommentTarget::Type(id) => self.types.contains_key(id),
         });
     }
 
@@ -181,7 +193,10 @@ impl Schema {
             }
             SchemaChange::SetType {
                 table, column, ty, ..
-            } => self.column_mut(*table, *column)?.ty = ty.clone(),
+            } => {
+                let column = self.column_mut(*table, *column)?;
+                (column.ty, column.domain) = (ty.clone(), None);
+            }
             SchemaChange::SetDefault {
                 table,
                 column,
@@ -211,6 +226,32 @@ impl Schema {
                 .column_mut(*table, *column)?
                 .identity
                 .clone_from(identity),
+            other => return self.type_step(other),
+        }
+        Ok(())
+    }
+
+    fn type_step(&mut self, change: &SchemaChange) -> Result<()> {
+        match change {
+            SchemaChange::Redeclare {
+                table,
+                column,
+                declared,
+            } => {
+                let column = self.column_mut(*table, *column)?;
+                (column.ty, column.domain) = (declared.base(), declared.as_domain());
+            }
+            SchemaChange::PutTypes(types) => {
+                for ty in types {
+                    self.use_object(ty.last_object());
+                    self.types.insert(ty.id(), Arc::new(ty.clone()));
+                }
+            }
+            SchemaChange::DropType(id) => {
+                self.types
+                    .remove(id)
+                    .ok_or_else(|| mismatch("type", id.0))?;
+            }
             of_constraint => return self.constraint_step(of_constraint),
         }
         Ok(())
@@ -418,6 +459,7 @@ mod tests {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden,
         }
     }

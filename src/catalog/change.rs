@@ -7,6 +7,7 @@ use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
     View,
 };
+use super::user_type::UserType;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::write::Write;
 use crate::types::{Type, Value};
@@ -75,6 +76,16 @@ pub enum SchemaChange {
         ty: Type,
         using: String,
     },
+    /// Gives a column a type, possibly a domain, that its stored values already have.
+    Redeclare {
+        table: TableId,
+        column: ColumnId,
+        declared: Type,
+    },
+    /// Creates types, or replaces those with the same ids. Other steps change their columns.
+    PutTypes(Vec<UserType>),
+    /// Drops a type that nothing uses any more.
+    DropType(ObjectId),
     SetDefault {
         table: TableId,
         column: ColumnId,
@@ -196,6 +207,7 @@ impl SchemaChange {
             | SchemaChange::AddColumn { table, .. }
             | SchemaChange::DropColumn { table, .. }
             | SchemaChange::SetType { table, .. }
+            | SchemaChange::Redeclare { table, .. }
             | SchemaChange::SetDefault { table, .. }
             | SchemaChange::SetGenerated { table, .. }
             | SchemaChange::SetNotNull { table, .. }
@@ -214,6 +226,8 @@ impl SchemaChange {
             SchemaChange::CreateSequence(_)
             | SchemaChange::PutView(_)
             | SchemaChange::DropView(_)
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)

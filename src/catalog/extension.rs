@@ -43,6 +43,11 @@ pub const AVAILABLE: &[Available] = &[
         "support for indexing common datatypes in GiST",
     ),
     offer(
+        "citext",
+        "1.6",
+        "data type for case-insensitive character strings",
+    ),
+    offer(
         "pg_trgm",
         "1.6",
         "text similarity measurement and index searching based on trigrams",

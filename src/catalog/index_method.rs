@@ -130,6 +130,8 @@ fn input_name(ty: &Type) -> String {
     match ty {
         Type::Varchar(_) => "text".to_owned(),
         Type::Array(_) => "anyarray".to_owned(),
+        ty if ty.is_enum() => "anyenum".to_owned(),
+        ty if ty.is_composite() => "record".to_owned(),
         other => other.catalog_name(),
     }
 }

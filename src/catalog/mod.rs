@@ -14,6 +14,8 @@ mod namespace;
 mod naming;
 pub mod schema;
 pub mod temporary;
+mod type_lookup;
+pub mod user_type;
 mod view;
 
 use std::collections::BTreeMap;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass, Parameters};
 pub use super::namespace::Namespace;
+use super::user_type::UserType;
 use crate::types::Type;
 use crate::types::digest::Digest;
 use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
@@ -44,6 +45,8 @@ pub struct Schema {
     /// The tables after DISABLE TRIGGER ALL. Foreign keys from and to them are deferred.
     #[serde(default)]
     pub disabled_triggers: BTreeSet<TableId>,
+    #[serde(default)]
+    pub types: BTreeMap<ObjectId, Arc<UserType>>,
     /// The texts of COMMENT ON.
     #[serde(default)]
     pub comments: BTreeMap<CommentTarget, String>,
@@ -77,6 +80,7 @@ pub enum CommentTarget {
     Relation(ObjectId),
     Column(TableId, ColumnId),
     Constraint(ObjectId),
+    Type(ObjectId),
     /// The schema `public`.
     Schema,
     /// Another schema, by its oid.
@@ -184,6 +188,9 @@ pub struct Column {
     /// its values, so engines store them like any others.
     #[serde(default)]
     pub generated: Option<String>,
+    /// The domain, or array of a domain, with which it was declared. `ty` is its base.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<Type>,
     /// Whether the column is internal: clients neither see nor name it.
     pub hidden: bool,
 }
@@ -390,6 +397,8 @@ impl Schema {
             .values()
             .chain(self.view_headings())
             .flat_map(|table| table.relations());
+
+        let of_tables = of_tables.chain(self.composite_relations());
         of_tables.chain(self.sequences.values().map(|it| Relation {
             oid: it.id.0,
             namespace: &it.namespace,
@@ -516,5 +525,12 @@ impl Table {
             .iter()
             .enumerate()
             .filter(|(_, column)| !column.hidden)
+    }
+}
+
+impl Column {
+    /// The type as it was declared, which may be a domain.
+    pub fn declared(&self) -> &Type {
+        self.domain.as_ref().unwrap_or(&self.ty)
     }
 }

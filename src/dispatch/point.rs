@@ -195,14 +195,21 @@ impl Caller<'_> {
         }
         let mut set = Vec::with_capacity(update.set.len());
         for (place, expression) in &update.set {
+            if rules.guards.iter().any(|(guarded, _)| guarded == place) {
+                return Ok(None);
+            }
             let Some(pinned) = pin::pin(expression, self.parameters, self.context)? else {
                 return Ok(None);
             };
             let value = match pinned.expression.kind {
                 crate::plan::expression::ExpressionKind::Parameter(0) => {
-                    Assigned::Constant(pinned.parameters.into_iter().next().unwrap_or(Value::Null))
+                    let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);
+                    crate::plan::constraints::outdated::check(&value, &expression.ty)?;
+                    Assigned::Constant(value)
                 }
-                _ if !rules.has_quick_checks => return Ok(None),
+                _ if !rules.has_quick_checks || expression.ty.element().shape().is_some() => {
+                    return Ok(None);
+                }
                 _ => {
                     let row = Some((&*update.table, update.relation));
                     let text = deparse::expression(&pinned.expression, self.schema, row);

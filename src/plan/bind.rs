@@ -9,6 +9,7 @@ mod alter;
 mod alter_constraint;
 mod alter_identity;
 mod alter_type;
+mod alter_user_type;
 mod call;
 mod canonical;
 mod column;
@@ -17,7 +18,9 @@ mod composite;
 mod compound;
 mod constraint;
 mod define;
+mod domain;
 mod drop;
+mod drop_type;
 mod expression;
 mod extension;
 mod from;
@@ -36,8 +39,10 @@ mod notes;
 mod operator;
 mod ordered_set;
 mod output;
+mod part;
 mod procedure;
 mod query;
+mod redefine_type;
 mod returning;
 mod row_by_row;
 mod scope;
@@ -48,8 +53,10 @@ mod set_call;
 mod subquery;
 mod table;
 mod temporary;
+mod typed_value;
 mod typename;
 mod update;
+mod user_type;
 mod utility;
 mod view;
 mod window;
@@ -172,7 +179,8 @@ impl<'a> Binder<'a> {
             text,
             parameters: parameters
                 .iter()
-                .map(|ty| ty.clone().filter(|ty| *ty != Type::Unknown))
+                .map(|ty| ty.as_ref().filter(|ty| **ty != Type::Unknown))
+                .map(|ty| ty.map(|ty| binding.current_type(ty)))
                 .collect(),
             next_relation: 0,
             next_common: 0,
@@ -451,6 +459,11 @@ impl<'a> Binder<'a> {
             return self.coerce_noted(expression, to, strength, place);
         }
         let expression = self.infer_parameter_type(expression, to, place)?;
+        if to.is_composite()
+            && let ExpressionKind::Record(items) = expression.kind
+        {
+            return self.composite_value(items, to, strength, place);
+        }
         if let Some(constant) = self.named_object(&expression, to, place)? {
             return Ok(constant);
         }

@@ -5,6 +5,7 @@ use super::expression::{Expression, ExpressionKind};
 use super::function::names::type_name;
 use crate::error::{Error, Result, SqlState};
 use crate::types::settings::Io;
+use crate::types::ty::Shape;
 use crate::types::{Type, Value, cast, text};
 
 /// The context of a cast. Each context also allows the casts of those before
@@ -34,6 +35,9 @@ pub fn coerce(
     io: Io<'_>,
 ) -> Result<Expression> {
     if expression.ty == *to || (expression.ty.same_base(to) && to.modifier() == -1) {
+        return Ok(expression);
+    }
+    if *to == Type::Record && expression.ty.is_composite() {
         return Ok(expression);
     }
     if let ExpressionKind::Constant(value) = &expression.kind
@@ -134,12 +138,15 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
     }
     match (from, to) {
         (Type::Array(from), Type::Array(to)) if can_coerce(from, to, strength) => return true,
+        (Type::Defined(_), Type::Record) if from.is_composite() => return true,
+        (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,
+        (Type::Defined(_), Type::Text | Type::Varchar(_)) if from.is_citext() => return true,
         (Type::Void, _) | (_, Type::Void) => return false,
         _ => {}
     }
     // All other casts go through the text of the value.
     (category(to) == STRING && strength >= Strength::Assignment)
-        || (category(from) == STRING && strength == Strength::Explicit && !to.is_record())
+        || (category(from) == STRING && strength == Strength::Explicit && category(to) != PSEUDO)
 }
 
 /// Returns the context that a cast in `pg_cast` requires, or `None` if there is
@@ -213,7 +220,9 @@ pub fn is_relabel(from: &Type, to: &Type) -> bool {
             | Type::Regrole,
             Oid | Type::Int8,
         ) => true,
-        (Type::Array(from), Type::Array(to)) => from.is_string() && is_relabel(from, to),
+        (Type::Array(from), Type::Array(to)) => {
+            matches!(**from, Text | Varchar(_)) && is_relabel(from, to)
+        }
         _ => false,
     }
 }
@@ -233,6 +242,12 @@ pub fn category(ty: &Type) -> char {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => 'A',
         Type::Record | Type::Row(_) | Type::Void => PSEUDO,
         Type::Unknown => 'X',
+        Type::Defined(defined) => match &defined.shape {
+            Shape::Enum(_) => 'E',
+            Shape::Composite { .. } => 'C',
+            Shape::Domain(over) => category(over),
+            Shape::Citext => STRING,
+        },
     }
 }
 

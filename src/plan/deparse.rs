@@ -289,6 +289,10 @@ impl<'a> Deparser<'a> {
                     let _ = write!(self.out, "::{}", expression.ty);
                 }
             }
+            ExpressionKind::Checked { operand, guard } => {
+                self.parenthesized(operand);
+                let _ = write!(self.out, "::{}", guard.declared);
+            }
             ExpressionKind::Record(items) => self.prefixed("ROW(", items, ")"),
             ExpressionKind::Subscript { array, indexes } => {
                 self.parenthesized(array);
@@ -416,12 +420,33 @@ impl<'a> Deparser<'a> {
     }
 
     fn call(&mut self, function: FunctionRef, arguments: &[Expression]) {
+        if let ("pyql_field", [record, place]) = (function.name, arguments)
+            && let ExpressionKind::Constant(Value::Int(place)) = place.kind
+            && let Some((name, _)) = record.ty.field(place as usize)
+        {
+            self.parenthesized(record);
+            return self.push(&format!(".{}", identifier(name)));
+        }
         match (function.operator, arguments) {
             (Some(symbol), [left, right]) => self.infix(left, &format!(" {symbol} "), right),
             (Some(symbol), [operand]) => {
                 let _ = write!(self.out, "({symbol} ");
                 self.expression(operand);
                 self.push(")");
+            }
+            (_, [array, bounds @ ..]) if function.name == "pyql_slice" => {
+                self.parenthesized(array);
+                for (bound, (before, after)) in
+                    bounds.iter().zip([("[", ""), (":", "]")].iter().cycle())
+                {
+                    self.push(before);
+                    if bound.kind
+                        != ExpressionKind::Constant(Value::Int(super::function::parts::OMITTED))
+                    {
+                        self.expression(bound);
+                    }
+                    self.push(after);
+                }
             }
             _ if function.name == "timezone" && arguments.len() == 2 => {
                 self.infix(&arguments[1], " AT TIME ZONE ", &arguments[0]);

@@ -1,6 +1,8 @@
 //! Typed expressions, in which each operator and function is resolved to one
 //! definition.
 
+use std::sync::Arc;
+
 use super::function::FunctionRef;
 use super::query::{Query, RelationId};
 use crate::types::{Type, Value};
@@ -38,6 +40,11 @@ pub enum ExpressionKind {
     Cast {
         operand: Box<Expression>,
         explicit: bool,
+    },
+    /// The operand, after it has passed the constraints of the domains in a type.
+    Checked {
+        operand: Box<Expression>,
+        guard: Arc<Guard>,
     },
     And(Vec<Expression>),
     Or(Vec<Expression>),
@@ -218,4 +225,22 @@ impl Expression {
     pub fn is_null_constant(&self) -> bool {
         matches!(self.kind, ExpressionKind::Constant(Value::Null))
     }
+}
+
+/// The constraints of all domains in a type.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Guard {
+    pub declared: Type,
+    pub parts: Vec<GuardPart>,
+    /// The names of the table and column, if existing rows are checked.
+    pub existing: Option<(String, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum GuardPart {
+    NotNull,
+    /// The name of a check, and its condition over the first column of relation 0.
+    Check(String, Expression),
+    Elements(Guard),
+    Field(usize, Guard),
 }

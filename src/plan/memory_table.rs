@@ -43,6 +43,7 @@ pub fn table<'a>(id: TableId, types: impl Iterator<Item = &'a Type>) -> Arc<Tabl
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: false,
         })
         .collect();

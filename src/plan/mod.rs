@@ -83,8 +83,11 @@ impl Plan {
     /// same statement.
     pub fn check_columns(&self, earlier: &[OutputColumn]) -> Result<()> {
         let pairs = self.columns.iter().zip(earlier);
-        let same = self.columns.len() == earlier.len() && { pairs }
-            .all(|(new, old)| new.name == old.name && new.ty == old.ty);
+        let same = self.columns.len() == earlier.len() && { pairs }.all(|(new, old)| {
+            new.name == old.name
+                && new.ty.same_base(&old.ty)
+                && new.ty.modifier() == old.ty.modifier()
+        });
         match same {
             true => Ok(()),
             false => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),

@@ -8,6 +8,7 @@
 //! SQLSTATE 0A000 and their name.
 
 mod alter;
+pub(crate) mod casts;
 mod comment;
 mod create;
 mod expression;
@@ -25,6 +26,7 @@ mod special;
 mod temporary;
 mod transaction;
 mod typename;
+mod user_type;
 mod utility;
 mod view;
 mod write;

@@ -65,6 +65,7 @@ pub fn is_quick(expression: &Expression) -> bool {
                 (linear, arguments.iter().map(|it| &it.ty).collect())
             }
             ExpressionKind::Cast { operand, .. } => (true, vec![&operand.ty]),
+            ExpressionKind::Checked { .. } => return false,
             _ => return true,
         };
         if part.ty.has_fixed_size() && types.into_iter().all(Type::has_fixed_size) {

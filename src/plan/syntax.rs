@@ -9,6 +9,7 @@ mod clause;
 mod extension;
 mod namespace;
 mod operands;
+mod user_type;
 mod view;
 mod write;
 
@@ -22,8 +23,9 @@ use crate::catalog::temporary::OnCommit;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
+pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
-pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Update};
+pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Step, Update};
 
 pub use clause::{
     Comment, CommentObject, GroupBy, GroupItem, Over, WindowBound, WindowFrame, WindowSpec,
@@ -153,6 +155,11 @@ pub enum Node {
         operand: Box<Expr>,
         lower: Option<Box<Expr>>,
         upper: Option<Box<Expr>>,
+    },
+    /// Several subscripts, of which at least one is a slice.
+    Slices {
+        operand: Box<Expr>,
+        steps: Vec<Step>,
     },
     /// `(operand).field`, or all fields with `(operand).*`.
     Field {
@@ -393,6 +400,7 @@ pub enum Statement {
     },
     Drop(Drop),
     Comment(Comment),
+    Type(Box<TypeStatement>),
     Lock {
         tables: Vec<Path>,
         exclusive: bool,
@@ -689,7 +697,7 @@ pub enum DropKind {
     MaterializedView,
     Table,
     Index,
+    Type,
+    Domain,
     Sequence,
-    /// An object of a kind that cannot be created, such as a view or a type.
-    UnsupportedObject(&'static str),
 }

@@ -9,10 +9,13 @@ use super::object::SYSTEM_ROLE;
 use super::relation::Rows;
 use super::value::{letter, oid};
 use crate::catalog::schema::Namespace;
+use crate::catalog::user_type::UserType;
 use crate::plan::function::{names, oids};
-use crate::types::{Type, Value};
+use crate::types::ty::Shape;
+use crate::types::{Row, Type, Value};
 
 /// The description of a type: one line of `types.txt`.
+#[derive(Clone, Copy)]
 pub(crate) struct Described {
     pub(crate) oid: u32,
     pub(crate) name: &'static str,
@@ -75,11 +78,60 @@ pub(crate) fn plain() -> impl Iterator<Item = Type> {
 }
 
 /// The description of a type.
-pub(crate) fn described(ty: &Type) -> &'static Described {
+pub(crate) fn described(ty: &Type) -> Described {
     let oid = ty.oid();
-    let found = TYPES.iter().find(|described| described.oid == oid);
-    found.unwrap_or(&TYPES[0])
+    let Some(shape) = ty.element().shape() else {
+        return *TYPES.iter().find(|it| it.oid == oid).unwrap_or(&TYPES[0]);
+    };
+    // Of a defined type, the name is not filled in.
+    let like = match (ty, shape) {
+        (Type::Array(element), _) => {
+            let element = described(element);
+            Described {
+                element: element.oid,
+                align: if element.align == 'd' { 'd' } else { 'i' },
+                collation: element.collation,
+                ..described(&Type::Array(Box::new(Type::Text)))
+            }
+        }
+        (_, Shape::Enum(_)) => {
+            let mut like = described(&Type::Int4);
+            like.functions[1..5].copy_from_slice(&ENUM_FUNCTIONS);
+            Described {
+                kind: 'e',
+                category: 'E',
+                ..like
+            }
+        }
+        (_, Shape::Composite { .. }) => Described {
+            kind: 'c',
+            category: 'C',
+            ..described(&Type::Record)
+        },
+        (_, Shape::Domain(over)) => {
+            let like = described(over);
+            let [_, _, output, _, send, _, _, analyze] = like.functions;
+            Described {
+                kind: 'd',
+                element: 0,
+                functions: [0, DOMAIN_IN, output, DOMAIN_RECEIVE, send, 0, 0, analyze],
+                ..like
+            }
+        }
+        (_, Shape::Citext) => described(&Type::Text),
+    };
+    Described {
+        oid,
+        array: ty.array_oid(),
+        preferred: false,
+        ..like
+    }
 }
+
+/// The oids of enum_in, enum_out, enum_recv and enum_send.
+const ENUM_FUNCTIONS: [u32; 4] = [3506, 3507, 3532, 3533];
+const DOMAIN_IN: u32 = 2597;
+const DOMAIN_RECEIVE: u32 = 2598;
 
 /// The oid of a type by its name in function signatures; 0 if it is unknown.
 pub(crate) fn oid_named(name: &str) -> u32 {
@@ -117,11 +169,17 @@ const COLUMNS: &[&str] = &[
     "typanalyze",
     "typalign",
     "typstorage",
-    "typtypmod",
     "typcollation",
+    "typtypmod",
+    "typrelid",
+    "typbasetype",
+    "typndims",
+    "typnotnull",
+    "typdefaultbin",
+    "typdefault",
 ];
 
-pub(crate) fn types(_: &CatalogView) -> Rows {
+pub(crate) fn types(view: &CatalogView) -> Rows {
     let namespace = oid(Namespace::PgCatalog.oid());
     let row = |described: &Described| {
         let mut functions = described.functions.iter().map(|function| oid(*function));
@@ -144,17 +202,54 @@ pub(crate) fn types(_: &CatalogView) -> Rows {
         row.extend([
             letter(described.align),
             letter(described.storage),
-            Value::Int(-1),
             oid(described.collation),
+            Value::Int(-1),
         ]);
         row
     };
-    Rows::new(COLUMNS, TYPES.iter().map(row).collect())
+    let mut rows: Vec<Row> = TYPES.iter().map(row).collect();
+    for user in view.schema.types.values() {
+        for ty in [user.array(), user.ty()] {
+            let mut row = row(&described(&ty));
+            (row[1], row[2], row[3]) = (
+                Value::text(ty.catalog_name()),
+                oid(user.namespace.oid()),
+                oid(view.owner()),
+            );
+            if ty.shape().is_some() {
+                row.pop();
+                row.extend(definition(user, view));
+            }
+            rows.push(row);
+        }
+    }
+    Rows::new(COLUMNS, rows)
+}
+
+/// The columns from `typtypmod` on for a defined type.
+fn definition(user: &UserType, view: &CatalogView) -> Row {
+    let over = match &user.defined.shape {
+        Shape::Domain(over) => Some(over),
+        _ => None,
+    };
+    let shown = user
+        .default
+        .as_ref()
+        .map(|it| view.shown(it, &user.value_table()));
+    vec![
+        Value::Int(over.map_or(-1, Type::modifier).into()),
+        oid(user.relation().unwrap_or(0)),
+        oid(over.map_or(0, Type::oid)),
+        Value::Int(matches!(over, Some(Type::Array(_))).into()),
+        Value::Bool(user.not_null),
+        user.default.as_deref().map_or(Value::Null, Value::text),
+        shown.map_or(Value::Null, Value::text),
+    ]
 }
 
 /// The default btree operator classes: oid, name, family, input type, stored
 /// type.
-const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 23] = [
+const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 24] = [
     (1978, "int4_ops", 1976, 23, 0),
     (1979, "int2_ops", 1976, 21, 0),
     (1981, "oid_ops", 1989, 26, 0),
@@ -177,10 +272,11 @@ const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 23] = [
     (10034, "record_ops", 2994, 2249, 0),
     (10038, "time_ops", 1996, 1083, 0),
     (10065, "uuid_ops", 2968, 2950, 0),
+    (10069, "enum_ops", 3522, 3500, 0),
     (10088, "jsonb_ops", 4033, 3802, 0),
 ];
 
-const OPERATOR_FAMILIES: [(u32, &str); 17] = [
+const OPERATOR_FAMILIES: [(u32, &str); 18] = [
     (397, "array_ops"),
     (424, "bool_ops"),
     (426, "bpchar_ops"),
@@ -197,6 +293,7 @@ const OPERATOR_FAMILIES: [(u32, &str); 17] = [
     (1996, "time_ops"),
     (2968, "uuid_ops"),
     (2994, "record_ops"),
+    (3522, "enum_ops"),
     (4033, "jsonb_ops"),
 ];
 
@@ -208,6 +305,9 @@ pub(crate) fn operator_class(ty: &Type) -> u32 {
         // Indexes treat varchar as text.
         Type::Varchar(_) => Type::Text.oid(),
         Type::Array(_) => 2277,
+        ty if ty.is_enum() => 3500,
+        ty if ty.is_composite() => Type::Record.oid(),
+        ty if ty.is_citext() => Type::Text.oid(),
         other => other.oid(),
     };
     let found = OPERATOR_CLASSES.iter().find(|class| class.3 == wanted);

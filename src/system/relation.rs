@@ -116,6 +116,7 @@ fn table(oid: u32, namespace: Namespace, name: &str, columns: Vec<(&str, Type, b
         default: None,
         identity: None,
         generated: None,
+        domain: None,
         hidden: false,
     };
     Table {

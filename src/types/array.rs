@@ -82,7 +82,7 @@ pub fn check_size(count: usize, bytes: usize) -> Result<()> {
 }
 
 /// Appends an array's text form.
-pub fn write(array: &Array, io: Io<'_>, out: &mut String) {
+pub fn write(array: &Array, element: &Type, io: Io<'_>, out: &mut String) {
     if array.dimensions.iter().any(|(_, lower)| *lower != 1) {
         for (length, lower) in &array.dimensions {
             let upper = i64::from(*lower) + i64::from(*length) - 1;
@@ -90,7 +90,7 @@ pub fn write(array: &Array, io: Io<'_>, out: &mut String) {
         }
         out.push('=');
     }
-    write_dimension(array, 0, &mut array.values.iter(), io, out);
+    write_dimension((array, element), 0, &mut array.values.iter(), io, out);
 }
 
 /// Returns the element with these subscripts; `None` (SQL's NULL) if one is out
@@ -157,7 +157,7 @@ fn collect(array: &Array, taken: &[(usize, usize)], offset: usize, values: &mut 
 }
 
 fn write_dimension<'a>(
-    array: &Array,
+    (array, element): (&Array, &Type),
     depth: usize,
     values: &mut impl Iterator<Item = &'a Value>,
     io: Io<'_>,
@@ -170,14 +170,14 @@ fn write_dimension<'a>(
             out.push(',');
         }
         if depth + 1 < array.dimensions.len() {
-            write_dimension(array, depth + 1, values, io, out);
+            write_dimension((array, element), depth + 1, values, io, out);
             continue;
         }
         match values.next() {
             None | Some(Value::Null) => out.push_str("NULL"),
             Some(value) => {
                 let start = out.len();
-                text::output(value, &array.element, io, out);
+                text::output(value, element, io, out);
                 quote_from(start, out);
             }
         }
@@ -446,7 +446,7 @@ mod tests {
         with(|io| match parse(literal, element, io) {
             Ok(array) => {
                 let mut out = String::new();
-                write(&array, io, &mut out);
+                write(&array, &array.element, io, &mut out);
                 out
             }
             Err(error) => format!(

@@ -7,6 +7,7 @@ use num_bigint::{BigInt, Sign};
 use num_traits::ToPrimitive;
 
 use super::numeric::Numeric;
+use super::ty::{Defined, Shape};
 use super::{Array, Interval, Type, Value, array, datetime, json, text};
 use crate::error::{Error, Result, SqlState};
 
@@ -108,7 +109,43 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
             return Err(Error::unsupported("input of anonymous composite types"));
         }
         Type::Void => Value::text(take_text(input)?),
+        Type::Defined(defined) => receive_defined(input, defined)?,
     })
+}
+
+fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
+    if !matches!(defined.shape, Shape::Composite { .. }) {
+        return defined.word(take_text(input)?);
+    }
+    let mismatch = |message: String| Error::new(SqlState::DATATYPE_MISMATCH, message);
+    let (count, expected) = (take_i32(input)?, defined.attributes().count());
+    if usize::try_from(count) != Ok(expected) {
+        return Err(mismatch(format!(
+            "wrong number of columns: {count}, expected {expected}"
+        )));
+    }
+    let values = defined.attributes().map(|(_, _, declared)| {
+        let (oid, ty) = (u32::from_be_bytes(take(input)?), declared.base());
+        if oid != ty.oid() && oid != declared.oid() {
+            return Err(mismatch(format!(
+                "binary data has type {oid} instead of expected {}",
+                declared.oid()
+            )));
+        }
+        super::cast::fit(receive_sized(input, &ty)?, &ty, false)
+    });
+    Ok(Value::Record(values.collect::<Result<_>>()?))
+}
+
+/// Reads the length of a value and the value.
+fn receive_sized(input: &mut &[u8], ty: &Type) -> Result<Value> {
+    let length = match take_i32(input)? {
+        -1 => return Ok(Value::Null),
+        length => usize::try_from(length).map_err(|_| insufficient())?,
+    };
+    let (content, rest) = input.split_at_checked(length).ok_or_else(insufficient)?;
+    *input = rest;
+    receive(content, ty)
 }
 
 fn receive_jsonb(input: &mut &[u8]) -> Result<Value> {
@@ -161,19 +198,25 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
             out.push(JSONB_VERSION);
             out.extend_from_slice(text.as_bytes());
         }
-        Value::Array(array) => send_array(array, out),
-        Value::Record(values) => {
-            put_i32(values.len(), out);
-            for (place, value) in values.iter().enumerate() {
-                let ty = match (ty.field(place), value) {
-                    (Some((_, ty)), _) => ty.clone(),
-                    (None, Value::Null) => Type::Text,
-                    (None, other) => text::natural_type(other),
-                };
-                out.extend_from_slice(&ty.oid().to_be_bytes());
-                send_sized(value, &ty, out);
-            }
-        }
+        Value::Enum(value) => out.extend_from_slice(super::label::text(value).as_bytes()),
+        Value::Citext(text) => out.extend_from_slice(text.as_bytes()),
+        Value::Array(array) => send_array(array, array.element_in(ty), out),
+        Value::Record(values) => send_record(values, ty, out),
+    }
+}
+
+fn send_record(values: &[Value], ty: &Type, out: &mut Vec<u8>) {
+    put_i32(values.len(), out);
+    let declared = ty.parts();
+    for (place, value) in values.iter().enumerate() {
+        let ty = match (ty.field(place), value) {
+            (Some((_, ty)), _) => ty.clone(),
+            (None, Value::Null) => Type::Text,
+            (None, other) => text::natural_type(other),
+        };
+        let oid = declared.get(place).map_or(ty.oid(), |it| it.oid());
+        out.extend_from_slice(&oid.to_be_bytes());
+        send_sized(value, &ty, out);
     }
 }
 
@@ -208,17 +251,17 @@ pub fn send_list<'a>(
     values.for_each(|value| send_sized(value, element, out));
 }
 
-fn send_array(array: &Array, out: &mut Vec<u8>) {
+fn send_array(array: &Array, element: &Type, out: &mut Vec<u8>) {
     put_i32(array.dimensions.len(), out);
     let has_nulls = array.values.iter().any(Value::is_null);
     put_i32(usize::from(has_nulls), out);
-    out.extend_from_slice(&array.element.oid().to_be_bytes());
+    out.extend_from_slice(&element.oid().to_be_bytes());
     for (length, lower) in &array.dimensions {
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(&lower.to_be_bytes());
     }
     for value in &array.values {
-        send_sized(value, &array.element, out);
+        send_sized(value, element, out);
     }
 }
 
@@ -258,18 +301,7 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
     // Every element takes at least the four bytes of its length.
     let mut values = Vec::with_capacity((total as usize).min(input.len() / 4));
     for _ in 0..total {
-        values.push(match take_i32(input)? {
-            -1 => Value::Null,
-            length => {
-                let length = usize::try_from(length)
-                    .ok()
-                    .filter(|length| *length <= input.len())
-                    .ok_or_else(insufficient)?;
-                let (content, rest) = input.split_at(length);
-                *input = rest;
-                receive(content, element)?
-            }
-        });
+        values.push(receive_sized(input, element)?);
     }
     Ok(Array {
         element: element.clone(),

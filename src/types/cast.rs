@@ -25,7 +25,16 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             let byte = text.bytes().next().unwrap_or(0);
             Some(Value::Int(i64::from(byte as i8)))
         }
-        Value::Text(text) => return text::input(text, to, io),
+        Value::Text(text) | Value::Citext(text) => return text::input(text, to, io),
+        _ if to.is_citext() => {
+            let text = cast_to_string(value, from, &Type::Text, explicit, io)?;
+            return cast(&text, &Type::Text, to, explicit, io);
+        }
+        _ if to.element().shape().is_some() && from.same_base(to) => {
+            return Ok(value.redefined(from, to));
+        }
+        Value::Record(values) if to.is_composite() => record_to(values, from, to, explicit, io)?,
+        Value::Record(_) if to.is_record() => return Ok(value.clone()),
         _ if from.same_base(to) => return fit(value.clone(), to, explicit),
         Value::Bool(b) => bool_to(*b, to),
         // Casts between oid and int4 keep the 32 bits.
@@ -44,7 +53,7 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
         Value::Interval(interval) => interval_to(interval, to),
         Value::Json(text) if *to == Type::Jsonb => Some(Value::Jsonb(json::canonical(text)?)),
         Value::Jsonb(text) => jsonb_to(text, to)?,
-        Value::Array(array) => array_to(array, to, explicit, io)?,
+        Value::Array(array) => array_to(array, from, to, explicit, io)?,
         _ => None,
     };
     match cast {
@@ -346,14 +355,38 @@ fn jsonb_to(text: &str, to: &Type) -> Result<Option<Value>> {
     }
 }
 
-fn array_to(array: &Array, to: &Type, explicit: bool, io: Io<'_>) -> Result<Option<Value>> {
+fn record_to(
+    values: &[Value],
+    from: &Type,
+    to: &Type,
+    explicit: bool,
+    io: Io<'_>,
+) -> Result<Option<Value>> {
+    let Some(fields) = to.fields().filter(|it| it.len() == values.len()) else {
+        return Ok(None);
+    };
+    let pairs = values.iter().zip(fields.iter()).enumerate();
+    let values = pairs.map(|(place, (value, (_, to)))| match from.field(place) {
+        Some((_, from)) => cast(value, from, to, explicit, io),
+        None => cast(value, &text::natural_type(value), to, explicit, io),
+    });
+    Ok(Some(Value::Record(values.collect::<Result<_>>()?)))
+}
+
+fn array_to(
+    array: &Array,
+    from: &Type,
+    to: &Type,
+    explicit: bool,
+    io: Io<'_>,
+) -> Result<Option<Value>> {
     let Type::Array(element) = to else {
         return Ok(None);
     };
     let values = array
         .values
         .iter()
-        .map(|value| cast(value, &array.element, element, explicit, io))
+        .map(|value| cast(value, array.element_in(from), element, explicit, io))
         .collect::<Result<Vec<_>>>()?;
     Ok(Some(Value::Array(
         Array {

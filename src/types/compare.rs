@@ -30,6 +30,11 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
         (Value::Json(a), Value::Json(b)) => a.as_bytes().cmp(b.as_bytes()),
         (Value::Jsonb(a), Value::Jsonb(b)) => json::compare(a, b),
+        (Value::Enum(a), Value::Enum(b)) => super::label::rank(a).cmp(super::label::rank(b)),
+        (Value::Citext(a), Value::Citext(b)) => {
+            let lower = |byte: u8| byte.to_ascii_lowercase();
+            a.bytes().map(lower).cmp(b.bytes().map(lower))
+        }
         (Value::Array(a), Value::Array(b)) => compare_arrays(a, b),
         (Value::Record(a), Value::Record(b)) => compare_lists(a, b),
         (Value::Int(a), Value::Numeric(b)) => Numeric::from_i64(*a).compare(b),
@@ -163,7 +168,7 @@ fn rank(value: &Value) -> u8 {
     match value {
         Value::Bool(_) => 0,
         Value::Int(_) | Value::Float(_) | Value::Numeric(_) => 1,
-        Value::Text(_) => 2,
+        Value::Text(_) | Value::Enum(_) | Value::Citext(_) => 2,
         Value::Bytes(_) => 3,
         Value::Date(_) => 4,
         Value::Time(_) => 5,

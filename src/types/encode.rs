@@ -48,6 +48,8 @@ mod tag {
     pub(super) const NUMERIC_NEGATIVE: u8 = 21;
     /// Only in keys: the length of an interval in microseconds.
     pub(super) const SPAN: u8 = 22;
+    pub(super) const ENUM: u8 = 32;
+    pub(super) const CITEXT: u8 = 33;
 }
 
 /// Appends the version byte and the values.
@@ -128,6 +130,8 @@ pub fn encode_value(value: &Value, out: &mut Vec<u8>) {
         }
         Value::Json(text) => put_bytes(tag::JSON, text.as_bytes(), out),
         Value::Jsonb(text) => put_bytes(tag::JSONB, text.as_bytes(), out),
+        Value::Enum(text) => put_bytes(tag::ENUM, text.as_bytes(), out),
+        Value::Citext(text) => put_bytes(tag::CITEXT, text.as_bytes(), out),
         Value::Array(array) => put_array(array, encode_value, out),
         Value::Record(values) => put_record(values, encode_value, out),
     }
@@ -146,6 +150,8 @@ fn encode_key_value(value: &Value, out: &mut Vec<u8>) {
             out.extend_from_slice(&interval.span().to_be_bytes());
         }
         Value::Jsonb(text) => put_bytes(tag::JSONB, json::key_form(text).as_bytes(), out),
+        Value::Enum(text) => put_bytes(tag::ENUM, super::label::rank(text).as_bytes(), out),
+        Value::Citext(text) => put_bytes(tag::CITEXT, text.to_ascii_lowercase().as_bytes(), out),
         Value::Array(array) => put_array(array, encode_key_value, out),
         Value::Record(values) => put_record(values, encode_key_value, out),
         other => encode_value(other, out),
@@ -203,7 +209,7 @@ fn put_numeric(value: &Numeric, out: &mut Vec<u8>) {
 /// value.
 fn put_array(array: &Array, element: fn(&Value, &mut Vec<u8>), out: &mut Vec<u8>) {
     out.push(tag::ARRAY);
-    put_unsigned(u64::from(array.element.oid()), out);
+    put_unsigned(u64::from(array.element.encoded_element().oid()), out);
     put_unsigned(array.dimensions.len() as u64, out);
     for (length, bound) in &array.dimensions {
         put_signed(i64::from(*length), out);
@@ -260,6 +266,8 @@ fn take_value(input: &mut &[u8], depth: usize) -> Result<Value> {
         tag::UUID => Value::Uuid(take_fixed(input)?),
         tag::JSON => Value::Json(take_text(input)?),
         tag::JSONB => Value::Jsonb(take_text(input)?),
+        tag::ENUM => Value::Enum(take_text(input)?),
+        tag::CITEXT => Value::Citext(take_text(input)?),
         tag::ARRAY => Value::Array(Arc::new(take_array(input, depth)?)),
         tag::RECORD => Value::Record(take_list(input, depth + 1)?.into()),
         tag::NUMERIC_NAN => Value::Numeric(Numeric::NaN),

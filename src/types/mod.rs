@@ -6,6 +6,7 @@ pub mod cast;
 pub mod claim;
 pub mod compare;
 pub mod datetime;
+mod defined;
 pub mod difference;
 pub mod digest;
 pub mod encode;
@@ -16,10 +17,12 @@ pub mod interval;
 #[cfg(test)]
 mod invalid_input;
 pub mod json;
+pub mod label;
 pub mod name;
 pub mod numeric;
 pub mod overlay;
 pub mod piece;
+mod record;
 pub mod settings;
 #[cfg(test)]
 mod testing;

@@ -68,3 +68,15 @@ pub struct Io<'a> {
     /// What `now`, `today` and `tomorrow` mean: microseconds since 2000-01-01 UTC.
     pub transaction_time: i64,
 }
+
+impl Io<'static> {
+    /// The context for texts that are stored, and must not depend on a session.
+    pub fn stored() -> Io<'static> {
+        static SETTINGS: std::sync::LazyLock<Settings> =
+            std::sync::LazyLock::new(Settings::default);
+        Io {
+            settings: &SETTINGS,
+            transaction_time: 0,
+        }
+    }
+}

@@ -2,12 +2,13 @@
 //! functions.
 //!
 //! Not handled here, since they need the schema: names for the reg types
-//! (`'t'::regclass`), which accept only numbers, and row literals.
+//! (`'t'::regclass`), which accept only numbers.
 
 use std::fmt::Write;
 use std::str::FromStr;
 
 use super::settings::Io;
+use super::ty::{Defined, Shape};
 use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float, json};
 use crate::error::{Error, Result, SqlState};
 
@@ -78,7 +79,19 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             Err(Error::unsupported("input of anonymous composite types"))
         }
         Type::Void => Ok(Value::text("")),
+        Type::Defined(defined) => input_defined(text, defined, io),
     }
+}
+
+fn input_defined(text: &str, defined: &Defined, io: Io<'_>) -> Result<Value> {
+    let Shape::Composite { fields, .. } = &defined.shape else {
+        return defined.word(checked(text)?);
+    };
+    let pairs = super::record::split(text, fields.len())?
+        .into_iter()
+        .zip(fields.iter());
+    let values = pairs.map(|(text, (_, ty))| text.map_or(Ok(Value::Null), |it| input(&it, ty, io)));
+    Ok(Value::Record(values.collect::<Result<_>>()?))
 }
 
 /// Appends the text that PostgreSQL prints for a value; nothing for NULL.
@@ -121,7 +134,9 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
                 output(value, &list.element, io, out);
             }
         }
-        Value::Array(array) => array::write(array, io, out),
+        Value::Array(array) => array::write(array, array.element_in(ty), io, out),
+        Value::Enum(value) => out.push_str(super::label::text(value)),
+        Value::Citext(text) => out.push_str(text),
         Value::Record(values) => write_record(values, ty, io, out),
     }
 }
@@ -153,6 +168,7 @@ pub fn natural_type(value: &Value) -> Type {
         Value::Jsonb(_) => Type::Jsonb,
         Value::Array(array) => Type::Array(Box::new(array.element.clone())),
         Value::Record(_) => Type::Record,
+        Value::Enum(_) | Value::Citext(_) => Type::Text,
     }
 }
 

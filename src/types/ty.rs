@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A data type with its modifier.
 ///
-/// The first group may be the type of a stored column; the second appears in
-/// expressions and in the system catalogs only.
+/// Some appear only in expressions and in the system catalogs; see [`Type::is_storable`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Type {
     Bool,
@@ -59,6 +58,54 @@ pub enum Type {
     /// A string literal or parameter whose type the context has not fixed.
     Unknown,
     Void,
+    /// A type that the data cluster defines.
+    Defined(Arc<Defined>),
+}
+
+/// A type of CREATE TYPE, CREATE DOMAIN or CREATE EXTENSION, with all that is needed to read
+/// and print its values.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Defined {
+    /// The next oid is that of its array type, and the one after it that of its relation.
+    pub oid: u32,
+    pub name: String,
+    /// Its name in stored expressions, quoted and qualified as necessary.
+    pub stored_name: String,
+    pub shape: Shape,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Shape {
+    /// The labels in their order.
+    Enum(Vec<Label>),
+    Composite {
+        fields: Arc<[(String, Type)]>,
+        /// One for each field.
+        attributes: Vec<Attribute>,
+    },
+    /// A domain over this type. It occurs only in declarations: values and expressions have
+    /// the [`Type::base`].
+    Domain(Type),
+    /// Text that is compared without regard to the case of ASCII letters.
+    Citext,
+}
+
+/// A label of an enum.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Label {
+    pub oid: u32,
+    /// The bits of the float `pg_enum.enumsortorder`, which is only shown.
+    pub sort_order: u32,
+    /// Its rank and text; see [`super::label`].
+    pub value: Arc<str>,
+}
+
+/// What a field of a composite type has besides its name and type.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Attribute {
+    pub number: u16,
+    /// The domain, or array of a domain, with which it was declared.
+    pub domain: Option<Type>,
 }
 
 impl Type {
@@ -146,6 +193,7 @@ impl Type {
             Type::Regprocedure => 2202,
             Type::Regrole => 4096,
             Type::Array(element) => element.array_oid(),
+            Type::Defined(defined) => defined.oid,
         }
     }
 
@@ -184,6 +232,7 @@ impl Type {
             Type::Regprocedure => 2207,
             Type::Regrole => 4097,
             Type::Array(_) | Type::Unknown | Type::Void => 0,
+            Type::Defined(defined) => defined.oid + 1,
         }
     }
 
@@ -261,6 +310,11 @@ impl Type {
             Type::Interval(_) | Type::Uuid => 16,
             Type::Name => 64,
             Type::Unknown => -2,
+            Type::Defined(defined) => match &defined.shape {
+                Shape::Enum(_) => 4,
+                Shape::Domain(over) => over.length(),
+                _ => -1,
+            },
             _ => -1,
         }
     }
@@ -288,6 +342,12 @@ impl Type {
 
     /// Whether a stored column may have this type.
     pub fn is_storable(&self) -> bool {
+        match self {
+            Type::Defined(_) => return true,
+            // Elements of plain bpchar have trailing blanks, which PostgreSQL replicas would lose.
+            Type::Array(element) => return element.is_storable() && **element != Type::Char(None),
+            _ => {}
+        }
         matches!(
             self,
             Type::Bool
@@ -328,15 +388,12 @@ impl Type {
 
     /// Whether this is a row type, with or without known fields.
     pub fn is_record(&self) -> bool {
-        matches!(self, Type::Record | Type::Row(_))
+        matches!(self, Type::Record | Type::Row(_)) || self.is_composite()
     }
 
     /// The name and type of a row value's field, if known.
     pub fn field(&self, place: usize) -> Option<&(String, Type)> {
-        match self {
-            Type::Row(fields) => fields.get(place),
-            _ => None,
-        }
+        self.fields()?.get(place)
     }
 
     /// Whether all values take the same few bytes.
@@ -400,6 +457,7 @@ impl Type {
             Type::Record | Type::Row(_) => "record",
             Type::Unknown => "unknown",
             Type::Void => "void",
+            Type::Defined(defined) => &defined.name,
             Type::Array(element) => return format!("_{}", element.catalog_name()),
         };
         name.to_owned()
@@ -430,6 +488,7 @@ impl fmt::Display for Type {
             Type::Interval(p) => write!(f, "interval{}", digits(p)),
             Type::InternalChar => f.write_str("\"char\""),
             Type::Array(element) => write!(f, "{element}[]"),
+            Type::Defined(defined) => f.write_str(&defined.stored_name),
             other => f.write_str(&other.catalog_name()),
         }
     }

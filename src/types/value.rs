@@ -43,13 +43,18 @@ pub enum Value {
     /// normalised.
     Jsonb(Arc<str>),
     Array(Arc<Array>),
-    /// A row value; only in expressions.
+    /// A row value, or a value of a composite type.
     Record(Arc<[Value]>),
+    /// The rank and text of a label; see [`super::label`].
+    Enum(Arc<str>),
+    Citext(Arc<str>),
 }
 
 /// An array value: PostgreSQL's dimensions, lower bounds and elements in row-major order.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Array {
+    /// After encoding it is only approximate; see [`Array::element_in`].
+    #[serde(serialize_with = "serialize_element")]
     pub element: Type,
     /// (length, lower bound) of each dimension; empty for the empty array.
     pub dimensions: Vec<(i32, i32)>,
@@ -73,6 +78,7 @@ impl Value {
     pub fn heap_bytes(&self) -> usize {
         match self {
             Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
+            Value::Enum(text) | Value::Citext(text) => text.len(),
             Value::Bytes(bytes) => bytes.len(),
             Value::Numeric(number) => number.heap_bytes(),
             Value::Array(array) => row_bytes(&array.values),
@@ -92,6 +98,7 @@ pub fn row_bytes(values: &[Value]) -> usize {
 pub fn estimated_bytes(values: &[Value]) -> usize {
     let value = |value: &Value| match value {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len() + 5,
+        Value::Enum(text) | Value::Citext(text) => text.len() + 5,
         Value::Bytes(bytes) => bytes.len() + 5,
         Value::Numeric(_) | Value::Uuid(_) => 24,
         Value::Array(array) => 32 + estimated_bytes(&array.values),
@@ -101,7 +108,27 @@ pub fn estimated_bytes(values: &[Value]) -> usize {
     values.iter().map(value).sum()
 }
 
+fn serialize_element<S: serde::Serializer>(element: &Type, to: S) -> Result<S::Ok, S::Error> {
+    element.encoded_element().serialize(to)
+}
+
+impl PartialEq for Array {
+    fn eq(&self, other: &Array) -> bool {
+        self.dimensions == other.dimensions && self.values == other.values
+    }
+}
+
 impl Array {
+    /// The exact type of the elements, if the array is a value of type `ty`.
+    pub fn element_in<'a>(&'a self, ty: &'a Type) -> &'a Type {
+        match ty {
+            Type::Array(element) if !matches!(**element, Type::Record | Type::Char(None)) => {
+                element
+            }
+            _ => &self.element,
+        }
+    }
+
     /// A one-dimensional array with lower bound 1; without values it has no
     /// dimensions.
     pub fn one_dimensional(element: Type, values: Vec<Value>) -> Array {

@@ -247,6 +247,19 @@ fn unless_not_valid(outcome: Result<(), Refused>, not_valid: bool) -> Result<(),
 }
 
 fn is_null(operand: Expression) -> Expression {
+    // For a record, IS NULL would test the fields.
+    if operand.ty.is_record() {
+        let right = Box::new(Expression::constant(Value::Null, operand.ty.clone()));
+        let kind = ExpressionKind::IsDistinct {
+            left: Box::new(operand),
+            right,
+            negated: true,
+        };
+        return Expression {
+            kind,
+            ty: Type::Bool,
+        };
+    }
     let kind = ExpressionKind::IsNull {
         operand: Box::new(operand),
         negated: false,

@@ -137,7 +137,10 @@ impl Evaluator<'_> {
     fn released(&self, reference: &Reference, action: Action, child: &Row) -> Result<Row> {
         let mut new = child.clone();
         for place in &reference.child_places {
-            new[*place] = match (action, &reference.child.columns[*place].default) {
+            new[*place] = match (
+                action,
+                self.schema.default_of(&reference.child.columns[*place]),
+            ) {
                 (Action::SetDefault, Some(text)) => {
                     let context = &self.context;
                     let binding = Binding {

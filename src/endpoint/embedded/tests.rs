@@ -52,6 +52,7 @@ fn schema(index: u64) -> Delivery {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: false,
         }],
         next_column: 2,

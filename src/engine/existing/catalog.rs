@@ -62,6 +62,7 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
             sequence: next(schema),
         }),
         generated: None,
+        domain: None,
         hidden: false,
     });
     let mut described = catalog::Table {

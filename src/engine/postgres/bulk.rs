@@ -11,6 +11,7 @@ use tokio_postgres::CopyInSink;
 
 use super::schema::all_names;
 use super::session::Session;
+use super::stored;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::types::{Row, Type, binary};
@@ -55,7 +56,7 @@ impl<'a> Bulk<'a> {
             // A table has at most 1,600 columns.
             bytes.extend_from_slice(&(row.len() as i16).to_be_bytes());
             for (value, ty) in row.iter().zip(&self.types) {
-                binary::send_sized(value, ty, &mut bytes);
+                stored::send(value, ty, binary::send_sized, &mut bytes);
             }
         }
         Ok(self.session.wait(self.sink.send(bytes.into())).await??)

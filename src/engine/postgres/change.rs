@@ -16,6 +16,7 @@ use super::schema::{
     drop_namespace, key_name, literal, names, side_table,
 };
 use super::session::Session;
+use super::stored;
 use super::write::insert_entries;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
@@ -225,6 +226,9 @@ impl Step<'_> {
             } => self.rename_index(*table, *index, name).await,
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
+            | SchemaChange::Redeclare { .. }
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::AddForeignKey { .. }
             | SchemaChange::SetTriggers { .. }
@@ -372,7 +376,7 @@ impl Step<'_> {
         let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
         let (name, table) = (quote(&column.name), old.qualified());
         let old_key = key_columns(&old);
-        let key = names(&old, &old_key);
+        let (key, order) = (names(&old, &old_key), stored::key_order(&old));
         let parts = old_key.iter().filter_map(|id| old.column(*id));
         let same = parts.map(|it| quote(&it.name));
         let same: Vec<String> = same.map(|it| format!("t.{it} = n.{it}")).collect();
@@ -383,7 +387,7 @@ impl Step<'_> {
         let sql = format!(
             "ALTER TABLE {table} ADD COLUMN {}; \
              UPDATE {table} AS t SET {name} = n.number FROM ( \
-             SELECT {key}, row_number() OVER (ORDER BY {key}) AS number FROM {table}) AS n \
+             SELECT {key}, row_number() OVER (ORDER BY {order}) AS number FROM {table}) AS n \
              WHERE {}; \
              ALTER TABLE {table} DROP CONSTRAINT {}",
             definition(&nullable),

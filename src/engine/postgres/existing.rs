@@ -224,6 +224,7 @@ pub(super) fn with_modifier(ty: Type, modifier: i32) -> Type {
     let length = u32::try_from(modifier - 4).ok();
     let digits = u8::try_from(modifier & 0xffff).ok();
     match ty {
+        Type::Array(element) => Type::Array(Box::new(with_modifier(*element, modifier))),
         Type::Varchar(_) => Type::Varchar(length),
         Type::Char(_) => Type::Char(length),
         Type::Numeric(_) => {

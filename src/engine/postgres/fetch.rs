@@ -7,6 +7,7 @@ use super::edits;
 use super::rows::{FIRST_ROWS, fitting, portions};
 use super::schema::{all_names, array_type, joined, side_table};
 use super::session::Session;
+use super::stored;
 use super::values::{Parameter, receive, receive_row};
 use crate::catalog::schema::{Schema, Table};
 use crate::engine::sqlite::StorageError;
@@ -142,7 +143,9 @@ pub(super) async fn look_up(
         };
         let limit = LOOK_UP_ROWS_MAX as u64;
         let (rows, parameters) = match places[..] {
-            [place] => search_column(table, place, values, limit),
+            [place] if !stored::is_listed_as_text(&table.columns[place].ty) => {
+                search_column(table, place, values, limit)
+            }
             _ => search_rows(table, places, values, limit),
         };
         let sql = format!(
@@ -204,7 +207,9 @@ impl RowsWhere {
                 false => column.ty.without_modifier(),
             };
             let (name, operator) = (quote(&column.name), condition.comparison.operator());
-            terms.push(format!("{name} {operator} ${number}::{ty}"));
+            let value = format!("${number}::{}", stored::server_type(&ty));
+            let (name, value) = (stored::compared(&name, &ty), stored::compared(&value, &ty));
+            terms.push(format!("{name} {operator} {value}"));
             parameters.push(Parameter::value(&condition.value, &ty));
         }
         // The name belongs to one table, because a prepared FETCH has fixed columns.
@@ -275,8 +280,9 @@ fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
             &[][..],
         ),
     };
-    let numbered = || names.iter().zip(1..);
-    let conditions = numbered().map(|(name, number)| format!("{name} = k.k{number}"));
+    let numbered = || names.iter().zip(1_usize..);
+    let conditions =
+        numbered().map(|(name, number)| stored::equals_listed(name, number, &types[number - 1]));
     let nulls = nulls
         .iter()
         .map(|it| format!("{} IS NULL", quote(&column(it).name)));

@@ -28,12 +28,14 @@ mod locks;
 mod position;
 mod privileges;
 mod release;
+mod release_types;
 pub mod room;
 mod rows;
 mod schema;
 pub mod seed;
 pub mod session;
 pub mod snapshot;
+mod stored;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -88,6 +88,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
         }
     }
+    statements.extend(super::release_types::statements(schema));
     for table in schema.tables.values() {
         add_columns(table, schema, &context, &mut statements);
         add_indexes(table, &context, &mut statements);
@@ -290,6 +291,7 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
                 relation.namespace.qualify(relation.name)
             ))
         }
+        CommentTarget::Type(id) => Some(format!("TYPE {}", schema.types.get(&id)?.ty())),
         CommentTarget::Column(table, column) => {
             let table = schema.heading(table)?;
             let column = quote(&table.column(column)?.name);

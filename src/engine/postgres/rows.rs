@@ -2,10 +2,10 @@
 
 use super::schema::{all_names, array_type, joined};
 use super::session::Session;
+use super::stored;
 use super::values::{Parameter, receive_row};
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
-use crate::types::name::quote;
 use crate::types::{Row, row_bytes};
 
 /// The maximum number of rows that are read or written by one statement.
@@ -70,12 +70,14 @@ impl<'a> Pages<'a> {
 pub(super) fn select(table: &Table, after: Option<&Row>, limit: u64) -> (String, Vec<Parameter>) {
     let key = table.key_positions().into_iter();
     let key: Vec<_> = key.map(|place| &table.columns[place]).collect();
-    let order = joined(key.iter().map(|column| quote(&column.name)));
+    let order = stored::key_order(table);
     let mut parameters = vec![Parameter::integer(limit)];
     let mut condition = String::new();
     if let Some(after) = after {
         let types = (2..).zip(&key);
-        let marks = types.map(|(n, it)| format!("${n}::{}", it.ty.without_modifier()));
+        let marks = types.map(|(n, it)| {
+            stored::sorted(&format!("${n}::{}", stored::server_type(&it.ty)), &it.ty)
+        });
         condition = format!("WHERE ({order}) > ({})", joined(marks));
         let values = after.iter().zip(&key);
         parameters.extend(values.map(|(value, column)| Parameter::value(value, &column.ty)));
@@ -112,9 +114,15 @@ pub(super) async fn insert(
     let types = (1..).zip(&table.columns);
     let types = types.map(|(number, column)| format!("${number}::{}", array_type(&column.ty)));
     let sql = format!(
-        "INSERT INTO {name} ({}) SELECT * FROM unnest({})",
+        "INSERT INTO {name} ({}) SELECT {} FROM unnest({}) AS k ({})",
         all_names(table),
-        joined(types)
+        joined(
+            (1..)
+                .zip(&table.columns)
+                .map(|(number, it)| stored::listed(number, &it.ty))
+        ),
+        joined(types),
+        joined((1..=table.columns.len()).map(|number| format!("k{number}")))
     );
     for rows in portions(rows) {
         let columns = table.columns.iter().enumerate();

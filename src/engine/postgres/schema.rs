@@ -6,6 +6,7 @@
 //! others are enforced by side tables in the schema `pyql`, which have the same
 //! contents as those of an embedded replica.
 
+use super::stored;
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{Column, Index, IndexKey, Namespace, PrimaryKey, Table};
 use crate::engine::sqlite::schema::has_side_table;
@@ -27,18 +28,22 @@ pub(super) fn create_side_table(index: ObjectId) -> String {
 
 /// The type of an array of these values.
 pub(super) fn array_type(ty: &Type) -> String {
-    format!("{}[]", ty.without_modifier())
+    match stored::is_listed_as_text(ty) {
+        true => "text[]".to_owned(),
+        false => format!("{}[]", ty.without_modifier()),
+    }
 }
 
 /// The declared type of a column.
 pub(super) fn column_type(ty: &Type) -> String {
-    match ty {
+    match ty.element() {
         // Versions before 15 refuse such scales.
         Type::Numeric(Some((precision, scale))) if !(0..=*precision as i16).contains(scale) => {
-            "numeric".to_owned()
+            ty.without_modifier().to_string()
         }
-        ty if ty.is_string() => format!("{ty} COLLATE \"C\""),
-        ty => ty.to_string(),
+        Type::Defined(_) => column_type(&stored::server_type(ty)),
+        element if element.is_string() => format!("{ty} COLLATE \"C\""),
+        _ => ty.to_string(),
     }
 }
 
@@ -62,10 +67,27 @@ pub(super) fn add_primary_key(table: &Table) -> Option<String> {
         PrimaryKey::None => return None,
     };
     Some(format!(
-        "ALTER TABLE {} ADD CONSTRAINT {} PRIMARY KEY ({})",
+        "ALTER TABLE {} ADD CONSTRAINT {} PRIMARY KEY ({}){}",
         table.qualified(),
         quote(&name),
-        names(table, columns)
+        names(table, columns),
+        folded_key(table).unwrap_or_default()
+    ))
+}
+
+/// A further statement that creates the index in which a key with citext is looked up.
+fn folded_key(table: &Table) -> Option<String> {
+    let PrimaryKey::Declared { id, columns, .. } = &table.key else {
+        return None;
+    };
+    let columns = columns.iter().filter_map(|id| table.column(*id));
+    columns.clone().find(|it| it.ty.is_citext())?;
+    let (of, keys) = (
+        table.qualified(),
+        joined(columns.map(|it| stored::compared(&quote(&it.name), &it.ty))),
+    );
+    Some(format!(
+        "; CREATE INDEX IF NOT EXISTS _pyql_folded_{id} ON {of} ({keys})"
     ))
 }
 
@@ -95,7 +117,8 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
         };
         let direction = if part.descending { " DESC" } else { " ASC" };
         let nulls = if part.nulls_first { "FIRST" } else { "LAST" };
-        let name = quote(&table.column(*id)?.name);
+        let column = table.column(*id)?;
+        let name = stored::compared(&quote(&column.name), &column.ty);
         if index.options.method == IndexMethod::Hash {
             // It has only this column, whose values may be too long for a B-tree.
             let (index, table) = (quote(&index.name), table.qualified());
@@ -103,6 +126,7 @@ pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
                 "CREATE INDEX {index} ON {table} USING hash ({name})"
             ));
         }
+
         columns.push(format!("{name}{direction} NULLS {nulls}"));
     }
     let unique = index.unique && !index.options.deferrable && !has_side_table(index);
@@ -137,6 +161,11 @@ pub(super) fn literal(value: &Value, ty: &Type) -> String {
         transaction_time: 0,
     };
     let text = text::to_text(value, ty, io);
+    let ty = if stored::is_text(ty) {
+        &stored::server_type(ty)
+    } else {
+        ty
+    };
     format!("'{}'::{ty}", text.replace('\'', "''"))
 }
 
@@ -173,6 +202,7 @@ mod tests {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: false,
         };
         Table {

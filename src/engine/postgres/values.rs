@@ -6,6 +6,7 @@ use std::error::Error as StdError;
 use bytes::BytesMut;
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type as ServerType, to_sql_checked};
 
+use super::stored;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::types::{Row, Type, Value, binary};
@@ -18,14 +19,20 @@ impl Parameter {
     /// A value of this type.
     pub(super) fn value(value: &Value, ty: &Type) -> Parameter {
         let mut bytes = Vec::new();
-        binary::send(value, ty, &mut bytes);
+        stored::send(value, ty, binary::send, &mut bytes);
         Parameter(bytes)
     }
 
     /// The values at one place of several rows, as an array.
     pub(super) fn column(rows: &[Row], place: usize, ty: &Type) -> Parameter {
         let mut bytes = Vec::with_capacity(32 + 12 * rows.len());
-        binary::send_list(rows.iter().map(|row| &row[place]), ty, &mut bytes);
+        let values = rows.iter().map(|row| &row[place]);
+        if stored::is_listed_as_text(ty) {
+            let texts: Vec<Value> = values.map(|it| stored::printed(it, ty)).collect();
+            binary::send_list(texts.iter(), &Type::Text, &mut bytes);
+        } else {
+            binary::send_list(values, ty, &mut bytes);
+        }
         Parameter(bytes)
     }
 
@@ -85,7 +92,7 @@ pub(super) fn receive(
 ) -> Result<Value, StorageError> {
     let received: Option<Received<'_>> = row.try_get(place)?;
     match received {
-        Some(Received(bytes)) => binary::receive(bytes, ty).map_err(|error| {
+        Some(Received(bytes)) => stored::receive(bytes, ty).map_err(|error| {
             StorageError::Tampered(format!("a column does not have the type {ty}: {error}"))
         }),
         None => Ok(Value::Null),

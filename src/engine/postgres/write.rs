@@ -7,6 +7,7 @@ use super::bulk::Bulk;
 use super::rows::{insert, portions};
 use super::schema::{array_type, joined, names, side_table};
 use super::session::Session;
+use super::stored;
 use super::values::Parameter;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
@@ -72,7 +73,7 @@ async fn delete(
     let lists = types.iter().zip(1..);
     let lists = lists.map(|(ty, number)| format!("${number}::{}", array_type(ty)));
     let sql = match &columns[..] {
-        [_] => format!(
+        [_] if !stored::is_listed_as_text(types[0]) => format!(
             "DELETE FROM {name} WHERE {} = ANY ({})",
             names(table, &columns),
             joined(lists)
@@ -81,7 +82,7 @@ async fn delete(
             let columns = columns.iter().filter_map(|id| table.column(*id)).zip(1..);
             let same = columns
                 .clone()
-                .map(|(it, number)| format!("t.{} = k.k{number}", quote(&it.name)));
+                .map(|(it, number)| stored::equals_listed(&quote(&it.name), number, &it.ty));
             let same: Vec<String> = same.collect();
             let keys = columns.map(|(_, number)| format!("k{number}"));
             format!(

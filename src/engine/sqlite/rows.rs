@@ -219,6 +219,14 @@ fn called(
     let mut lists = Vec::new();
     for call in calls {
         match call_rows(execution, call, leaves, calls.len() == 1)? {
+            Rows::Listed(rows) if call.ty.is_composite() => {
+                let spread = |row: Vec<Value>| match row.first() {
+                    _ if packed => row,
+                    Some(Value::Record(fields)) => fields.to_vec(),
+                    _ => vec![Value::Null; width(call)],
+                };
+                lists.push(rows.into_iter().map(spread).collect());
+            }
             Rows::Listed(rows) if packed && width(call) > 1 => {
                 let records = rows.into_iter().map(|row| vec![Value::Record(row.into())]);
                 lists.push(records.collect());
@@ -241,6 +249,7 @@ fn called(
 /// The number of columns that a call returns.
 fn width(call: &Expression) -> usize {
     match &call.kind {
+        _ if call.ty.is_composite() => call.ty.fields().map_or(0, |it| it.len()),
         ExpressionKind::Call { function, .. } => match &function.result {
             Returns::Columns(columns) => columns.len(),
             _ => 1,

@@ -35,6 +35,8 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Interval(_) => "TEXT COLLATE pyql_interval",
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
+        ty if ty.is_citext() => "TEXT COLLATE NOCASE",
+        ty if matches!(ty, Type::Array(_)) || ty.is_composite() => "TEXT COLLATE pyql_value",
         ty if ty.is_integer() => "INTEGER",
         Type::Bool | Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
             "INTEGER"
@@ -65,8 +67,33 @@ pub fn check_storable(schema: &Schema) -> Result<()> {
                 return Err(Error::unsupported(what));
             }
         }
+        check_key_types(table)?;
         for key in &table.foreign_keys {
             check_foreign_types(table, key, schema)?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses keys that a PostgreSQL replica, which stores defined types as text, could not sort
+/// or look up.
+fn check_key_types(table: &Table) -> Result<()> {
+    let key = key_columns(table);
+    for column in &table.columns {
+        let (ty, element) = (&column.ty, column.ty.element());
+        if element.shape().is_none() || ty.is_enum() || ty.is_citext() {
+            continue;
+        }
+        let mut uniques = table
+            .indexes
+            .iter()
+            .filter(|it| it.unique)
+            .flat_map(|it| &it.columns);
+        let is_unique = uniques.any(|part| part.key == IndexKey::Column(column.id));
+        if key.contains(&column.id) || (is_unique && !element.is_enum()) {
+            return Err(Error::unsupported(format!(
+                "a key over a column of type {ty}"
+            )));
         }
     }
     Ok(())

@@ -73,6 +73,7 @@ pub(in crate::engine::sqlite) fn table_of(
         default: None,
         identity: None,
         generated: None,
+        domain: None,
         hidden: false,
     };
     Arc::new(Table {

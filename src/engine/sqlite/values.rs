@@ -11,33 +11,25 @@
 //! | time, timestamp, timestamptz | INTEGER, microseconds since midnight or 2000-01-01 UTC |
 //! | interval | TEXT in PostgreSQL's form, collation `pyql_interval` |
 //! | jsonb | TEXT, canonical, collation `pyql_jsonb` |
-//! | arrays, records (never stored) | TEXT: the canonical encoding in hex, collation `pyql_value` |
+//! | enums | TEXT: rank and label, byte order |
+//! | citext | TEXT, collation `NOCASE` |
+//! | arrays, records | TEXT: the canonical encoding in hex, collation `pyql_value` |
 //!
 //! Not handled: a value with the wrong storage class, which another program
 //! must have written, leads to an error.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
 use crate::error::{Error, Result, SqlState};
 use crate::limits;
-use crate::types::settings::{Io, Settings};
+use crate::types::settings::Io;
 use crate::types::value::estimated_bytes;
 use crate::types::{Numeric, Type, Value, encode, text};
 
 /// The text for the float NaN, which SQLite would convert to NULL.
 const NAN: &str = "NaN";
-
-/// Stored text does not depend on the settings of a session.
-static STORED_FORM: LazyLock<Settings> = LazyLock::new(Settings::default);
-
-fn stored_form() -> Io<'static> {
-    Io {
-        settings: &STORED_FORM,
-        transaction_time: 0,
-    }
-}
 
 /// The memory for passing an array or a record to SQLite, as a multiple of its
 /// size: its hexadecimal text, and SQLite's copy of that.
@@ -51,6 +43,7 @@ const DECODED_PART: usize = 4;
 pub(super) fn check_copy(value: &Value) -> Result<()> {
     let bytes = match value {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
+        Value::Citext(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(number) => ENCODED_PART * number.heap_bytes(),
         Value::Array(_) | Value::Record(_) => {
@@ -86,7 +79,7 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
             return ToSqlOutput::Borrowed(ValueRef::Text(NAN.as_bytes()));
         }
         Value::Float(f) => SqlValue::Real(*f),
-        Value::Text(t) | Value::Json(t) | Value::Jsonb(t) => {
+        Value::Text(t) | Value::Json(t) | Value::Jsonb(t) | Value::Enum(t) | Value::Citext(t) => {
             return ToSqlOutput::Borrowed(ValueRef::Text(t.as_bytes()));
         }
         Value::Bytes(b) => return ToSqlOutput::Borrowed(ValueRef::Blob(b)),
@@ -115,7 +108,7 @@ pub(super) fn as_text(value: &Value) -> Option<String> {
 
 fn printed(value: &Value, ty: &Type) -> String {
     let mut out = String::new();
-    text::output(value, ty, stored_form(), &mut out);
+    text::output(value, ty, Io::stored(), &mut out);
     out
 }
 
@@ -166,15 +159,26 @@ fn from_text(bytes: &[u8], ty: &Type) -> Result<Value> {
             Value::Numeric(Numeric::parse(read).map_err(|_| misplaced("other text", ty))?)
         }
         Type::Float4 | Type::Float8 if read == NAN => Value::Float(f64::NAN),
-        Type::Interval(_) => text::input(read, &Type::INTERVAL, stored_form())?,
+        Type::Interval(_) => text::input(read, &Type::INTERVAL, Io::stored())?,
         Type::Uuid => {
             let id = uuid::Uuid::try_parse(read).map_err(|_| misplaced("other text", ty))?;
             Value::Uuid(id.into_bytes())
         }
         Type::Json => Value::Json(Arc::from(read)),
         Type::Jsonb => Value::Jsonb(Arc::from(read)),
-        Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {
-            from_hex(read).ok_or_else(|| misplaced("other text", ty))?
+        Type::Defined(_) if ty.is_enum() => Value::Enum(Arc::from(read)),
+        Type::Defined(_) if ty.is_citext() => Value::Citext(Arc::from(read)),
+        Type::Array(_)
+        | Type::Record
+        | Type::Row(_)
+        | Type::Int2Vector
+        | Type::OidVector
+        | Type::Defined(_) => {
+            let mut value = from_hex(read).ok_or_else(|| misplaced("other text", ty))?;
+            if let Value::Array(array) = &mut value {
+                Arc::make_mut(array).element = array.element_in(ty).clone();
+            }
+            value
         }
         _ => return Err(misplaced("text", ty)),
     })
@@ -221,6 +225,8 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Numeric(_) => Some("pyql_numeric"),
         Type::Interval(_) => Some("pyql_interval"),
         Type::Jsonb => Some("pyql_jsonb"),
+        Type::Defined(_) if ty.is_citext() => Some("NOCASE"),
+        Type::Defined(_) if ty.is_composite() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {
             Some("pyql_value")
         }

@@ -92,7 +92,20 @@ impl RowEncoder {
             Value::Bytes(bytes) => print_text(&STANDARD.encode(bytes), out),
             Value::Timestamp(_) => print_text(&self.printed(value, ty).replacen(' ', "T", 1), out),
             Value::Timestamptz(_) => print_text(&self.utc(value, ty), out),
-            Value::Array(array) => self.array(array, 0, &mut array.values.iter(), out),
+            Value::Array(array) => self.array(
+                (array, array.element_in(ty)),
+                0,
+                &mut array.values.iter(),
+                out,
+            ),
+            Value::Record(values) if ty.is_composite() => {
+                let fields = ty.fields().into_iter().flat_map(|it| it.iter());
+                RowEncoder::new(
+                    fields.clone().map(|it| it.0.as_str()),
+                    fields.map(|it| it.1.clone()),
+                )
+                .row(values, out);
+            }
             _ => print_text(&self.printed(value, ty), out),
         }
     }
@@ -106,7 +119,7 @@ impl RowEncoder {
     /// Appends one dimension of an array, which contains the next dimensions.
     fn array<'a>(
         &self,
-        array: &Array,
+        (array, element): (&Array, &Type),
         dimension: usize,
         values: &mut impl Iterator<Item = &'a Value>,
         out: &mut String,
@@ -124,10 +137,10 @@ impl RowEncoder {
                 // The trait object prevents an infinitely recursive iterator
                 // type.
                 let values: &mut dyn Iterator<Item = &'a Value> = values;
-                self.array(array, dimension + 1, &mut { values }, out);
+                self.array((array, element), dimension + 1, &mut { values }, out);
             } else {
                 let value = values.next().unwrap_or(&Value::Null);
-                self.value(value, &array.element, out);
+                self.value(value, element, out);
             }
         }
         out.push(']');

@@ -130,7 +130,7 @@ impl Connection {
         let types = message
             .types
             .iter()
-            .map(|oid| parameter_type(*oid))
+            .map(|oid| parameter_type(*oid, &self.session))
             .collect::<Result<Vec<_>>>()?;
         let prepared = self.prepare(message.sql, types)?;
         refuse_if_failed(&self.session, &prepared.plan)?;
@@ -240,10 +240,11 @@ pub(super) fn refuse_if_full(count: usize, what: &str) -> Result<()> {
 
 /// Converts a parameter type of a Parse message. 0 and `unknown` mean that the
 /// type is inferred.
-fn parameter_type(oid: u32) -> Result<Option<Type>> {
+fn parameter_type(oid: u32, session: &Session) -> Result<Option<Type>> {
     match oid {
         0 | 705 => Ok(None),
         oid => Type::from_oid(oid)
+            .or_else(|| Some(session.schema().ok()?.type_with(oid)?.base()))
             .map(Some)
             .ok_or_else(|| Error::unsupported(format_args!("the type with OID {oid}"))),
     }

@@ -103,7 +103,9 @@ impl Definer<'_> {
                 using,
             } => {
                 collation.iter().try_for_each(|it| self.collation(it))?;
-                self.set_type(&table, column, ty, using.as_ref())
+
+                self.set_type(&table, column, ty, using.as_ref())?;
+                self.redeclare(&table, column, ty)
             }
             AlterAction::AddIdentity {
                 column,
@@ -201,6 +203,8 @@ impl Definer<'_> {
         }
         self.replaced
             .insert(column.id, self.in_original(&filled, table)?);
+
+        self.check_domains(table.id, column.id, column.declared())?;
         self.change(SchemaChange::AddColumn {
             table: table.id,
             column,
@@ -216,7 +220,7 @@ impl Definer<'_> {
     /// Returns the value of a new column in existing rows, as a constant if
     /// possible.
     fn filling(&self, column: &Column) -> Result<Expression> {
-        let text = match (&column.identity, &column.default) {
+        let text = match (&column.identity, self.schema.default_of(column)) {
             (Some(identity), _) => {
                 let sequence = self.schema.sequences.get(&identity.sequence);
                 next_value_text(
@@ -496,12 +500,16 @@ impl Definer<'_> {
             table: table.id,
             relation: TABLE_RELATION,
             condition: Expression {
-                kind: ExpressionKind::Or(vec![null(false), null(true)]),
+                kind: ExpressionKind::IsNull {
+                    operand: Box::new(null(false)),
+                    negated: true,
+                },
                 ty: Type::Bool,
             },
             constraint: String::new(),
         });
-        self.replaced.insert(column.id, original);
+        self.replaced
+            .insert(column.id, super::typed_value::unchecked(&original));
         if default.is_some() {
             self.change(SchemaChange::SetDefault {
                 table: table.id,

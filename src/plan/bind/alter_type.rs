@@ -76,7 +76,7 @@ impl Definer<'_> {
             self.change(SchemaChange::AlterSequence(sequence))?;
         }
         if self.is_same_everywhere(&value) {
-            let using = self.deparse(&value, Some(of));
+            let using = self.deparse(&super::typed_value::unchecked(&value), Some(of));
             return self.change(SchemaChange::SetType {
                 table,
                 column,
@@ -93,6 +93,7 @@ impl Definer<'_> {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: false,
         };
         self.column_fills.push(ColumnFill {

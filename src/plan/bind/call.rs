@@ -9,7 +9,7 @@ use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::procedure::Procedure;
 use crate::plan::syntax::{Call, Place, SortItem};
 use crate::plan::visit;
-use crate::types::Type;
+use crate::types::{Type, Value};
 
 /// A sort key of an aggregate or window: the expression, whether it is
 /// descending, whether nulls come first.
@@ -50,6 +50,14 @@ impl Binder<'_> {
             self.note_set_call(place)?;
         }
         self.only_plain(call, &name, place)?;
+        if name == "pg_typeof"
+            && let Some(domain) = self.domain_of(&arguments[0])
+        {
+            return Ok(Expression::constant(
+                Value::Int(domain.oid().into()),
+                Type::Regtype,
+            ));
+        }
         self.call_at(resolved, arguments, &argument_places(call))
     }
 
@@ -284,7 +292,7 @@ impl Binder<'_> {
 
     /// Fails if the type of an expression has no order.
     pub(super) fn sortable(&self, expression: &Expression, place: Place) -> Result<()> {
-        if matches!(expression.ty, Type::Json) {
+        if expression.ty.lacks_order() {
             return Err(self
                 .error(
                     SqlState::UNDEFINED_FUNCTION,
@@ -302,7 +310,7 @@ impl Binder<'_> {
     /// Fails if a type has no equality, which DISTINCT, GROUP BY and UNION
     /// need.
     pub(super) fn groupable(&self, ty: &Type, place: Place) -> Result<()> {
-        if *ty == Type::Json {
+        if ty.lacks_order() {
             return Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,
                 place,

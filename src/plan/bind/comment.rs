@@ -30,6 +30,11 @@ impl Definer<'_> {
             CommentObject::Schema => {
                 CommentTarget::of_namespace(self.own_namespace(&dotted(&comment.path))?)
             }
+            CommentObject::Type => CommentTarget::Type(self.own_type(&comment.path, false)?.id()),
+            CommentObject::Domain => CommentTarget::Type(self.own_type(&comment.path, true)?.id()),
+            CommentObject::DomainConstraint(domain) => {
+                self.commented_domain_check(domain, &dotted(&comment.path))?
+            }
             CommentObject::Database => self.commented_database(&comment.path)?,
         };
         self.change(SchemaChange::Comment {
@@ -61,6 +66,9 @@ impl Definer<'_> {
                 "column name must be qualified",
             ));
         };
+        if let Some(attribute) = self.commented_attribute(table, column) {
+            return Ok(attribute);
+        }
         let table = self.own(&table.to_vec())?;
         match table.column_named(&column.text) {
             Some((_, found)) => Ok(CommentTarget::Column(table.id, found.id)),

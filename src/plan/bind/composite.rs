@@ -52,6 +52,7 @@ impl Binder<'_> {
     fn fields_of(&self, expression: &Expression) -> Option<Fields> {
         match &expression.ty {
             Type::Row(fields) => return Some(fields.clone()),
+            Type::Defined(_) => return expression.ty.fields().cloned(),
             Type::Record => {}
             _ => return None,
         }
@@ -77,6 +78,13 @@ impl Binder<'_> {
         let record = self.expression(operand)?;
         let fields = self.known_fields(&record, operand, &name.text)?;
         let place = fields.iter().position(|(field, _)| *field == name.text);
+        if place.is_none() && record.ty.is_composite() {
+            let message = format!(
+                "column \"{}\" not found in data type {}",
+                name.text, record.ty
+            );
+            return Err(self.error(SqlState::UNDEFINED_COLUMN, operand.place, message));
+        }
         let Some(place) = place else {
             return Err(self.error(
                 SqlState::UNDEFINED_COLUMN,
@@ -327,7 +335,7 @@ impl Binder<'_> {
             return Ok(());
         }
         for (argument, place) in arguments.iter().zip(places) {
-            if let Type::Row(fields) = &argument.ty {
+            if let Some(fields) = argument.ty.fields() {
                 fields
                     .iter()
                     .try_for_each(|(_, ty)| self.groupable(ty, *place))?;

@@ -137,7 +137,7 @@ impl Definer<'_> {
                     ),
                 ));
             }
-            if column.ty == crate::types::Type::Json {
+            if column.ty.lacks_order() {
                 return Err(no_order(&column.ty.to_string()));
             }
             columns.push(column.id);

@@ -114,6 +114,7 @@ impl Binder<'_> {
             Statement::Drop(drop) => definer.drop_relations(drop)?,
             Statement::Extension(statement) => definer.extension_statement(statement)?,
             Statement::Comment(comment) => definer.comment(comment)?,
+            Statement::Type(statement) => definer.type_statement(statement)?,
             _ => return Err(Error::unsupported("this statement")),
         };
         definer.rewrite_views()?;

@@ -1,5 +1,4 @@
-//! DROP TABLE, INDEX and SEQUENCE with the objects that depend on them, and
-//! DROP for kinds of objects that cannot be created.
+//! DROP TABLE, INDEX and SEQUENCE with the objects that depend on them.
 
 use super::constraint::is_unique;
 use super::define::Definer;
@@ -34,6 +33,7 @@ impl Definer<'_> {
                 }
                 "DROP INDEX"
             }
+            DropKind::Type | DropKind::Domain => self.drop_types(drop)?,
             DropKind::Sequence => {
                 for path in &drop.paths {
                     self.drop_sequence(path, drop)?;
@@ -49,26 +49,8 @@ impl Definer<'_> {
                 }
                 "DROP SCHEMA"
             }
-            DropKind::UnsupportedObject(what) => {
-                for path in &drop.paths {
-                    self.drop_lacking(what, path, drop)?;
-                }
-                dropped(what)
-            }
         };
         Ok(tag)
-    }
-
-    /// Handles DROP TYPE and similar statements. Users cannot create such
-    /// objects, and those that are built into PostgreSQL cannot be dropped.
-    fn drop_lacking(&mut self, what: &str, path: &Path, drop: &Drop) -> Result<()> {
-        let name = super::dotted(path);
-        let brought = names::type_named(&name).is_some();
-        match brought {
-            true => Err(Error::unsupported(dropped(what))),
-            false if what == "domain" => self.nothing_there("type", path, drop),
-            false => self.nothing_there(what, path, drop),
-        }
     }
 
     /// Reports that there is no object with this name: as a notice with IF
@@ -362,12 +344,4 @@ pub(super) fn has_dependents(what: &str, details: &[String]) -> Error {
     Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
         .detail(details.join("\n"))
         .hint("Use DROP ... CASCADE to drop the dependent objects too.")
-}
-
-/// Returns the command tag.
-fn dropped(what: &str) -> &'static str {
-    match what {
-        "type" => "DROP TYPE",
-        _ => "DROP DOMAIN",
-    }
 }

@@ -112,7 +112,10 @@ impl Binder<'_> {
     /// collations order text by bytes.
     fn collated(&mut self, operand: &Expr, place: Place) -> Result<Expression> {
         let operand = self.expression(operand)?;
-        if operand.ty != Type::Unknown && !operand.ty.is_string() {
+        if operand.ty != Type::Unknown
+            && coerce::category(operand.ty.element()) != coerce::STRING
+            && !operand.ty.is_string()
+        {
             let message = format!("collations are not supported by type {}", operand.ty);
             return Err(self.error(SqlState::DATATYPE_MISMATCH, place, message));
         }
@@ -217,6 +220,7 @@ impl Binder<'_> {
             }
             Node::NullIf(left, right) => self.null_if(left, right, place),
             Node::Array(elements) => self.array(elements, None, place),
+            Node::Slices { operand, steps } => self.slices(operand, steps),
             Node::Subscript { operand, index } => self.element(operand, index, place),
             Node::Slice {
                 operand,
@@ -270,9 +274,11 @@ impl Binder<'_> {
     }
 
     fn cast(&mut self, operand: &Expr, name: &TypeName, place: Place) -> Result<Expression> {
-        let ty = self.type_name(name)?;
+        let declared = self.declared_type(name)?;
+        let ty = declared.base();
         if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
-            return self.array(elements, Some(element.as_ref().clone()), place);
+            let array = self.array(elements, Some(element.as_ref().clone()), place)?;
+            return self.guarded(array, &declared);
         }
         let bound = match (&operand.node, &name.fields) {
             (Node::String(text), Some(fields)) => {
@@ -280,13 +286,14 @@ impl Binder<'_> {
                 Expression::constant(Value::text(text), Type::Unknown)
             }
             (_, Some(_)) => return self.unsupported("interval fields here", place),
-            (_, None) => self.expression(operand)?,
+            (_, None) => self.expression_for(operand, &ty, Strength::Explicit)?,
         };
         let at = match operand.node {
             Node::String(_) => operand.place,
             _ => place,
         };
-        self.coerce(bound, &ty, Strength::Explicit, at)
+        let value = self.coerce(bound, &ty, Strength::Explicit, at)?;
+        self.guarded(value, &declared)
     }
 
     /// Converts an interval literal with fields, such as `interval '1' day`, to
@@ -539,12 +546,12 @@ impl Binder<'_> {
         self.builtin("jsonb_extract_path", arguments, place)
     }
 
-    fn array_operand(&mut self, operand: &Expr) -> Result<Expression> {
+    pub(super) fn array_operand(&mut self, operand: &Expr) -> Result<Expression> {
         let array = self.expression(operand)?;
         self.subscriptable(array, operand.place)
     }
 
-    fn subscriptable(&self, array: Expression, place: Place) -> Result<Expression> {
+    pub(super) fn subscriptable(&self, array: Expression, place: Place) -> Result<Expression> {
         match &array.ty {
             Type::Array(_) | Type::Int2Vector | Type::OidVector => Ok(array),
             ty => {
@@ -555,7 +562,7 @@ impl Binder<'_> {
         }
     }
 
-    fn subscript(&mut self, index: &Expr) -> Result<Expression> {
+    pub(super) fn subscript(&mut self, index: &Expr) -> Result<Expression> {
         let bound = self.expression(index)?;
         if !coerce::can_coerce(&bound.ty, &Type::Int4, Strength::Assignment) {
             return Err(self.error(
@@ -569,7 +576,7 @@ impl Binder<'_> {
 }
 
 /// Builds a single subscript with several indexes, such as `a[i][j]`.
-fn subscripted(array: Expression, indexes: Vec<Expression>) -> Expression {
+pub(super) fn subscripted(array: Expression, indexes: Vec<Expression>) -> Expression {
     let ty = match &array.ty {
         Type::Array(element) => element.as_ref().clone(),
         Type::Int2Vector => Type::Int2,

@@ -161,6 +161,9 @@ impl Definer<'_> {
             let query = Analysed::stored(&view.query, &binding);
             query.is_ok_and(|it| visit::any_within(&it.bound, &mut |part| calls(part, name)))
         })?;
+        if let Some(user) = self.extension_type(name) {
+            self.remove_types(&[user.ty()], &what, cascade)?;
+        }
         for table in self.schema.tables.clone().values() {
             for (object, change) in self.extension_users(name, table)? {
                 dropped.push(object);
@@ -249,6 +252,9 @@ impl Definer<'_> {
             return Err(Error::unsupported(format!(
                 "changing or dropping the extension {name}"
             )));
+        }
+        if let Some(extension) = &state {
+            self.place_extension_type(name, extension.namespace)?;
         }
         let name = name.to_owned();
         self.change(SchemaChange::Extension { name, state })

@@ -607,9 +607,17 @@ impl Binder<'_> {
 
 /// Returns the columns of a function in FROM.
 fn row_columns(call: &Expression, name: &str, alias: Option<&Alias>) -> Vec<OutputColumn> {
+    let mut columns = call
+        .ty
+        .fields()
+        .filter(|_| call.ty.is_composite())
+        .map(|it| &**it);
     if let ExpressionKind::Call { function, .. } = &call.kind
-        && let Returns::Columns(columns) = &function.result
+        && let Returns::Columns(own) = &function.result
     {
+        columns = Some(own);
+    }
+    if let Some(columns) = columns {
         let column = |(name, ty): &(String, Type)| OutputColumn {
             name: name.clone(),
             ty: ty.clone(),

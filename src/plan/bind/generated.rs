@@ -70,10 +70,14 @@ impl Definer<'_> {
                     Err(error
                         .detail("A generated column cannot reference another generated column."))
                 }
-                None if !evaluate::is_immutable(&value) => Err(Error::new(
-                    SqlState::INVALID_OBJECT_DEFINITION,
-                    "generation expression is not immutable",
-                )),
+                None if !evaluate::is_immutable(&value)
+                    || crate::plan::visit::any(&value, &mut super::typed_value::uses_label) =>
+                {
+                    Err(Error::new(
+                        SqlState::INVALID_OBJECT_DEFINITION,
+                        "generation expression is not immutable",
+                    ))
+                }
                 None => binder.assigned(value, column, expr.place),
             }
         })?;

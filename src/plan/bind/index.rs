@@ -6,6 +6,7 @@ use super::define::{Definer, TABLE_RELATION};
 use super::naming::joined;
 use super::output::{UNNAMED, name_of};
 use super::scope::Clause;
+use super::typed_value::uses_label;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
@@ -107,6 +108,7 @@ impl Definer<'_> {
             let bound = binder.expression(&item.by)?;
             binder.resolve_unknown(bound, item.by.place)
         })?;
+
         let key = match bound.kind {
             ExpressionKind::Column { column, .. } => IndexKey::Column(table.columns[column].id),
             _ => {
@@ -218,6 +220,7 @@ fn immutable(expression: &Expression, message: &str) -> Result<()> {
     if visit::any(expression, &mut |part| {
         matches!(part.kind, ExpressionKind::Parameter(_))
     }) || !evaluate::is_immutable(expression)
+        || visit::any(expression, &mut uses_label)
     {
         return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
     }

@@ -78,8 +78,8 @@ impl Definer<'_> {
 
     fn check_default_class(&self, method: IndexMethod, ty: &Type) -> Result<()> {
         let exists = |it: &OperatorClass| self.schema.namespace_of(it.extension).is_some();
-        let is_ordered = method == IndexMethod::Btree && *ty != Type::Json;
-        if is_ordered || method.default_class(ty).is_some_and(exists) {
+        let is_ordered = method == IndexMethod::Btree && !ty.lacks_order();
+        if is_ordered || (!ty.lacks_order() && method.default_class(ty).is_some_and(exists)) {
             return Ok(());
         }
         let (ty, method) = (type_name(ty), method.name());
@@ -104,7 +104,7 @@ impl Definer<'_> {
 }
 
 fn check_accepted(class: &OperatorClass, ty: &Type) -> Result<()> {
-    if class.accepts(ty) {
+    if class.accepts(ty) && !ty.lacks_order() {
         return Ok(());
     }
     let (name, ty) = (class.name, type_name(ty));

@@ -161,7 +161,7 @@ impl Binder<'_> {
                     (Some(_), None) => self.identity_allows(column)?,
                     _ => {}
                 }
-                let value = self.expression(expr)?;
+                let value = self.expression_for(expr, &column.ty, Strength::Assignment)?;
                 full[*target] = self.assigned(value, column, super::output::start(expr))?;
             }
             planned.push(full);

@@ -95,7 +95,7 @@ impl Binder<'_> {
             (Err(_), Type::Regtype) => {
                 let name =
                     parse::parse_type(text).map_err(|e| e.with_position(self.position(place)))?;
-                self.type_name(&name)?.oid()
+                self.declared_type(&name)?.oid()
             }
             (Err(_), _) => names::schema_oid(text, self.binding.context)
                 .map_err(|error| error.with_position(self.position(place)))?,

@@ -118,7 +118,12 @@ impl Definer<'_> {
         self.create_namespace(new)?;
         self.move_extensions(old, new)?;
         for member in self.members(old) {
-            self.move_object(&member.path(old), new)?;
+            match member.kind {
+                DropKind::Type => {
+                    self.move_type(&*self.own_type(&member.path(old), false)?, new)?
+                }
+                _ => self.move_object(&member.path(old), new)?,
+            }
         }
         let text = self
             .schema
@@ -222,6 +227,9 @@ impl Definer<'_> {
         }
         for (name, extension) in &self.schema.extensions {
             add(DropKind::Extension, "extension", extension.namespace, name);
+        }
+        for ty in self.schema.types.values().filter(|it| !it.ty().is_citext()) {
+            add(DropKind::Type, "type", ty.namespace, &ty.defined.name);
         }
         members
     }

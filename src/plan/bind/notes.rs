@@ -29,6 +29,8 @@ pub(super) struct Notes {
     pub(super) determined: RefCell<BTreeSet<RelationId>>,
     pub(super) operands: Operands,
     pub(super) types: HashMap<Key, Type>,
+    /// The domains that casts name.
+    pub(super) domains: HashMap<Key, Type>,
     /// The values of literals.
     pub(super) constants: HashMap<Key, Expression>,
     /// The types to which expressions are converted implicitly.
@@ -80,6 +82,12 @@ impl Notes {
         self.operands
             .insert(start(expr), (key(expr), bound.clone()));
         self.types.insert(key(expr), bound.ty.clone());
+        if let ExpressionKind::Checked { guard, .. } = &bound.kind
+            && matches!(&expr.node, Node::Cast { ty, .. } if ty.path.last() == Some(&guard.declared.element().catalog_name()))
+        {
+            self.domains
+                .extend(guard.declared.as_domain().map(|it| (key(expr), it)));
+        }
         let has_fields = matches!(&expr.node, Node::Cast { ty, .. } if ty.fields.is_some());
         if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
             self.constants.insert(key(expr), bound.clone());
@@ -150,10 +158,14 @@ impl Notes {
 
     /// The oids of the users' types in the query.
     pub(super) fn user_types(&self) -> BTreeSet<u32> {
-        let oids = self.types.values().map(|ty| match ty {
-            Type::Array(element) => element.oid(),
-            ty => ty.oid(),
-        });
+        let oids = self
+            .types
+            .values()
+            .chain(self.domains.values())
+            .map(|ty| match ty {
+                Type::Array(element) => element.oid(),
+                ty => ty.oid(),
+            });
         oids.filter(|oid| *oid >= FIRST_USER_OID).collect()
     }
 }

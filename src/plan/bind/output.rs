@@ -24,6 +24,7 @@ pub(super) fn start(expr: &Expr) -> Place {
         | Node::Like { operand, .. }
         | Node::Subscript { operand, .. }
         | Node::Slice { operand, .. }
+        | Node::Slices { operand, .. }
         | Node::Field { operand, .. }
         | Node::Collate { operand, .. } => Some(operand.as_ref()),
         Node::IsDistinct { left, .. } | Node::Quantified { left, .. } => Some(left.as_ref()),
@@ -83,6 +84,7 @@ fn find(expr: &Expr) -> Option<(String, bool)> {
         },
         Node::Subscript { operand, .. }
         | Node::Slice { operand, .. }
+        | Node::Slices { operand, .. }
         | Node::Collate { operand, .. } => find(operand),
         Node::Scalar(query) => Some((column_name(query), true)),
         _ => None,

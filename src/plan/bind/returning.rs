@@ -144,7 +144,7 @@ impl Binder<'_> {
             let value = self.next_value(identity.sequence)?;
             return self.coerce(value, &column.ty, Strength::Assignment, Place(0));
         }
-        let Some(text) = &column.default else {
+        let Some(text) = self.binding.schema.default_of(column) else {
             return Ok(Expression::constant(Value::Null, column.ty.clone()));
         };
         let value = self.stored_expression(text)?;

@@ -271,6 +271,7 @@ impl Definer<'_> {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: true,
         };
         (column, sequence)

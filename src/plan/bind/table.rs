@@ -19,7 +19,7 @@ use crate::types::Type;
 use crate::types::id::{ColumnId, TableId};
 
 /// The maximum number of columns of a table, as in PostgreSQL.
-const MAX_COLUMNS: usize = 1600;
+pub(super) const MAX_COLUMNS: usize = 1600;
 
 /// A table to be created, while its definition is converted.
 pub(super) struct Draft {
@@ -101,8 +101,11 @@ impl Definer<'_> {
         }
         let serial = serial_type(&definition.ty.path);
         let ty = match &serial {
+            Some(_) if definition.ty.dimensions > 0 => {
+                return Err(Error::unsupported("an array of serial"));
+            }
             Some(ty) => ty.clone(),
-            None => self.type_name(&definition.ty)?,
+            None => self.declared_type(&definition.ty)?,
         };
         if draft.table.columns.len() >= MAX_COLUMNS {
             return Err(Error::new(
@@ -113,11 +116,12 @@ impl Definer<'_> {
         let mut column = Column {
             id: ColumnId(draft.table.next_column),
             name: name.text.clone(),
-            ty,
+            ty: ty.base(),
             not_null: serial.is_some(),
             default: None,
             identity: None,
             generated: None,
+            domain: ty.as_domain(),
             hidden: false,
         };
         draft.edit().next_column += 1;
@@ -320,7 +324,10 @@ impl Definer<'_> {
             let base = column.ty.without_modifier();
             binder.coerce(value, &base, Strength::Assignment, expr.place)
         })?;
-        if value.is_null_constant() && column.ty.modifier() == -1 {
+
+        // NULL overrides the default of a domain.
+        if value.is_null_constant() && column.ty.modifier() == -1 && !column.declared().is_domain()
+        {
             return Ok(None);
         }
         Ok(Some(self.text_of(expr, &value, None)))
@@ -445,6 +452,7 @@ impl Definer<'_> {
     /// Adds the constraints, a hidden key if the table has no primary key, and
     /// the schema changes.
     fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
+        self.expect_no_type(&draft.table.name)?;
         for constraint in std::mem::take(&mut draft.constraints) {
             self.draft_constraint(&mut draft, &constraint)?;
         }
@@ -519,6 +527,7 @@ impl Definer<'_> {
                 default: None,
                 identity: None,
                 generated: None,
+                domain: self.domain_at(output.origin),
                 hidden: false,
             });
             table.next_column += 1;

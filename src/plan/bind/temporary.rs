@@ -87,7 +87,7 @@ impl Definer<'_> {
 }
 
 /// Whether a stored text may name a temporary object. Such names are always qualified.
-fn names_temporary(text: &str) -> bool {
+pub(super) fn names_temporary(text: &str) -> bool {
     text.contains(&format!("{}.", Namespace::Temporary.name()))
 }
 

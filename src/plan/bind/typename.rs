@@ -79,10 +79,22 @@ const UNBUILT: &[&str] = &[
 ];
 
 impl Binder<'_> {
+    /// Returns the type of the values of a named type: for a domain its base.
     pub(super) fn type_name(&self, name: &TypeName) -> Result<Type> {
-        let mut ty = self.element_type(name)?;
+        Ok(self.declared_type(name)?.base())
+    }
+
+    pub(super) fn declared_type(&self, name: &TypeName) -> Result<Type> {
+        let mut ty = match self.defined_type(&name.path, name.place)? {
+            Some(ty) if !name.modifiers.is_empty() => {
+                let message = format!("type modifier is not allowed for type \"{ty}\"");
+                return Err(self.error(SqlState::SYNTAX_ERROR, name.place, message));
+            }
+            Some(ty) => ty,
+            None => self.element_type(name)?,
+        };
         if name.dimensions > 0 {
-            if matches!(ty, Type::Array(_)) || ty.array_oid() == 0 {
+            if matches!(ty.base(), Type::Array(_)) || ty.array_oid() == 0 {
                 return self.unsupported(&format!("an array of {ty}"), name.place);
             }
             ty = Type::Array(Box::new(ty));

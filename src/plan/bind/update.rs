@@ -8,6 +8,7 @@ use super::scope::{Clause, Scope};
 use super::view::write::Written;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::coerce::Strength;
 use crate::plan::evaluation::{of_select, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{From, OutputColumn, Query as Bound, RelationId};
@@ -115,12 +116,9 @@ impl Binder<'_> {
         list: &[Assignment],
     ) -> Result<Vec<(usize, Expression)>> {
         let mut set: Vec<(usize, Expression)> = Vec::with_capacity(list.len());
-        for assignment in list {
+        for assignment in list.iter().filter(|it| it.part.is_empty()) {
             for (name, value) in self.assignment(table, assignment)? {
                 let at = self.written_column(table, name)?;
-                if assignment.part {
-                    return self.unsupported("assigning to a part of a column", name.place);
-                }
                 if set.iter().any(|(known, _)| *known == at) {
                     return Err(Error::new(
                         SqlState::SYNTAX_ERROR,
@@ -130,6 +128,7 @@ impl Binder<'_> {
                 set.push((at, value));
             }
         }
+        self.assign_parts(table, list, &mut set)?;
         // PostgreSQL computes the new values in the order of the columns.
         set.sort_by_key(|(at, _)| *at);
         Ok(set)
@@ -246,7 +245,7 @@ impl Binder<'_> {
                 column.name
             )));
         }
-        let bound = self.expression(value)?;
+        let bound = self.expression_for(value, &column.ty, Strength::Assignment)?;
         self.assigned(bound, column, super::output::start(value))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{IndexKey, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
+use crate::types::settings::Io;
 use crate::types::{Row, Type, Value};
 
 /// The maximum number of bytes in a B-tree entry of PostgreSQL.
@@ -84,7 +85,11 @@ fn check<'a>(index: &str, values: impl Iterator<Item = &'a Value>) -> Result<()>
 }
 
 fn has_any_length(ty: &Type) -> bool {
-    ty.is_string() || matches!(ty, Type::Bytea | Type::Numeric(_) | Type::Jsonb)
+    ty.is_string()
+        || matches!(
+            ty,
+            Type::Bytea | Type::Numeric(_) | Type::Jsonb | Type::Array(_) | Type::Defined(_)
+        )
 }
 
 fn size(value: &Value) -> usize {
@@ -95,6 +100,14 @@ fn size(value: &Value) -> usize {
         Value::Bytes(bytes) => bytes.len() + WORD,
         // Two bytes for four digits.
         Value::Numeric(number) => number.to_string().len() / 2 + WORD,
+        Value::Enum(text) | Value::Citext(text) => text.len() + WORD,
+        Value::Array(array) => {
+            let header = (3 + array.dimensions.len()) * WORD + array.values.len() / 8;
+            header + array.values.iter().map(size).sum::<usize>()
+        }
+        Value::Record(_) => {
+            crate::types::text::to_text(value, &Type::Record, Io::stored()).len() + WORD
+        }
         _ => 2 * WORD,
     }
 }

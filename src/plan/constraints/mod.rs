@@ -5,6 +5,7 @@
 
 mod entry_size;
 pub mod generated;
+pub mod outdated;
 pub mod violation;
 
 use std::collections::HashMap;
@@ -17,7 +18,7 @@ use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
 use crate::plan::evaluate::{RowScope, evaluate};
 use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::expression::{Expression, ExpressionKind, Guard};
 use crate::plan::function::resolve;
 use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
@@ -46,6 +47,8 @@ pub struct Rules {
     pub generated: Generated,
     pub parents: Vec<Arc<Reference>>,
     pub children: Vec<Arc<Reference>>,
+    /// The constraints of domains, by the positions of their columns.
+    pub guards: Vec<(usize, Guard)>,
     sizes: EntrySizes,
     context: Arc<Context>,
 }
@@ -153,7 +156,9 @@ impl Rules {
             system: &context.system,
             context,
         };
-        let earlier = earlier.filter(|rules| rules.table.columns == table.columns);
+        let earlier = earlier.filter(|rules| {
+            rules.table.columns == table.columns && rules.context.schema.types == schema.types
+        });
         let known = earlier.map_or(&[][..], |rules| &rules.checks);
         let known: HashMap<&str, &Arc<CompiledCheck>> =
             known.iter().map(|check| (&*check.text, check)).collect();
@@ -198,6 +203,7 @@ impl Rules {
             key: table.key_positions(),
             uniques: uniques(table, &binding)?,
             generated: Generated::of(table, &binding)?,
+            guards: binding.guards(table)?,
             checks,
             parents: parents.collect::<Result<_>>()?,
             children: children.collect::<Result<_>>()?,
@@ -213,7 +219,11 @@ impl Rules {
 
     /// Checks NOT NULL and CHECK constraints, and the sizes of index entries.
     pub fn check(&self, row: &Row, context: &Context) -> Result<()> {
+        for (place, guard) in &self.guards {
+            guard.check(&row[*place], context)?;
+        }
         for (column, value) in self.table.columns.iter().zip(row) {
+            outdated::check(value, &column.ty)?;
             if column.not_null && value.is_null() {
                 return Err(violation::not_null(&self.table, column, row, context.io()));
             }
@@ -317,7 +327,9 @@ impl Rules {
     pub fn single_places(&self) -> Option<Vec<usize>> {
         let place = |unique: &Unique| match &unique.parts[..] {
             [KeyPart::Column(place)] if unique.predicate.is_none() && !unique.deferrable => {
-                (!unique.nulls_not_distinct).then_some(*place)
+                // There are no arrays of arrays, in which the values could be passed.
+                let is_array = matches!(self.table.columns[*place].ty, Type::Array(_));
+                (!unique.nulls_not_distinct && !is_array).then_some(*place)
             }
             _ => None,
         };

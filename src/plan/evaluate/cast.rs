@@ -8,6 +8,7 @@ use crate::plan::coerce;
 use crate::plan::context::Context;
 use crate::plan::function::Volatility;
 use crate::plan::function::names;
+use crate::plan::function::type_names;
 use crate::types::{Array, Type, Value};
 
 /// Casts a value; NULL stays NULL.
@@ -105,7 +106,7 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
         Type::Regclass => {
             names::relation_oid(text, context)?.ok_or_else(|| names::unknown_relation(text))?
         }
-        Type::Regtype => names::type_oid(text)?,
+        Type::Regtype => type_names::oid(text, context)?,
         Type::Regnamespace => names::schema_oid(text, context)?,
         Type::Regprocedure => names::procedure_oid(text)?,
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
@@ -119,7 +120,7 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
 pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
     match ty {
         Type::Regclass => names::relation_name(oid, context),
-        Type::Regtype => names::type_name_of(oid),
+        Type::Regtype => type_names::of_oid(oid, context),
         Type::Regnamespace => names::schema_name(oid, context),
         Type::Regprocedure => names::procedure_name(oid),
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
@@ -167,6 +168,7 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
     };
     let stable = match (from, to) {
         (Array(from), Array(to)) => return volatility(from, to),
+        _ if from.element().is_composite() || to.element().is_composite() => true,
         (Array(element), _) | (_, Array(element)) => {
             is_reg(element) || printed_by_settings(element)
         }

@@ -5,8 +5,9 @@
 //! handled: subqueries, aggregates and window functions; see [`is_evaluable`].
 
 pub mod cast;
+mod domain;
 mod fold;
-mod subscript;
+pub(super) mod subscript;
 pub mod walk;
 
 pub use fold::fold;
@@ -134,6 +135,7 @@ pub fn volatility(expression: &Expression) -> Volatility {
         let here = match &expression.kind {
             Kind::Call { function, .. } => function.volatility,
             Kind::InList { equal, .. } | Kind::NullIf { equal, .. } => equal.volatility,
+            Kind::Checked { .. } => Volatility::Stable,
             Kind::AnyArray { operator, .. } => operator.volatility,
             Kind::Cast { operand, .. } => cast::volatility(&operand.ty, &expression.ty),
             Kind::AnyQuery { .. } | Kind::Exists { .. } => Volatility::Volatile,
@@ -379,6 +381,10 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
                 operator,
                 all,
             } => self.any_array(operand, array, *operator, *all),
+            Kind::Checked { operand, guard } => {
+                let value = self.value(operand)?;
+                guard.check(&value, self.context).map(|()| value)
+            }
             Kind::Array(elements) => self.array(elements, &expression.ty),
             Kind::Record(fields) => {
                 let values = fields.iter().map(|field| self.value(field));

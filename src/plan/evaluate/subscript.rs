@@ -40,7 +40,7 @@ pub(super) fn slice(array: &Value, lower: Option<Value>, upper: Option<Value>) -
 
 /// Evaluates `ARRAY[array, array…]`, which has one dimension more than its
 /// elements.
-pub(super) fn stack(element: Type, arrays: Vec<Value>) -> Result<Value> {
+pub(in crate::plan) fn stack(element: Type, arrays: Vec<Value>) -> Result<Value> {
     let element = match element {
         Type::Array(inner) => *inner,
         other => other,

@@ -55,7 +55,9 @@ pub fn children(expression: &Expression) -> Vec<&Expression> {
         Kind::And(list) | Kind::Or(list) | Kind::Coalesce(list) => list.iter().collect(),
         Kind::Array(list) | Kind::Record(list) | Kind::Grouping(list) => list.iter().collect(),
         Kind::AnyQuery { operands, .. } => operands.iter().collect(),
-        Kind::Cast { operand, .. } | Kind::Not(operand) => vec![operand],
+        Kind::Cast { operand, .. } | Kind::Checked { operand, .. } | Kind::Not(operand) => {
+            vec![operand]
+        }
         Kind::IsNull { operand, .. } | Kind::IsTruth { operand, .. } => vec![operand],
         Kind::IsDistinct { left, right, .. } => vec![left, right],
         Kind::NullIf { left, right, .. } => vec![left, right],
@@ -134,7 +136,9 @@ pub fn each_child(expression: &mut Expression, visit: &mut dyn FnMut(&mut Expres
             list.iter_mut().for_each(visit);
         }
         Kind::AnyQuery { operands, .. } => operands.iter_mut().for_each(visit),
-        Kind::Cast { operand, .. } | Kind::Not(operand) => visit(operand),
+        Kind::Cast { operand, .. } | Kind::Checked { operand, .. } | Kind::Not(operand) => {
+            visit(operand)
+        }
         Kind::IsNull { operand, .. } | Kind::IsTruth { operand, .. } => visit(operand),
         Kind::IsDistinct { left, right, .. } => {
             visit(left);

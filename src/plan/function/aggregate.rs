@@ -89,8 +89,11 @@ const EXTREMES: &[Definition] = extremes!(
     "timestamp -> timestamp",
     "timestamptz -> timestamptz",
     "interval -> interval",
+    "anyenum -> anyelement",
     "anyarray -> anyarray"
 );
+
+pub(super) const CITEXT: &[Definition] = extremes!("citext -> anyelement");
 
 macro_rules! bits {
     ($($types:literal),*) => {

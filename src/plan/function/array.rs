@@ -485,7 +485,12 @@ fn to_string(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
         match (element, null) {
             (Value::Null, Some(null)) => append(&mut out, null)?,
-            (value, _) => text_io::output(value, &array.element, call.io(), &mut out),
+            (value, _) => text_io::output(
+                value,
+                array.element_in(call.argument_type(0)),
+                call.io(),
+                &mut out,
+            ),
         }
     }
     Ok(Value::text(out))

@@ -10,7 +10,7 @@ use crate::types::id::{ColumnId, ObjectId, TableId};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("obj_description", "oid -> text", |call, a| {
-        const CATALOGS: [&str; 3] = ["pg_class", "pg_constraint", "pg_namespace"];
+        const CATALOGS: [&str; 4] = ["pg_class", "pg_type", "pg_constraint", "pg_namespace"];
         let mut found = CATALOGS
             .iter()
             .map(|catalog| described(call, &a[0], catalog));
@@ -67,6 +67,7 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .and_then(|(_, it)| it.comment)
                 .map_or(Value::Null, Value::text)
         }
+        "pg_type" => comment(call, CommentTarget::Type(ObjectId(oid))),
         "pg_constraint" => comment(call, CommentTarget::Constraint(ObjectId(oid))),
         "pg_namespace" if oid != Namespace::Public.oid() => {
             comment(call, CommentTarget::Namespace(oid))

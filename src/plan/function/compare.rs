@@ -82,6 +82,7 @@ pub(super) const TABLES: &[&[Definition]] = &[
     &comparisons!("interval_", "", "interval interval", same_family),
     &comparisons!("uuid_", "", "uuid uuid", same_family),
     &comparisons!("jsonb_", "", "jsonb jsonb", same_family),
+    &comparisons!("enum_", "", "anyenum anyenum", same_family),
     &comparisons!("array_", "", "anyarray anyarray", same_family),
     &comparisons!("oidvector", "", "oidvector oidvector", same_family),
     &comparisons!("record_", "", "record record", same_family),
@@ -103,6 +104,8 @@ pub(super) const TABLES: &[&[Definition]] = &[
     ),
     TEXT,
 ];
+
+pub(super) const CITEXT: &[Definition] = &comparisons!("citext_", "", "citext citext", same_family);
 
 /// The operators of text, whose names do not follow the common pattern.
 const TEXT: &[Definition] = &[

@@ -410,6 +410,18 @@ impl Shown<'_> {
 fn constraint_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let oid = int(&arguments[0])?;
     let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
+    for domain in call.context.schema.types.values() {
+        if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
+            let shown = shown::expression(
+                &check.expression,
+                Some(&domain.value_table()),
+                call.context,
+                is_pretty,
+            );
+            let validity = if check.not_valid { " NOT VALID" } else { "" };
+            return Ok(Value::text(format!("CHECK ({}){validity}", shown.text)));
+        }
+    }
     for schema in schemas(call) {
         for table in schema.tables.values() {
             if let Some(text) = constraint_of(call.context, table, oid, is_pretty) {

@@ -10,6 +10,7 @@ mod aggregate;
 mod arguments;
 mod array;
 mod bits;
+mod citext;
 mod comment;
 mod compare;
 mod conversion;
@@ -21,6 +22,7 @@ pub mod definitions;
 mod degrees;
 mod digest;
 mod effects;
+mod enums;
 mod float;
 mod hashtext;
 mod integer;
@@ -32,6 +34,7 @@ pub mod names;
 mod notation;
 pub mod oids;
 mod ordered;
+pub mod parts;
 mod privilege;
 mod records;
 mod regex;
@@ -48,6 +51,7 @@ mod template;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trigram;
+pub mod type_names;
 mod unaccent;
 mod unimplemented;
 mod uuids;
@@ -100,6 +104,9 @@ pub enum Parameter {
     AnyElement,
     AnyArray,
     AnyNonArray,
+    AnyEnum,
+    /// The type citext, which has another oid in each data cluster.
+    Citext,
     /// Polymorphic types whose arguments can differ, but must have a common
     /// type.
     Compatible,
@@ -256,6 +263,8 @@ impl fmt::Display for Parameter {
             Parameter::Of(ty) => write!(f, "{ty}"),
             Parameter::AnyElement => f.write_str("anyelement"),
             Parameter::AnyArray => f.write_str("anyarray"),
+            Parameter::AnyEnum => f.write_str("anyenum"),
+            Parameter::Citext => f.write_str("citext"),
             Parameter::AnyNonArray => f.write_str("anynonarray"),
             Parameter::Compatible => f.write_str("anycompatible"),
             Parameter::CompatibleArray => f.write_str("anycompatiblearray"),

@@ -345,10 +345,6 @@ pub(super) fn function_exists(oid: i64) -> bool {
     u32::try_from(oid).is_ok_and(|oid| oids::signature(oid).is_some())
 }
 
-pub(super) fn type_exists(oid: i64) -> bool {
-    u32::try_from(oid).is_ok_and(|oid| Type::from_oid(oid).is_some())
-}
-
 /// Returns the name and argument types of a function as regprocedure prints
 /// them.
 pub fn procedure_name(oid: i64) -> String {

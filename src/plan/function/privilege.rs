@@ -7,6 +7,7 @@
 
 use super::arguments::text;
 use super::definition::{Definition, scalar};
+use super::type_names;
 use super::{Call, names};
 use crate::catalog::schema::Table;
 use crate::catalog::{Catalog, Cluster, SYSTEM_NAMES, User, UserKind};
@@ -378,8 +379,8 @@ fn on_function(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn on_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
     let exists = match &object[0] {
-        Value::Int(oid) => names::type_exists(*oid),
-        name => names::type_oid(text(name)?).map(|_| true)?,
+        Value::Int(oid) => type_names::with_oid(*oid, call.context).is_some(),
+        name => type_names::oid(text(name)?, call.context).map(|_| true)?,
     };
     let holders = exists.then_some(Holders::Everybody(USAGE));
     answer(grantee, holders, privileges, USAGE)

@@ -1,17 +1,45 @@
 //! JSON as rows with a column definition list: json_to_record,
 //! json_to_recordset.
-//!
-//! Not handled: columns that are arrays, and the populate functions.
+//! The populate functions take the columns from a composite type.
 
 use super::Call;
 use super::arguments::{array, int, text};
-use super::definition::{Definition, rows};
+use super::definition::{Definition, rows, scalar};
 use super::names;
 use crate::error::{Error, Result, SqlState};
+use crate::types::array::{check_dimensions, checked};
 use crate::types::json::navigate::{self, Kind};
 use crate::types::{Row, Type, Value, json, text as text_io};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar(
+        "json_populate_record",
+        "anyelement json -> anyelement",
+        populate,
+    )
+    .lenient()
+    .stable(),
+    rows(
+        "json_populate_recordset",
+        "anyelement json -> anyelement",
+        populate_set,
+    )
+    .lenient()
+    .stable(),
+    scalar(
+        "jsonb_populate_record",
+        "anyelement jsonb -> anyelement",
+        populate,
+    )
+    .lenient()
+    .stable(),
+    rows(
+        "jsonb_populate_recordset",
+        "anyelement jsonb -> anyelement",
+        populate_set,
+    )
+    .lenient()
+    .stable(),
     rows(
         "pyql_to_records",
         "text json text[] oid[] int4[] -> record",
@@ -44,7 +72,7 @@ fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
         .zip(&lists.1.values)
         .zip(&lists.2.values);
     for ((name, oid), modifier) in described {
-        let base = u32::try_from(int(oid)?).ok().and_then(Type::from_oid);
+        let base = super::type_names::with_oid(int(oid)?, call.context);
         let base = base.ok_or_else(|| Error::internal("a column of an unknown type"))?;
         let modifier = i32::try_from(int(modifier)?).unwrap_or(-1);
         columns.push(Column {
@@ -82,18 +110,107 @@ fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
 
 fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> {
     let cell = |column: &Column<'_>| {
-        let Some(part) = navigate::field(object, column.name) else {
-            return Ok(Value::Null);
-        };
-        match &column.ty {
-            Type::Json => Ok(Value::Json(part.into())),
-            Type::Jsonb => json::canonical(part).map(Value::Jsonb),
-            Type::Array(_) => Err(Error::unsupported("an array column of a json record")),
-            ty => match navigate::as_text(part) {
-                Some(text) => text_io::input(&text, ty, call.io()),
-                None => Ok(Value::Null),
-            },
-        }
+        navigate::field(object, column.name)
+            .map_or(Ok(Value::Null), |part| converted(call, part, &column.ty))
     };
     columns.iter().map(cell).collect()
+}
+
+fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
+    match (ty, navigate::kind(part)) {
+        (_, Kind::Null) => Ok(Value::Null),
+        (Type::Json, _) => Ok(Value::Json(part.into())),
+        (Type::Jsonb, _) => json::canonical(part).map(Value::Jsonb),
+        (Type::Array(element), Kind::Array) => json_array(call, part, element),
+        (_, Kind::Object) if ty.is_composite() => composite(call, part, ty, &Value::Null),
+        _ => navigate::as_text(part)
+            .map_or(Ok(Value::Null), |text| text_io::input(&text, ty, call.io())),
+    }
+}
+
+/// Converts a JSON array. Arrays in it are further dimensions.
+fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
+    let (mut level, mut dimensions) = (vec![source], Vec::new());
+    while let Some(first) = level.first().filter(|it| navigate::kind(it) == Kind::Array) {
+        let length = navigate::elements(first).count();
+        if !level
+            .iter()
+            .all(|it| navigate::kind(it) == Kind::Array && navigate::elements(it).count() == length)
+        {
+            return Err(Error::new(
+                SqlState::INVALID_TEXT_REPRESENTATION,
+                "malformed JSON array",
+            ));
+        }
+        dimensions.push((length as i32, 1));
+        check_dimensions(&dimensions)?;
+        level = level.into_iter().flat_map(navigate::elements).collect();
+    }
+    dimensions.retain(|_| !level.is_empty());
+    let values = level
+        .iter()
+        .map(|it| converted(call, it, element))
+        .collect::<Result<_>>()?;
+    Ok(Value::Array(
+        checked(element.clone(), dimensions, values)?.into(),
+    ))
+}
+
+/// Converts a JSON object. Fields that it lacks are taken from `base`.
+fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<Value> {
+    let fields = ty.fields().ok_or_else(|| {
+        Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            "first argument must be a row type",
+        )
+    })?;
+    let refused = |what| {
+        Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("cannot call populate_composite on {what}"),
+        ))
+    };
+    match navigate::kind(object) {
+        Kind::Object => {}
+        Kind::Array => return refused("an array"),
+        _ => return refused("a scalar"),
+    }
+    let values = fields.iter().enumerate().map(|(place, (name, ty))| {
+        match (navigate::field(object, name), base) {
+            (Some(part), _) => converted(call, part, ty),
+            (None, Value::Record(base)) => Ok(base.get(place).cloned().unwrap_or(Value::Null)),
+            (None, _) => Ok(Value::Null),
+        }
+    });
+    Ok(Value::Record(values.collect::<Result<_>>()?))
+}
+
+fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match &arguments[1] {
+        Value::Null => Ok(arguments[0].clone()),
+        json => composite(call, text(json)?, call.argument_type(0), &arguments[0]),
+    }
+}
+
+fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+    if arguments[1].is_null() {
+        return Ok(Vec::new());
+    }
+    let source = text(&arguments[1])?;
+    if navigate::kind(source) != Kind::Array {
+        return Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            "cannot populate records from a non-array",
+        ));
+    }
+    navigate::elements(source)
+        .map(|it| {
+            Ok(vec![composite(
+                call,
+                it,
+                call.argument_type(0),
+                &arguments[0],
+            )?])
+        })
+        .collect()
 }

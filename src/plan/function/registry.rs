@@ -27,6 +27,8 @@ const TOPICS: &[&[&[Definition]]] = &[
     like::TABLES,
     regex::TABLES,
     array::TABLES,
+    super::enums::TABLES,
+    super::parts::TABLES,
     json::TABLES,
     json_build::TABLES,
     records::TABLES,
@@ -49,6 +51,9 @@ const TOPICS: &[&[&[Definition]]] = &[
 
 /// The tables of the extensions, with their names.
 const EXTENSIONS: &[(&str, &[Definition])] = &[
+    ("citext", super::citext::TABLE),
+    ("citext", super::compare::CITEXT),
+    ("citext", super::aggregate::CITEXT),
     ("pg_trgm", super::trigram::TABLE),
     ("pgcrypto", super::crypto::TABLE),
     ("unaccent", super::unaccent::TABLE),

@@ -189,6 +189,8 @@ fn accepts(candidate: &Candidate, arguments: &[Type]) -> bool {
         .zip(arguments)
         .all(|(parameter, argument)| match parameter {
             Parameter::Of(ty) => coerce::can_coerce(argument, ty, Strength::Implicit),
+            Parameter::AnyEnum => is_or_follows(argument, arguments, Type::is_enum),
+            Parameter::Citext => is_or_follows(argument, arguments, Type::is_citext),
             Parameter::AnyNonArray => !matches!(argument, Type::Array(_)),
             Parameter::AnyArray | Parameter::CompatibleArray => {
                 element_of(argument).is_some() || *argument == Type::Unknown
@@ -196,6 +198,11 @@ fn accepts(candidate: &Candidate, arguments: &[Type]) -> bool {
             _ => true,
         })
         && Bound::new(&candidate.parameters, arguments).is_some()
+}
+
+/// Whether an argument is of a kind, or is an unknown literal beside one that is.
+fn is_or_follows(argument: &Type, all: &[Type], is_kind: fn(&Type) -> bool) -> bool {
+    is_kind(argument) || (*argument == Type::Unknown && all.iter().any(is_kind))
 }
 
 /// Chooses among several candidates by PostgreSQL's rules, in its order.
@@ -312,9 +319,16 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
     let bound = Bound::new(&candidate.parameters, arguments).ok_or_else(|| {
         Error::internal(format!("no types for {}", candidate.function.signature()))
     })?;
+    // A row or literal that is compared with a composite value gets its type.
+    let composite = arguments
+        .iter()
+        .find(|it| candidate.function.operator.is_some() && it.is_composite());
     let targets = candidate.parameters.iter().zip(arguments);
     let arguments = targets
-        .map(|(parameter, argument)| bound.target(parameter, argument))
+        .map(|(parameter, argument)| match (parameter, composite) {
+            (Parameter::Of(Type::Record), Some(ty)) => Ok(ty.clone()),
+            _ => bound.target(parameter, argument),
+        })
         .collect::<Result<Vec<Type>>>()?;
     let result = match &candidate.function.result {
         Returns::Of(ty) => ty.clone(),
@@ -348,7 +362,10 @@ impl Bound {
                 continue;
             }
             let found = match parameter {
-                Parameter::AnyElement | Parameter::AnyNonArray => argument.clone(),
+                Parameter::AnyElement
+                | Parameter::AnyNonArray
+                | Parameter::AnyEnum
+                | Parameter::Citext => argument.clone(),
                 Parameter::AnyArray => element_of(argument)?,
                 Parameter::Compatible => {
                     compatible.push(argument.clone());
@@ -361,7 +378,7 @@ impl Bound {
                 Parameter::Of(_) | Parameter::Any => continue,
             };
             match &element {
-                Some(known) if *known != found => return None,
+                Some(known) if !known.same_base(&found) => return None,
                 _ => element = Some(found),
             }
         }
@@ -387,7 +404,10 @@ impl Bound {
     fn target(&self, parameter: &Parameter, argument: &Type) -> Result<Type> {
         Ok(match parameter {
             Parameter::Of(ty) => ty.clone(),
-            Parameter::AnyElement | Parameter::AnyNonArray => match &self.element {
+            Parameter::AnyElement
+            | Parameter::AnyNonArray
+            | Parameter::AnyEnum
+            | Parameter::Citext => match &self.element {
                 Some(element) => element.clone(),
                 None if *parameter == Parameter::AnyNonArray => Type::Text,
                 None => self.known(&None)?,
@@ -420,6 +440,7 @@ fn element_of(ty: &Type) -> Option<Type> {
 impl Parameter {
     fn is(&self, argument: &Type) -> bool {
         matches!(self, Parameter::Of(ty) if ty == argument)
+            || (*self == Parameter::Citext && argument.is_citext())
     }
 
     fn category(&self) -> char {

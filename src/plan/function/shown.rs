@@ -15,7 +15,7 @@ use super::{Parameter, names, registry};
 use crate::catalog::schema::Table;
 use crate::plan::context::Context;
 use crate::plan::parse::{self, literal};
-use crate::plan::syntax::{Call, Expr, Node, Quantified, TypeName};
+use crate::plan::syntax::{Call, Expr, Name, Node, Quantified, TypeName};
 use crate::types::settings::{Io, Settings};
 use crate::types::{Type, text};
 
@@ -147,6 +147,10 @@ impl Printer<'_> {
             Node::Bool(value) => self.push(if *value { "true" } else { "false" }),
             Node::Integer(digits) | Node::Decimal(digits) => self.push(digits),
             Node::String(value) => self.push(&literal(value)),
+            // The check of a domain.
+            Node::Column(_) if self.table.is_some_and(|it| it.name.is_empty()) => {
+                self.push("VALUE")
+            }
             Node::Column(path) => {
                 let names: Vec<_> = path
                     .iter()
@@ -293,6 +297,11 @@ impl Printer<'_> {
 
     /// Prints an operand with the implicit cast that stored text omits.
     fn converted(&mut self, expr: &Expr, to: Option<&str>, around: Around<'_>) {
+        let base = match &expr.node {
+            Node::Column(path) => self.domain_base(path),
+            _ => None,
+        };
+        let to = to.or(base.as_deref());
         let Some(ty) = to else {
             return self.operand(expr, around);
         };
@@ -315,6 +324,15 @@ impl Printer<'_> {
         }
     }
 
+    /// Returns the name of the base type, if a column has a domain.
+    fn domain_base(&self, path: &[Name]) -> Option<String> {
+        let (_, column) = self.table?.column_named(&path.last()?.text)?;
+        column
+            .declared()
+            .is_domain()
+            .then(|| super::type_names::shown(&column.ty.without_modifier(), self.context))
+    }
+
     /// Returns the type of a column or cast.
     fn type_of(&self, expr: &Expr) -> Option<Type> {
         // The text of a view has all its casts.
@@ -326,6 +344,18 @@ impl Printer<'_> {
                 let (_, column) = self.table?.column_named(&path.last()?.text)?;
                 Some(column.ty.clone())
             }
+            Node::Field {
+                operand,
+                field: Some(name),
+            } => Some(
+                self.type_of(operand)?
+                    .fields()?
+                    .iter()
+                    .find(|it| it.0 == name.text)?
+                    .1
+                    .clone(),
+            ),
+            Node::Subscript { operand, .. } => Some(self.type_of(operand)?.element().clone()),
             Node::Cast { ty, .. } => type_named(ty),
             Node::Decimal(_) => Some(Type::NUMERIC),
             _ => None,
@@ -362,7 +392,15 @@ impl Printer<'_> {
     }
 
     fn cast(&mut self, operand: &Expr, ty: &TypeName) {
-        let Some(named) = type_named(ty) else {
+        let defined = self
+            .context
+            .schema
+            .stored_type(&ty.path)
+            .map(|it| match ty.dimensions {
+                0 => it,
+                _ => Type::Array(Box::new(it)),
+            });
+        let Some(named) = defined.or_else(|| type_named(ty)) else {
             self.failed = true;
             return;
         };
@@ -372,6 +410,7 @@ impl Printer<'_> {
                 self.push(&literal(&value));
             }
             Node::Null => self.push("NULL"),
+            Node::Row(_) => self.expression(operand),
             Node::Array(items) if items.is_empty() => self.push("ARRAY[]"),
             _ => {
                 self.mark("(");
@@ -379,6 +418,10 @@ impl Printer<'_> {
                 self.mark(")");
             }
         }
+        let named = match self.form {
+            Form::Stored => named.to_string(),
+            _ => super::type_names::shown(&named, self.context),
+        };
         self.push(&format!("::{named}"));
     }
 

@@ -39,6 +39,8 @@ fn parameter(word: &str) -> Result<Parameter, String> {
     Ok(match word {
         "anyelement" => Parameter::AnyElement,
         "anyarray" => Parameter::AnyArray,
+        "anyenum" => Parameter::AnyEnum,
+        "citext" => Parameter::Citext,
         "anynonarray" => Parameter::AnyNonArray,
         "anycompatible" => Parameter::Compatible,
         "anycompatiblearray" => Parameter::CompatibleArray,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::arguments::{boolean, int, numeric, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
+use super::type_names;
 use super::{Call, names};
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
@@ -152,7 +153,13 @@ const TYPES: &[Definition] = &[
 
 const VISIBLE: &[Definition] = &[
     scalar("pg_table_is_visible", "oid -> bool", table_is_visible).stable(),
-    scalar("pg_type_is_visible", "oid -> bool", yes).stable(),
+    scalar("pg_type_is_visible", "oid -> bool", |call, a| {
+        let ty = type_names::with_oid(int(&a[0])?, call.context);
+        Ok(Value::Bool(ty.is_none_or(|ty| {
+            type_names::is_visible(&ty, call.context)
+        })))
+    })
+    .stable(),
     scalar("pg_function_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_operator_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_opclass_is_visible", "oid -> bool", yes).stable(),
@@ -239,7 +246,7 @@ fn setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
-fn format_type(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let oid = match &arguments[0] {
         Value::Null => return Ok(Value::Null),
         oid => int(oid)?,
@@ -251,12 +258,12 @@ fn format_type(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if oid == 0 {
         return Ok(Value::text("-"));
     }
-    let Some(ty) = u32::try_from(oid).ok().and_then(Type::from_oid) else {
+    let Some(ty) = type_names::with_oid(oid, call.context) else {
         return Ok(Value::text("???"));
     };
     Ok(Value::text(match modifier {
-        None => names::type_name(&ty),
-        Some(modifier) => names::with_modifier(ty, modifier).to_string(),
+        None => type_names::of_oid(oid, call.context),
+        Some(modifier) => type_names::shown(&names::with_modifier(ty, modifier), call.context),
     }))
 }
 

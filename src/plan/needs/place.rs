@@ -24,6 +24,8 @@ pub(super) struct Place<'a> {
 pub(super) fn may_search(table: &Table, place: usize, ty: &Type) -> bool {
     let column = &table.columns[place].ty;
     let simple = column.is_integer()
+        || column.is_enum()
+        || column.is_citext()
         || matches!(
             column,
             Type::Text

@@ -18,6 +18,8 @@ impl Parser<'_> {
             "extension",
             "schema",
             "database",
+            "type",
+            "domain",
         ];
         let Some(word) = self.view_kind().or_else(|| self.take_one_of(OBJECTS)) else {
             return self.unsupported("COMMENT on this kind of object");
@@ -32,12 +34,14 @@ impl Parser<'_> {
             "schema" => CommentObject::Schema,
             "extension" => CommentObject::Extension,
             "database" => CommentObject::Database,
+            "type" => CommentObject::Type,
+            "domain" => CommentObject::Domain,
             _ => {
                 self.expect_keyword("on")?;
-                if self.take_keyword("domain") {
-                    return self.unsupported("COMMENT on a domain's constraint");
+                match self.take_keyword("domain") {
+                    true => CommentObject::DomainConstraint(self.path()?),
+                    false => CommentObject::Constraint(self.path()?),
                 }
-                CommentObject::Constraint(self.path()?)
             }
         };
         self.expect_keyword("is")?;

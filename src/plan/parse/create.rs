@@ -181,7 +181,7 @@ impl Parser<'_> {
         })
     }
 
-    fn column_constraint(
+    pub(super) fn column_constraint(
         &mut self,
         before: &mut [ColumnConstraint],
     ) -> Result<Option<ColumnConstraint>> {

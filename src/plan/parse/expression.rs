@@ -4,7 +4,7 @@
 use super::Parser;
 use super::lexer::Token;
 use crate::error::Result;
-use crate::plan::syntax::{Expr, LikeOperator, Node, Place, Quantified};
+use crate::plan::syntax::{Expr, LikeOperator, Node, Place, Quantified, Step};
 
 /// Operator precedences, lowest first (PostgreSQL's documentation, 4.1.6).
 mod strength {
@@ -457,48 +457,62 @@ impl Parser<'_> {
     /// on its own, since among several subscripts it would apply to another
     /// dimension.
     fn subscripts(&mut self, operand: Expr) -> Result<Expr> {
-        let (mut operand, mut count, mut sliced) = (operand, 0, false);
-        loop {
-            operand = self.subscript(operand)?;
+        let (place, mut steps) = (operand.place, Vec::new());
+        while steps.is_empty() || self.take_mark("[") {
+            steps.push(self.subscript()?);
             self.grow()?;
-            count += 1;
-            sliced |= matches!(operand.node, Node::Slice { .. });
-            if sliced && count > 1 {
-                return self.unsupported("a slice among several subscripts");
-            }
-            if !self.take_mark("[") {
-                return Ok(operand);
-            }
         }
+        if steps.len() > 1 && steps.iter().any(|it| matches!(it, Step::Slice(..))) {
+            return Ok(expr(
+                place,
+                Node::Slices {
+                    operand: boxed(operand),
+                    steps,
+                },
+            ));
+        }
+        Ok(steps.into_iter().fold(operand, |operand, step| {
+            let operand = boxed(operand);
+            expr(
+                place,
+                match step {
+                    Step::Index(index) => Node::Subscript { operand, index },
+                    Step::Slice(lower, upper) => Node::Slice {
+                        operand,
+                        lower,
+                        upper,
+                    },
+                    Step::Field(name) => Node::Field {
+                        operand,
+                        field: Some(name),
+                    },
+                },
+            )
+        }))
     }
 
-    fn subscript(&mut self, operand: Expr) -> Result<Expr> {
-        let place = operand.place;
-        let operand = boxed(operand);
+    /// Parses what follows a `[`.
+    pub(super) fn subscript(&mut self) -> Result<Step> {
         let lower = if self.is_mark(":") {
             None
         } else {
             Some(boxed(self.expression()?))
         };
-        let node = if self.take_mark(":") {
+        let step = if self.take_mark(":") {
             let upper = if self.is_mark("]") {
                 None
             } else {
                 Some(boxed(self.expression()?))
             };
-            Node::Slice {
-                operand,
-                lower,
-                upper,
-            }
+            Step::Slice(lower, upper)
         } else {
             match lower {
-                Some(index) => Node::Subscript { operand, index },
+                Some(index) => Step::Index(index),
                 None => return self.unexpected(),
             }
         };
         self.expect_mark("]")?;
-        Ok(expr(place, node))
+        Ok(step)
     }
 }
 

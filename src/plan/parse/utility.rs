@@ -220,6 +220,8 @@ impl Parser<'_> {
             }
             Some("extension") => self.create_extension(),
             Some("schema") => self.create_schema(),
+            Some("type") => self.create_type(),
+            Some("domain") => self.create_domain(),
             Some(_) => self.refused_object("CREATE"),
             None => self.unexpected(),
         }
@@ -398,6 +400,7 @@ impl Parser<'_> {
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
             Some("schema") => self.alter_schema(),
+            Some(word @ ("type" | "domain")) => self.alter_type(word == "domain"),
             Some(_) => self.refused_object("ALTER"),
             None => self.unexpected(),
         }
@@ -440,8 +443,8 @@ impl Parser<'_> {
                 self.advance();
                 DropKind::MaterializedView
             }
-            Some("type") => DropKind::UnsupportedObject("type"),
-            Some("domain") => DropKind::UnsupportedObject("domain"),
+            Some("type") => DropKind::Type,
+            Some("domain") => DropKind::Domain,
             Some("schema") => DropKind::Schema,
             Some("extension") => DropKind::Extension,
             Some(_) => return self.refused_object("DROP"),

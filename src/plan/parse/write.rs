@@ -6,7 +6,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::{CopyFormat, CopyHeader};
 use crate::plan::syntax::{
     Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Name, Node, OnConflict,
-    Overriding, Path, Statement, Target, Update, With,
+    Overriding, Path, Statement, Step, Target, Update, With,
 };
 
 impl Parser<'_> {
@@ -58,7 +58,7 @@ impl Parser<'_> {
     fn target_column(&mut self) -> Result<Name> {
         let name = self.name()?;
         if self.is_mark("[") || self.is_mark(".") {
-            return self.unsupported("assigning to a part of a column");
+            return self.unsupported("a part of a column in a list of columns");
         }
         Ok(name)
     }
@@ -120,15 +120,21 @@ impl Parser<'_> {
     }
 
     fn assignment(&mut self) -> Result<Assignment> {
-        let mut part = false;
         let (columns, multiple) = if self.is_mark("(") {
             (self.parenthesized(Self::target_column)?, true)
-        } else if self.mark_ahead(1, ".") {
-            part = true;
-            (vec![self.path()?.remove(0)], false)
         } else {
-            (vec![self.target_column()?], false)
+            (vec![self.name()?], false)
         };
+        let mut part = Vec::new();
+        while !multiple && (self.is_mark(".") || self.is_mark("[")) {
+            part.push(match self.take_mark(".") {
+                true => Step::Field(self.label()?),
+                false => {
+                    self.advance();
+                    self.subscript()?
+                }
+            });
+        }
         if !self.take_operator("=") {
             return self.unexpected();
         }

@@ -22,6 +22,7 @@ fn column(id: u16, name: &str, ty: Type) -> Column {
         default: None,
         identity: None,
         generated: None,
+        domain: None,
         hidden: false,
     }
 }

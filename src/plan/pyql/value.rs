@@ -12,7 +12,7 @@ use super::json::Json;
 use crate::catalog::schema::Column;
 use crate::error::{Error, Result, SqlState};
 use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
+use crate::types::{Array, Type, Value, text};
 
 /// The limit up to which a float represents every integer exactly.
 const LARGEST_EXACT_FLOAT: f64 = 9_007_199_254_740_992.0;
@@ -49,7 +49,11 @@ fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
                     "invalid base64 for type bytea",
                 )
             }),
-        (Json::Text(value), _) if ty.is_string() => text::input(value, ty, io),
+        (Json::List(items), Type::Array(element)) => array(items, element, io),
+        (Json::Object(_), _) if ty.is_composite() => record(json, ty, io),
+        (Json::Text(value), _) if ty.is_string() || ty.shape().is_some() => {
+            text::input(value, ty, io)
+        }
         (Json::Text(value), _) => text::input(value.trim_ascii(), ty, io),
         (Json::Bool(value), Type::Bool) => Ok(Value::Bool(*value)),
         (Json::Bool(value), _) if ty.is_integer() => Ok(Value::Int(i64::from(*value))),
@@ -70,6 +74,44 @@ fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
         }
         _ => Err(mismatch(json, ty)),
     }
+}
+
+/// Converts a list to an array. Lists in it are further dimensions, except for JSON elements.
+fn array(items: &[Json], element: &Type, io: Io<'_>) -> Result<Value> {
+    let is_nested = matches!(items.first(), Some(Json::List(_)))
+        && !matches!(element, Type::Json | Type::Jsonb);
+    let ty = if is_nested {
+        &Type::Array(Box::new(element.clone()))
+    } else {
+        element
+    };
+    let values = items
+        .iter()
+        .map(|item| of_type(item, ty, io))
+        .collect::<Result<_>>()?;
+    match is_nested {
+        true => crate::plan::evaluate::subscript::stack(element.clone(), values),
+        false => Ok(Value::Array(
+            Array::one_dimensional(element.clone(), values).into(),
+        )),
+    }
+}
+
+/// Converts an object to a composite value. Missing fields are NULL.
+fn record(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
+    let (Json::Object(members), Some(fields)) = (json, ty.fields()) else {
+        return Err(mismatch(json, ty));
+    };
+    let mut values = vec![Value::Null; fields.len()];
+    for (key, member) in members {
+        let place = fields
+            .iter()
+            .position(|(name, _)| name == key)
+            .ok_or_else(|| mismatch(json, ty))?;
+        let ty = &fields[place].1;
+        values[place] = crate::types::cast::fit(of_type(member, ty, io)?, ty, false)?;
+    }
+    Ok(Value::Record(values.into()))
 }
 
 /// Converts a whole number in any notation, such as `1000`, `1000.0` or `1e3`.

@@ -70,6 +70,10 @@ pub enum CommentObject {
     Sequence,
     /// A constraint of this table.
     Constraint(Path),
+    Type,
+    Domain,
+    /// A constraint of this domain.
+    DomainConstraint(Path),
     Schema,
     Database,
 }

@@ -33,6 +33,14 @@ impl Expr {
                 escape,
                 ..
             } => present([Some(operand), Some(pattern), escape.as_mut()]),
+            Node::Slices { operand, steps } => {
+                let bounds = steps.iter_mut().flat_map(|step| match step {
+                    super::Step::Index(index) => present([Some(index)]),
+                    super::Step::Slice(lower, upper) => present([lower.as_mut(), upper.as_mut()]),
+                    super::Step::Field(_) => Vec::new(),
+                });
+                [&mut **operand].into_iter().chain(bounds).collect()
+            }
             Node::Slice {
                 operand,
                 lower,

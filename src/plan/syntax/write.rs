@@ -41,9 +41,8 @@ pub enum ConflictTarget {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Assignment {
     pub columns: Vec<Name>,
-    /// Whether the name has a qualifier, which PostgreSQL reads as a column and
-    /// its field.
-    pub part: bool,
+    /// The part of the column that is assigned to; empty for all of it.
+    pub part: Vec<Step>,
     pub multiple: bool,
     pub value: Expr,
 }
@@ -67,4 +66,12 @@ pub struct Delete {
     pub using: Vec<FromItem>,
     pub filter: Option<Expr>,
     pub returning: Vec<Target>,
+}
+
+/// A step from a value to a part of it.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    Field(Name),
+    Index(Box<Expr>),
+    Slice(Option<Box<Expr>>, Option<Box<Expr>>),
 }

@@ -7,6 +7,7 @@ use super::super::value::yes_or_no;
 use super::catalog;
 use crate::catalog::schema::{Column, Identity};
 use crate::plan::function::names;
+use crate::types::ty::Shape;
 use crate::types::{Row, Type, Value};
 
 const COLUMNS: &[&str] = &[
@@ -39,12 +40,23 @@ const COLUMNS: &[&str] = &[
     "identity_increment",
     "identity_maximum",
     "identity_minimum",
+    "domain_catalog",
+    "domain_schema",
+    "domain_name",
 ];
 
 pub(crate) fn columns(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
         for column in shown.columns() {
+            let domain = column
+                .domain
+                .as_ref()
+                .and_then(|it| view.schema.user_type(it));
+            let ty = match column.declared().shape() {
+                Some(Shape::Domain(over)) => over,
+                _ => column.declared(),
+            };
             let mut row = vec![
                 catalog(view),
                 Value::text(shown.table.namespace.name()),
@@ -55,13 +67,11 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
                     Some(default) => Value::text(view.shown(default, shown.table)),
                     None => Value::Null,
                 },
-                yes_or_no(!column.not_null),
+                yes_or_no(!column.not_null && !domain.is_some_and(|it| it.not_null)),
             ];
-            row.extend(type_facts(&column.ty));
+            row.extend(type_facts(ty));
+            row.extend(type_path(view, ty));
             row.extend([
-                catalog(view),
-                Value::text("pg_catalog"),
-                Value::text(column.ty.catalog_name()),
                 Value::text(column.id.0.to_string()),
                 yes_or_no(false),
                 yes_or_no(column.identity.is_some()),
@@ -80,6 +90,8 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
                 .as_ref()
                 .map(|it| view.shown(it, shown.table));
             row.insert(23, generated.map_or(Value::Null, Value::text));
+
+            row.extend(domain.into_iter().flat_map(|it| type_path(view, &it.ty())));
             rows.push(row);
         }
     }
@@ -127,9 +139,10 @@ const CHARACTER_OCTETS: i64 = 4;
 
 /// The name of a type, followed by its character length and octets, numeric
 /// precision, radix and scale, and datetime precision.
-fn type_facts(ty: &Type) -> Row {
+pub(super) fn type_facts(ty: &Type) -> Row {
     let name = match ty {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => "ARRAY".to_owned(),
+        Type::Defined(_) => "USER-DEFINED".to_owned(),
         _ => names::type_name(ty),
     };
     let facts: [Option<i64>; 6] = match ty {
@@ -164,4 +177,17 @@ fn type_facts(ty: &Type) -> Row {
     let mut row = vec![Value::text(name)];
     row.extend(facts.map(|fact| fact.map_or(Value::Null, Value::Int)));
     row
+}
+
+/// The catalog, schema and name of a type.
+pub(super) fn type_path(view: &CatalogView, ty: &Type) -> Row {
+    let schema = view
+        .schema
+        .user_type(ty.element())
+        .map_or("pg_catalog", |it| it.namespace.name());
+    vec![
+        catalog(view),
+        Value::text(schema),
+        Value::text(ty.catalog_name()),
+    ]
 }

@@ -6,6 +6,7 @@
 mod column;
 mod constraint;
 mod table;
+mod user_type;
 mod view;
 
 use super::CatalogView;
@@ -15,15 +16,20 @@ use crate::types::Value;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because
-/// they describe objects that do not exist here: domains, composite types,
+/// they describe objects that do not exist here:
 /// triggers, foreign tables, role memberships.
 const SOURCES: &[(&str, Source)] = &[
+    ("attributes", user_type::attributes),
     ("character_sets", table::character_sets),
     ("check_constraints", constraint::checks),
     ("collations", table::collations),
+    ("column_domain_usage", user_type::column_usage),
     ("columns", column::columns),
     ("constraint_column_usage", constraint::column_usage),
     ("constraint_table_usage", constraint::table_usage),
+    ("domain_constraints", user_type::constraints),
+    ("domain_udt_usage", user_type::bases),
+    ("domains", user_type::domains),
     ("enabled_roles", table::enabled_roles),
     ("information_schema_catalog_name", table::catalog_name),
     ("key_column_usage", constraint::key_columns),
@@ -37,6 +43,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("view_column_usage", view::column_usage),
     ("view_table_usage", view::table_usage),
     ("views", view::views),
+    ("user_defined_types", user_type::composites),
 ];
 
 pub(crate) fn relations() -> Vec<Relation> {

@@ -7,6 +7,7 @@ use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
 use crate::catalog::schema::{Column, IndexKey, Namespace, Sequence};
+use crate::catalog::user_type::UserType;
 use crate::types::id::TEMPORARY_IDS;
 use crate::types::{Row, Type, Value};
 
@@ -47,7 +48,39 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             sequence_access.clone(),
         ));
     }
+    rows.extend(
+        view.schema
+            .types
+            .values()
+            .filter_map(|it| composite_row(view, it)),
+    );
     Rows::new(CLASS_COLUMNS, rows)
+}
+
+fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
+    let natts = user.defined.attributes().last().map_or(0, |it| it.0.into());
+    let what = Class {
+        oid: user.relation()?,
+        name: &user.defined.name,
+        kind: 'c',
+        method: 0,
+        natts,
+    };
+    let mut row = what.row(
+        user.namespace.oid(),
+        view.owner(),
+        NEVER_ANALYZED,
+        Value::Null,
+    );
+    row.extend([
+        Value::Bool(false),
+        Value::Bool(false),
+        Value::Int(0),
+        Value::Bool(false),
+    ]);
+    row.resize(CLASS_COLUMNS.len() - 1, Value::Null);
+    row.push(oid(user.defined.oid));
+    Some(row)
 }
 
 const CLASS_COLUMNS: &[&str] = &[
@@ -69,6 +102,7 @@ const CLASS_COLUMNS: &[&str] = &[
     "relchecks",
     "relhasrules",
     "reloptions",
+    "reltype",
 ];
 
 struct Class<'a> {
@@ -182,7 +216,7 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             rows.extend((next..column.id.0).map(|number| dropped(shown.oid(), number)));
             next = column.id.0 + 1;
             let identity = column.identity.as_ref().map(|identity| identity.always);
-            let mut row = attribute(shown.oid(), &column.name, &column.ty, column.id.0);
+            let mut row = attribute(shown.oid(), &column.name, column.declared(), column.id.0);
             row[9] = Value::Bool(column.not_null);
             row[10] = Value::Bool(column.default.is_some() || column.generated.is_some());
             row.extend(column.generated.as_ref().map(|_| letter('s')));
@@ -210,6 +244,14 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             row[9] = Value::Bool(true);
             rows.push(row);
         }
+    }
+    for user in view.schema.types.values() {
+        let relation = user.relation().unwrap_or_default();
+        rows.extend(
+            user.defined
+                .attributes()
+                .map(|(number, name, ty)| attribute(relation, name, ty, number)),
+        );
     }
     Rows::new(ATTRIBUTE_COLUMNS, rows)
 }

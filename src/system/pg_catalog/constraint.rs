@@ -37,6 +37,7 @@ const COLUMNS: &[&str] = &[
     "conkey",
     "confkey",
     "conbin",
+    "contypid",
 ];
 
 pub(crate) fn constraints(view: &CatalogView) -> Rows {
@@ -63,6 +64,21 @@ pub(crate) fn constraints(view: &CatalogView) -> Rows {
             row[14] = Value::Bool(false);
             row[15] = numbers(used.iter().map(|id| id.0.into()));
             row[17] = optional(Some(&check.expression));
+            rows.push(row);
+        }
+    }
+    for domain in view.schema.types.values() {
+        let shown = Shown {
+            table: &domain.value_table(),
+            kind: 'r',
+            owner: view.owner(),
+        };
+        for check in &domain.checks {
+            let mut row = constraint(shown, check.id.0, &check.name, 'c');
+            row[14] = Value::Bool(false);
+            row[17] = optional(Some(&check.expression));
+            row[6] = Value::Bool(!check.not_valid);
+            row.push(oid(domain.defined.oid));
             rows.push(row);
         }
     }
@@ -179,6 +195,8 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
     rows.extend(default_dependencies(view));
     let extended =
         |class, object| dependency((class, object), EXTENSION_CLASS, OWN_EXTENSION, 0, 'e');
+    rows.extend(super::user_type::dependencies(view));
+
     let schema = Namespace::Pyql.oid();
     rows.push(extended(NAMESPACE, schema));
     let own = object::relations(view).filter(|shown| shown.namespace() == schema);

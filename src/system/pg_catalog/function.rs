@@ -191,6 +191,8 @@ fn parameter(parameter: &Parameter) -> u32 {
         Parameter::Of(ty) => ty.oid(),
         Parameter::AnyElement => ANY_ELEMENT,
         Parameter::AnyArray => ANY_ARRAY,
+        Parameter::AnyEnum => 3500,
+        Parameter::Citext => Type::Text.oid(),
         Parameter::AnyNonArray => 2776,
         Parameter::Compatible => ANY_COMPATIBLE,
         Parameter::CompatibleArray => ANY_COMPATIBLE_ARRAY,

@@ -45,6 +45,7 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
         let (object, class, column) = match on {
             CommentTarget::Relation(id) => (id.0, CLASS, 0),
             CommentTarget::Column(table, column) => (table.0, CLASS, column.0),
+            CommentTarget::Type(id) => (id.0, super::user_type::TYPE, 0),
             CommentTarget::Constraint(id) => (id.0, CONSTRAINT, 0),
             CommentTarget::Schema => (Namespace::Public.oid(), NAMESPACE, 0),
             CommentTarget::Namespace(oid) => (*oid, NAMESPACE, 0),

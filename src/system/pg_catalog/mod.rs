@@ -15,6 +15,7 @@ mod function;
 mod listing;
 mod session;
 mod support;
+mod user_type;
 mod view;
 
 use super::pg_type;
@@ -23,8 +24,7 @@ use crate::catalog::schema::Namespace;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
-/// describe objects that do not exist here: triggers, policies, publications,
-/// enumerations…
+/// describe objects that do not exist here: triggers, policies, publications…
 const SOURCES: &[(&str, Source)] = &[
     ("pg_am", support::access_methods),
     ("pg_amop", support::family_operators),
@@ -42,6 +42,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_database", cluster::databases),
     ("pg_depend", constraint::dependencies),
     ("pg_description", listing::descriptions),
+    ("pg_enum", user_type::labels),
     ("pg_extension", extension::extensions),
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),

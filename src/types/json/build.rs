@@ -35,10 +35,7 @@ pub fn write_parts(value: &Value, ty: &Type, separator: &str, io: Io<'_>, out: &
         }
         Value::Array(array) => {
             // The names of a row's fields are not in the array itself.
-            let element = match ty {
-                Type::Array(element) if matches!(**element, Type::Row(_)) => element,
-                _ => &array.element,
-            };
+            let element = array.element_in(ty);
             let values = &mut array.values.iter();
             write_dimension((array, element), 0, values, separator, io, out);
         }

@@ -127,6 +127,7 @@ async fn schema_changes_write_rows() {
             default: None,
             identity: None,
             generated: None,
+            domain: None,
             hidden: false,
         },
         fill: Value::Null,

@@ -33,6 +33,7 @@ fn column(id: u16, name: &str, ty: Type, not_null: bool) -> Column {
         default: None,
         identity: None,
         generated: None,
+        domain: None,
         hidden: false,
     }
 }

@@ -97,5 +97,5 @@ fn has_one_form(ty: &Type) -> bool {
         ty,
         Type::Numeric(None) | Type::Interval(_) | Type::Array(_) | Type::Char(None)
     );
-    aggregate_class(ty) && !many_forms
+    aggregate_class(ty) && !many_forms && !ty.is_citext()
 }

@@ -86,7 +86,7 @@ impl Renderer<'_> {
             K::Grouping(_) => Err(Error::unsupported("GROUPING at this place")),
             K::Window(window) => self.window(window, &expression.ty),
             K::Extreme { .. } | K::Array(_) | K::Record(_) => self.computed(expression),
-            K::Subscript { .. } | K::Slice { .. } => self.computed(expression),
+            K::Subscript { .. } | K::Slice { .. } | K::Checked { .. } => self.computed(expression),
         }
     }
 
@@ -454,6 +454,7 @@ fn may_fail(expression: &Expression) -> bool {
                 [left, right] => comparison(*function, &left.ty, &right.ty).is_none(),
                 _ => true,
             },
+            ExpressionKind::Checked { .. } => true,
             ExpressionKind::Cast { operand, .. } => native_cast(&operand.ty, &part.ty).is_none(),
             _ => false,
         })
@@ -514,7 +515,7 @@ fn is_plain(expression: &Expression) -> bool {
 fn is_text_ordered(ty: &Type) -> bool {
     matches!(
         class(ty),
-        Some(Class::Text | Class::Uuid | Class::Float | Class::Json)
+        Some(Class::Text | Class::Enum | Class::Uuid | Class::Float | Class::Json)
     )
 }
 
@@ -537,6 +538,8 @@ enum Class {
     Json,
     Jsonb,
     Array,
+    Enum,
+    Citext,
 }
 
 fn class(ty: &Type) -> Option<Class> {
@@ -563,6 +566,9 @@ fn class(ty: &Type) -> Option<Class> {
         Type::Json => Class::Json,
         Type::Jsonb => Class::Jsonb,
         Type::Array(_) | Type::Int2Vector | Type::OidVector => Class::Array,
+        Type::Defined(_) if ty.is_enum() => Class::Enum,
+        Type::Defined(_) if ty.is_citext() => Class::Citext,
+        Type::Defined(_) => Class::Array,
         Type::Record | Type::Row(_) | Type::Void => return None,
     })
 }

@@ -115,6 +115,9 @@ impl Step<'_> {
             SchemaChange::DropIndex { table, index } => self.drop_index(*table, *index),
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
+            | SchemaChange::Redeclare { .. }
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::RenameIndex { .. }
             | SchemaChange::SetTriggers { .. }

@@ -17,6 +17,7 @@ fn table() -> Arc<Table> {
         default: None,
         identity: None,
         generated: None,
+        domain: None,
         hidden: false,
     };
     Arc::new(Table {

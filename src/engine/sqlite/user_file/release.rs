@@ -122,7 +122,9 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 _ => None,
             };
             column.default = default.filter(|text| is_constant(text) && column.ty != Type::Bytea);
-            if matches!(column.ty, Type::Numeric(_)) && !fits(connection, &old, column)? {
+            if matches!(column.ty, Type::Array(_) | Type::Defined(_))
+                || matches!(column.ty, Type::Numeric(_)) && !fits(connection, &old, column)?
+            {
                 column.ty = Type::Text;
             }
         }

@@ -157,6 +157,7 @@ impl View {
                 default: None,
                 identity: None,
                 generated: None,
+                domain: None,
                 hidden: false,
             })
             .collect();

@@ -20,7 +20,7 @@ impl<'a> Rewriter<'a> {
             *expr = leaf;
             return Ok(());
         }
-        let own = self.type_of(expr);
+        let own = self.notes.domains.get(&key(expr)).or(self.type_of(expr));
         match &mut expr.node {
             Node::Cast { operand, .. } => {
                 *expr = self.written_cast(operand, own.ok_or_else(unresolved)?)?;
@@ -128,6 +128,10 @@ impl<'a> Rewriter<'a> {
                 node(Node::String(names::stored_name(*it.namespace, it.name))),
                 &constant.ty,
             ),
+            None if constant.ty.element().shape().is_some() => {
+                let current = self.binding.current_constant(constant)?;
+                parse::parse_expression(&deparse::expression(&current, self.binding.schema, None))
+            }
             None if constant.ty.is_reg() && !constant.is_null_constant() => {
                 self.cast(literal.clone(), &constant.ty)
             }

@@ -118,6 +118,7 @@ impl Definer<'_> {
                 .zip(&query.bound.columns)
             {
                 column.ty = output.ty.clone();
+                column.domain = self.domain_at(output.origin);
             }
         }
         let old = self

@@ -167,6 +167,10 @@ impl Definer<'_> {
                 .keys()
                 .chain([&view.id.0])
                 .any(|oid| self.has_changed(*oid))
+                && view
+                    .types
+                    .iter()
+                    .all(|oid| self.schema.type_with(*oid) == self.binding.schema.type_with(*oid))
             {
                 continue;
             }

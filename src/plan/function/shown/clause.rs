@@ -5,7 +5,8 @@ use crate::plan::expression::{Exclusion, FrameUnits};
 use crate::plan::function::string::quote_identifier;
 use crate::plan::function::{names, registry};
 use crate::plan::syntax::{
-    Call, Expr, Name, Node, Over, Quantified, Query, SortItem, TypeName, WindowBound, WindowSpec,
+    Call, Expr, Name, Node, Over, Quantified, Query, SortItem, Step, TypeName, WindowBound,
+    WindowSpec,
 };
 
 impl Printer<'_> {
@@ -77,6 +78,19 @@ impl Printer<'_> {
                 self.prefixed("", upper.as_deref());
                 self.push("]");
             }
+            Node::Slices { operand, steps } => {
+                self.subscripted(operand);
+                self.separated(steps, "][", |it, step| match step {
+                    Step::Slice(lower, upper) => {
+                        it.prefixed("", lower.as_deref());
+                        it.push(":");
+                        it.prefixed("", upper.as_deref());
+                    }
+                    Step::Index(upper) => it.prefixed("1:", Some(&**upper)),
+                    Step::Field(_) => it.failed = true,
+                });
+                self.push("]");
+            }
             Node::Field { operand, field } => {
                 self.enclosed(true, |it| it.expression(operand));
                 self.push(".");
@@ -110,7 +124,7 @@ impl Printer<'_> {
     fn subscripted(&mut self, operand: &Expr) {
         let is_bare = matches!(
             operand.node,
-            Node::Column(_) | Node::Subscript { .. } | Node::Slice { .. }
+            Node::Column(_) | Node::Subscript { .. } | Node::Field { .. }
         );
         self.enclosed(!is_bare, |it| it.expression(operand));
         self.push("[");

@@ -290,7 +290,11 @@ fn argument_types(function: FunctionRef, element: &Type, random: &mut RandomStat
     ];
     let mut one = |parameter: &Parameter| match parameter {
         Parameter::Of(ty) => ty.clone(),
-        Parameter::AnyElement | Parameter::AnyNonArray | Parameter::Compatible => element.clone(),
+        Parameter::AnyEnum
+        | Parameter::Citext
+        | Parameter::AnyElement
+        | Parameter::AnyNonArray
+        | Parameter::Compatible => element.clone(),
         Parameter::AnyArray | Parameter::CompatibleArray => array(),
         Parameter::Any => any[pick(random, any.len())].clone(),
     };

@@ -1,0 +1,65 @@
+//! Enums, domains and composite types as objects of a schema.
+//!
+//! Columns and other types contain copies of the definitions that they use, so that an engine
+//! needs only a table to read its rows. ALTER TYPE replaces all copies.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::namespace::Namespace;
+use crate::types::Type;
+use crate::types::id::ObjectId;
+use crate::types::ty::Defined;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserType {
+    pub namespace: Namespace,
+    pub defined: Arc<Defined>,
+    /// Only a domain has this and the following fields.
+    pub not_null: bool,
+    /// The default as canonical PostgreSQL text.
+    pub default: Option<String>,
+    pub checks: Vec<DomainCheck>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DomainCheck {
+    pub id: ObjectId,
+    pub name: String,
+    /// The condition over the column `value` as canonical PostgreSQL text.
+    pub expression: String,
+    /// Whether older rows may violate it.
+    pub not_valid: bool,
+}
+
+impl UserType {
+    pub fn id(&self) -> ObjectId {
+        ObjectId(self.defined.oid)
+    }
+
+    pub fn ty(&self) -> Type {
+        Type::Defined(Arc::clone(&self.defined))
+    }
+
+    pub fn array(&self) -> Type {
+        Type::Array(Box::new(self.ty()))
+    }
+
+    /// The oid of its row in `pg_class`, if it is a composite type.
+    pub fn relation(&self) -> Option<u32> {
+        self.ty().is_composite().then_some(self.defined.oid + 2)
+    }
+
+    /// Whether it has this oid in `pg_class`, and an attribute with this number.
+    pub fn has_attribute(&self, relation: u32, number: u16) -> bool {
+        self.relation() == Some(relation) && self.defined.attributes().any(|it| it.0 == number)
+    }
+
+    /// The greatest oid that the type and its parts use.
+    pub fn last_object(&self) -> ObjectId {
+        let labels = self.defined.labels().iter().map(|it| it.oid);
+        let parts = labels.chain(self.checks.iter().map(|it| it.id.0));
+        ObjectId(parts.fold(self.defined.oid + 2, u32::max))
+    }
+}

@@ -1,0 +1,128 @@
+//! How arrays and the types that a data cluster defines are stored, passed and compared.
+//!
+//! Arrays are native. Defined types are stored as text: the server's own enums could not use a
+//! label in the transaction that adds it, and would have other oids in each database.
+
+use std::sync::Arc;
+
+use crate::catalog::schema::Table;
+use crate::error::Result;
+use crate::plan::function::string::quote_literal;
+use crate::types::name::quote;
+use crate::types::settings::Io;
+use crate::types::ty::Shape;
+use crate::types::{Array, Type, Value, binary, cast, label, text};
+
+/// The type that the server has for a type, without a modifier.
+pub(super) fn server_type(ty: &Type) -> Type {
+    match ty {
+        Type::Defined(_) => Type::Text,
+        Type::Array(element) => Type::Array(Box::new(server_type(element))),
+        other => other.without_modifier(),
+    }
+}
+
+/// Whether the values, or the elements of arrays, are stored as their text.
+pub(super) fn is_text(ty: &Type) -> bool {
+    ty.element().shape().is_some()
+}
+
+/// Converts a value to its text. NULL stays NULL.
+pub(super) fn printed(value: &Value, ty: &Type) -> Value {
+    match value {
+        Value::Null => Value::Null,
+        value => Value::text(text::to_text(value, ty, Io::stored())),
+    }
+}
+
+/// Appends a value as the server stores it, with one of the functions of [`binary`].
+pub(super) fn send(
+    value: &Value,
+    ty: &Type,
+    with: impl Fn(&Value, &Type, &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
+    let stored = match value {
+        _ if !is_text(ty) => return with(value, ty, out),
+        Value::Array(array) => Value::Array(Arc::new(Array {
+            element: Type::Text,
+            dimensions: array.dimensions.clone(),
+            values: array
+                .values
+                .iter()
+                .map(|it| printed(it, ty.element()))
+                .collect(),
+        })),
+        value => printed(value, ty),
+    };
+    with(&stored, &server_type(ty), out);
+}
+
+/// Reads a value as the server stores it.
+#[inline]
+pub(super) fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
+    if !is_text(ty) {
+        return binary::receive(bytes, ty);
+    }
+    let stored = server_type(ty);
+    cast::cast(
+        &binary::receive(bytes, &stored)?,
+        &stored,
+        ty,
+        false,
+        Io::stored(),
+    )
+}
+
+/// Whether a list of such values is passed as a list of texts. There are no arrays of arrays.
+pub(super) fn is_listed_as_text(ty: &Type) -> bool {
+    matches!(ty, Type::Array(_) | Type::Defined(_))
+}
+
+/// The value from the list with this number, in `unnest(…) AS k (k1, k2…)`.
+pub(super) fn listed(number: usize, ty: &Type) -> String {
+    match ty {
+        Type::Array(_) => format!("k.k{number}::{}", server_type(ty)),
+        _ => format!("k.k{number}"),
+    }
+}
+
+/// The expression by which the server finds equal values.
+pub(super) fn compared(value: &str, ty: &Type) -> String {
+    match ty.is_citext() {
+        true => format!("lower({value} COLLATE \"C\")"),
+        false => value.to_owned(),
+    }
+}
+
+/// The condition that a column of `t` equals the value from a list.
+pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {
+    let (column, value) = (format!("t.{quoted}"), listed(number, ty));
+    format!("{} = {}", compared(&column, ty), compared(&value, ty))
+}
+
+/// The expression by which the server sorts the values of a primary key as pyql does.
+pub(super) fn sorted(value: &str, ty: &Type) -> String {
+    let Some(Shape::Enum(labels)) = ty.shape() else {
+        return compared(value, ty);
+    };
+    let labels: Vec<String> = labels
+        .iter()
+        .map(|it| quote_literal(label::text(&it.value)))
+        .collect();
+    format!(
+        "array_position(ARRAY[{}]::text[], {value})",
+        labels.join(", ")
+    )
+}
+
+/// The sort keys of a table's primary key.
+pub(super) fn key_order(table: &Table) -> String {
+    let key = table
+        .key_positions()
+        .into_iter()
+        .map(|place| &table.columns[place]);
+    key.map(|it| sorted(&quote(&it.name), &it.ty))
+        .collect::<Vec<_>>()
+        .join(", ")
+}

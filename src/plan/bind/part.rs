@@ -1,0 +1,213 @@
+//! Assignments to elements, slices and fields, and slices of several dimensions.
+
+use std::sync::Arc;
+
+use super::Binder;
+use super::expression::subscripted;
+use super::scope::Clause;
+use crate::catalog::schema::Table;
+use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::returning::not_generated;
+use crate::plan::coerce::{Strength, can_coerce};
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::function::parts::OMITTED;
+use crate::plan::function::registry;
+use crate::plan::syntax::{Assignment, Expr, Name, Step};
+use crate::types::{Type, Value};
+
+/// The maximum number of subscripts and fields on the left sides of one SET. Each may make an
+/// expression one level deeper.
+const STEPS_MAX: usize = 200;
+
+impl Binder<'_> {
+    /// Adds the assignments to parts of columns to those of whole columns.
+    pub(super) fn assign_parts(
+        &mut self,
+        table: &Arc<Table>,
+        list: &[Assignment],
+        set: &mut Vec<(usize, Expression)>,
+    ) -> Result<()> {
+        if list.iter().map(|it| it.part.len()).sum::<usize>() > STEPS_MAX {
+            return Err(super::too_complex());
+        }
+        let whole = set.len();
+        for assignment in list.iter().filter(|it| !it.part.is_empty()) {
+            self.enter_clause(Clause::Set);
+            let name = &assignment.columns[0];
+            let at = self.written_column(table, name)?;
+            not_generated(&table.columns[at], false)?;
+            let old = match set.iter().position(|(known, _)| *known == at) {
+                Some(earlier) if earlier >= whole => set.remove(earlier).1,
+                Some(_) => {
+                    let message = format!("multiple assignments to same column \"{}\"", name.text);
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+                }
+                None => {
+                    let relation = self.scopes.last().and_then(|it| it.relations.first());
+                    let relation =
+                        relation.ok_or_else(|| Error::internal("SET without a table"))?;
+                    Expression::column(*relation, at, table.columns[at].ty.clone())
+                }
+            };
+            set.push((
+                at,
+                self.with_part(old, &assignment.part, name, &assignment.value)?,
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns `old` with a new value for one of its parts. `name` is its column or field.
+    fn with_part(
+        &mut self,
+        old: Expression,
+        steps: &[Step],
+        name: &Name,
+        value: &Expr,
+    ) -> Result<Expression> {
+        let ty = old.ty.clone();
+        let (function, arguments) = if let [Step::Field(field), rest @ ..] = steps {
+            let (place, ty) = self.assigned_field(&ty, field, name)?;
+            let new = match rest {
+                [] => self.part_value(
+                    value,
+                    &ty,
+                    &format!("subfield \"{}\" is of", field.text),
+                    name,
+                )?,
+                _ => {
+                    let copy = self.copy_of(&old)?;
+                    let inner = self.field_at(copy, place, ty, value)?;
+                    self.with_part(inner, rest, field, value)?
+                }
+            };
+            ("pyql_set_field", vec![old, new, number(place as i64)])
+        } else {
+            let old = self.subscriptable(old, name.place)?;
+            let (steps, rest) = steps.split_at(
+                steps
+                    .iter()
+                    .take_while(|it| !matches!(it, Step::Field(_)))
+                    .count(),
+            );
+            let is_slice = steps.iter().any(|it| matches!(it, Step::Slice(..)));
+            let subscripts = self.bounds(steps, is_slice)?;
+            let (function, to) = if is_slice {
+                ("pyql_set_slice", &ty)
+            } else {
+                ("pyql_set_element", ty.element())
+            };
+            let new = match rest {
+                [] => self.part_value(
+                    value,
+                    to,
+                    &format!("subscripted assignment to \"{}\" requires", name.text),
+                    name,
+                )?,
+                _ => {
+                    let copy = self.copy_of(&old)?;
+                    let inner = if is_slice {
+                        copy
+                    } else {
+                        subscripted(copy, subscripts.clone())
+                    };
+                    self.with_part(inner, rest, name, value)?
+                }
+            };
+            (function, [old, new].into_iter().chain(subscripts).collect())
+        };
+        call(function, arguments, ty)
+    }
+
+    /// The position and type of a field that is assigned to.
+    fn assigned_field(&self, ty: &Type, field: &Name, of: &Name) -> Result<(usize, Type)> {
+        let (state, reason) = match ty.fields() {
+            None => (
+                SqlState::DATATYPE_MISMATCH,
+                format!("its type {} is not a composite type", ty.without_modifier()),
+            ),
+            Some(fields) => match fields.iter().position(|it| it.0 == field.text) {
+                Some(place) => return Ok((place, fields[place].1.clone())),
+                None => (
+                    SqlState::UNDEFINED_COLUMN,
+                    format!("there is no such column in data type {ty}"),
+                ),
+            },
+        };
+        let (field, column) = (&field.text, &of.text);
+        Err(self.error(
+            state,
+            of.place,
+            format!("cannot assign to field \"{field}\" of column \"{column}\" because {reason}"),
+        ))
+    }
+
+    /// Binds the new value of a part. `what` begins the message for a wrong type.
+    fn part_value(&mut self, value: &Expr, to: &Type, what: &str, of: &Name) -> Result<Expression> {
+        let bound = self.expression_for(value, to, Strength::Assignment)?;
+        if !can_coerce(&bound.ty, to, Strength::Assignment) {
+            let message = format!("{what} type {to} but expression is of type {}", bound.ty);
+            return Err(self
+                .error(SqlState::DATATYPE_MISMATCH, of.place, message)
+                .hint("You will need to rewrite or cast the expression."));
+        }
+        self.coerce(bound, to, Strength::Assignment, value.place)
+    }
+
+    /// Binds `a[1:2][3]`.
+    pub(super) fn slices(&mut self, operand: &Expr, steps: &[Step]) -> Result<Expression> {
+        let array = self.array_operand(operand)?;
+        let ty = array.ty.clone();
+        call(
+            "pyql_slice",
+            [array]
+                .into_iter()
+                .chain(self.bounds(steps, true)?)
+                .collect(),
+            ty,
+        )
+    }
+
+    /// Binds subscripts. In a slice each has two bounds, and a single index is the upper one.
+    fn bounds(&mut self, steps: &[Step], is_slice: bool) -> Result<Vec<Expression>> {
+        let mut bounds = Vec::new();
+        for step in steps {
+            match step {
+                Step::Index(index) => {
+                    bounds
+                        .extend(is_slice.then(|| Expression::constant(Value::Int(1), Type::Int4)));
+                    bounds.push(self.subscript(index)?);
+                }
+                Step::Slice(lower, upper) => {
+                    for bound in [lower, upper] {
+                        bounds.push(
+                            bound
+                                .as_ref()
+                                .map_or(Ok(number(OMITTED)), |it| self.subscript(it))?,
+                        );
+                    }
+                }
+                Step::Field(_) => return Err(Error::internal("a field among subscripts")),
+            }
+        }
+        Ok(bounds)
+    }
+}
+
+fn number(number: i64) -> Expression {
+    Expression::constant(Value::Int(number), Type::Int8)
+}
+
+/// Builds a call whose arguments and result keep the modifiers of their types.
+fn call(name: &str, arguments: Vec<Expression>, ty: Type) -> Result<Expression> {
+    let function = registry::named(name)
+        .next()
+        .ok_or_else(|| Error::internal(format!("no function {name}")))?;
+    Ok(Expression {
+        kind: ExpressionKind::Call {
+            function,
+            arguments,
+        },
+        ty,
+    })
+}

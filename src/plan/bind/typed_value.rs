@@ -1,0 +1,236 @@
+//! Domains and composite types in expressions.
+//!
+//! An expression never has a domain as its type, but its base. The constraints are checked at
+//! an explicit cast, and with those of the table when a row is written.
+
+use std::sync::Arc;
+
+use super::{Binder, Binding};
+use crate::catalog::schema::Table;
+use crate::error::{Result, SqlState};
+use crate::plan::coerce::{Strength, can_coerce};
+use crate::plan::evaluate::walk;
+use crate::plan::expression::{Expression, ExpressionKind, Guard, GuardPart};
+use crate::plan::syntax::{Expr, Name, Node, Place};
+use crate::types::Type;
+use crate::types::id::{ColumnId, TableId};
+
+impl Binding<'_> {
+    /// Binds the constraints of the domains in a type.
+    pub(super) fn guard(&self, declared: &Type) -> Result<Guard> {
+        let mut parts = Vec::new();
+        for (place, part) in declared.parts().into_iter().enumerate() {
+            let inner = self.guard(part)?;
+            match declared {
+                _ if declared.is_domain() || inner.parts.is_empty() => parts.extend(inner.parts),
+                Type::Array(_) => parts.push(GuardPart::Elements(inner)),
+                _ => parts.push(GuardPart::Field(place, inner)),
+            }
+        }
+        if let Some(domain) = self.schema.user_type(declared) {
+            parts.extend(domain.not_null.then_some(GuardPart::NotNull));
+            let mut checks: Vec<_> = domain.checks.iter().collect();
+            checks.sort_by_key(|it| &it.name);
+            for check in checks {
+                let (condition, _) =
+                    super::table_expression(&check.expression, &domain.value_table(), self)?;
+                parts.push(GuardPart::Check(check.name.clone(), condition));
+            }
+        }
+        Ok(Guard {
+            declared: declared.clone(),
+            parts,
+            existing: None,
+        })
+    }
+
+    /// Binds the constraints of domains for the columns of a table that have some.
+    pub fn guards(&self, table: &Table) -> Result<Vec<(usize, Guard)>> {
+        let mut guards = Vec::new();
+        for (place, column) in table.visible() {
+            let guard = self.guard(column.declared())?;
+            guards.extend((!guard.parts.is_empty()).then_some((place, guard)));
+        }
+        Ok(guards)
+    }
+
+    /// Converts a constant from an earlier plan to its type as it is defined now.
+    pub(super) fn current_constant(&self, constant: &Expression) -> Result<Expression> {
+        let ExpressionKind::Constant(value) = &constant.kind else {
+            return Ok(constant.clone());
+        };
+        let ty = self.current_type(&constant.ty);
+        let value = crate::types::cast::cast(value, &constant.ty, &ty, false, self.context.io())?;
+        Ok(Expression::constant(value, ty))
+    }
+
+    /// Returns a type from an earlier plan as it is defined now.
+    pub(super) fn current_type(&self, ty: &Type) -> Type {
+        let current = ty
+            .element()
+            .shape()
+            .and_then(|_| self.schema.type_with(ty.oid()));
+        current.unwrap_or_else(|| ty.clone())
+    }
+}
+
+impl Binder<'_> {
+    /// Finds the type, or array of one, that the data cluster defines under a name.
+    pub(super) fn defined_type(&self, path: &[String], place: Place) -> Result<Option<Type>> {
+        let schema = self.binding.schema;
+        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.types.is_empty())
+        else {
+            return Ok(None);
+        };
+        let qualifiers: Vec<Name> = qualifiers
+            .iter()
+            .map(|text| Name {
+                text: text.clone(),
+                place,
+            })
+            .collect();
+        Ok(schema.find_type(&self.searched(&qualifiers)?, name))
+    }
+
+    /// Adds the constraints of domains to the result of a cast.
+    pub(super) fn guarded(&self, value: Expression, declared: &Type) -> Result<Expression> {
+        // The check of a domain may name a composite type that contains this domain.
+        let mut tables = self
+            .scopes
+            .iter()
+            .flat_map(|it| &it.items)
+            .flat_map(|it| &it.table);
+        if !has_domain(declared) || (self.stored && tables.any(|it| it.name.is_empty())) {
+            return Ok(value);
+        }
+        Ok(checked(value, self.binding.guard(declared)?))
+    }
+
+    /// Binds an expression that will be converted to a type. If it is a ROW for a composite
+    /// type, its literals and parameters get the types of the fields.
+    pub(super) fn expression_for(
+        &mut self,
+        expr: &Expr,
+        to: &Type,
+        strength: Strength,
+    ) -> Result<Expression> {
+        match &expr.node {
+            Node::Row(items)
+                if to.is_composite()
+                    && !items.iter().any(|it| matches!(it.node, Node::Star(_))) =>
+            {
+                let mut bound = Vec::with_capacity(items.len());
+                for (place, item) in items.iter().enumerate() {
+                    let ty = to.field(place).map_or(&Type::Unknown, |(_, ty)| ty);
+                    bound.push(self.expression_for(item, ty, strength)?);
+                }
+                self.composite_value(bound, to, strength, expr.place)
+            }
+            _ => self.expression(expr),
+        }
+    }
+
+    /// Builds a value of a composite type from the items of a ROW.
+    pub(super) fn composite_value(
+        &mut self,
+        items: Vec<Expression>,
+        to: &Type,
+        strength: Strength,
+        place: Place,
+    ) -> Result<Expression> {
+        let fields = to.fields().cloned().unwrap_or_default();
+        let refused = self.error(
+            SqlState::CANNOT_COERCE,
+            place,
+            format!("cannot cast type record to {to}"),
+        );
+        if items.len() != fields.len() {
+            let how = if items.len() < fields.len() {
+                "few"
+            } else {
+                "many"
+            };
+            return Err(refused.detail(format!("Input has too {how} columns.")));
+        }
+        let mut converted = Vec::with_capacity(items.len());
+        for ((mut item, (_, ty)), number) in items.into_iter().zip(fields.iter()).zip(1..) {
+            // A ROW that was bound by itself has taken its literals for texts.
+            if item.ty == Type::Text && matches!(item.kind, ExpressionKind::Constant(_)) {
+                item.ty = Type::Unknown;
+            }
+            if !can_coerce(&item.ty, ty, strength) {
+                return Err(refused.detail(format!(
+                    "Cannot cast type {} to {ty} in column {number}.",
+                    item.ty
+                )));
+            }
+            converted.push(self.coerce(item, ty, strength, place)?);
+        }
+        let row = Expression {
+            kind: ExpressionKind::Record(converted),
+            ty: Type::Row(fields),
+        };
+        Ok(Expression {
+            kind: ExpressionKind::Cast {
+                operand: Box::new(row),
+                explicit: true,
+            },
+            ty: to.clone(),
+        })
+    }
+
+    /// The domain that `pg_typeof` reports for a cast or a column of a table.
+    pub(super) fn domain_of(&self, value: &Expression) -> Option<Type> {
+        match &value.kind {
+            ExpressionKind::Checked { guard, .. } => guard.declared.as_domain(),
+            ExpressionKind::Column { relation, column } => {
+                let mut items = self.scopes.iter().flat_map(|scope| &scope.items);
+                let (table, column) = items
+                    .find(|it| it.relation == Some(*relation))?
+                    .columns
+                    .get(*column)?
+                    .origin?;
+                self.binding
+                    .schema
+                    .heading(TableId(table))?
+                    .column(ColumnId(column))?
+                    .domain
+                    .clone()
+            }
+            _ => None,
+        }
+    }
+}
+
+fn has_domain(ty: &Type) -> bool {
+    ty.is_domain() || ty.parts().into_iter().any(has_domain)
+}
+
+pub(super) fn checked(value: Expression, guard: Guard) -> Expression {
+    Expression {
+        ty: value.ty.clone(),
+        kind: ExpressionKind::Checked {
+            operand: Box::new(value),
+            guard: Arc::new(guard),
+        },
+    }
+}
+
+/// Removes the constraints of domains from an expression that replicas evaluate. They may
+/// depend on the time.
+pub(super) fn unchecked(value: &Expression) -> Expression {
+    fn strip(part: &mut Expression) {
+        walk::each_child(part, &mut strip);
+        if let ExpressionKind::Checked { operand, .. } = &part.kind {
+            *part = Expression::clone(operand);
+        }
+    }
+    let mut value = value.clone();
+    strip(&mut value);
+    value
+}
+
+/// Whether this is a cast from or to the label of an enum, which can be renamed.
+pub(super) fn uses_label(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Cast { operand, .. } if operand.ty.element().is_enum() || part.ty.element().is_enum())
+}

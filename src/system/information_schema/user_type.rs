@@ -1,0 +1,169 @@
+//! Domains and composite types.
+
+use super::column::{type_facts, type_path};
+use crate::catalog::user_type::UserType;
+use crate::system::CatalogView;
+use crate::system::relation::Rows;
+use crate::system::value::{optional, yes_or_no};
+use crate::types::ty::Shape;
+use crate::types::{Type, Value};
+
+/// The domains, each with the type over which it is defined.
+fn all_domains(view: &CatalogView) -> impl Iterator<Item = (&UserType, &Type)> {
+    view.schema
+        .types
+        .values()
+        .filter_map(|it| match &it.defined.shape {
+            Shape::Domain(over) => Some((&**it, over)),
+            _ => None,
+        })
+}
+
+pub(crate) fn domains(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "domain_catalog",
+        "domain_schema",
+        "domain_name",
+        "udt_catalog",
+        "udt_schema",
+        "udt_name",
+        "data_type",
+        "character_maximum_length",
+        "character_octet_length",
+        "numeric_precision",
+        "numeric_precision_radix",
+        "numeric_scale",
+        "datetime_precision",
+        "domain_default",
+        "dtd_identifier",
+    ];
+    let rows = all_domains(view).map(|(domain, over)| {
+        let default = domain
+            .default
+            .as_ref()
+            .map(|it| view.shown(it, &domain.value_table()));
+        let mut facts = type_facts(over);
+        if matches!(over, Type::Array(_)) {
+            facts[0] = Value::text(over.without_modifier().to_string());
+        }
+        [
+            type_path(view, &domain.ty()),
+            type_path(view, over),
+            facts,
+            vec![optional(default.as_deref()), Value::text("1")],
+        ]
+        .concat()
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn bases(view: &CatalogView) -> Rows {
+    let rows = all_domains(view)
+        .map(|(domain, over)| [type_path(view, over), type_path(view, &domain.ty())].concat());
+    Rows::new(&[], rows.collect())
+}
+
+pub(crate) fn constraints(view: &CatalogView) -> Rows {
+    let mut rows = Vec::new();
+    for (domain, _) in all_domains(view) {
+        let path = type_path(view, &domain.ty());
+        for check in &domain.checks {
+            rows.push(
+                [
+                    &path[..2],
+                    &[Value::text(&*check.name)],
+                    &path,
+                    &[yes_or_no(false), yes_or_no(false)],
+                ]
+                .concat(),
+            );
+        }
+    }
+    Rows::new(&[], rows)
+}
+
+pub(crate) fn column_usage(view: &CatalogView) -> Rows {
+    let mut rows = Vec::new();
+    for table in view.schema.visible_tables() {
+        for column in table.columns.iter().filter(|it| it.declared().is_domain()) {
+            let mut row = type_path(view, column.declared());
+            row.extend(
+                [
+                    &*view.context.database,
+                    table.namespace.name(),
+                    &table.name,
+                    &column.name,
+                ]
+                .map(Value::text),
+            );
+            rows.push(row);
+        }
+    }
+    Rows::new(&[], rows)
+}
+
+pub(crate) fn composites(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "user_defined_type_catalog",
+        "user_defined_type_schema",
+        "user_defined_type_name",
+        "user_defined_type_category",
+        "is_instantiable",
+    ];
+    let types = view
+        .schema
+        .types
+        .values()
+        .map(|it| it.ty())
+        .filter(Type::is_composite);
+    let rows = types.map(|ty| {
+        [
+            type_path(view, &ty),
+            vec![Value::text("STRUCTURED"), yes_or_no(true)],
+        ]
+        .concat()
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn attributes(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "udt_catalog",
+        "udt_schema",
+        "udt_name",
+        "attribute_name",
+        "ordinal_position",
+        "is_nullable",
+        "data_type",
+        "character_maximum_length",
+        "character_octet_length",
+        "numeric_precision",
+        "numeric_precision_radix",
+        "numeric_scale",
+        "datetime_precision",
+        "attribute_udt_catalog",
+        "attribute_udt_schema",
+        "attribute_udt_name",
+    ];
+    let mut rows = Vec::new();
+    for user in view.schema.types.values() {
+        for (number, name, ty) in user.defined.attributes() {
+            let not_null = view.schema.user_type(ty).is_some_and(|it| it.not_null);
+            let own = vec![
+                Value::text(name),
+                Value::Int(number.into()),
+                yes_or_no(!not_null),
+            ];
+            rows.push(
+                [
+                    type_path(view, &user.ty()),
+                    own,
+                    type_facts(ty),
+                    type_path(view, ty),
+                ]
+                .concat(),
+            );
+        }
+    }
+    Rows::new(COLUMNS, rows)
+}

@@ -1,0 +1,214 @@
+//! Types that a data cluster defines, and how types contain each other.
+
+use std::sync::Arc;
+
+use super::label;
+use crate::error::{Error, Result, SqlState};
+use crate::types::ty::{Attribute, Defined, Label, Shape};
+use crate::types::{Array, Type, Value};
+
+impl Type {
+    /// The type of the elements if this is an array, otherwise the type itself.
+    pub fn element(&self) -> &Type {
+        match self {
+            Type::Array(element) => element,
+            other => other,
+        }
+    }
+
+    pub fn shape(&self) -> Option<&Shape> {
+        match self {
+            Type::Defined(defined) => Some(&defined.shape),
+            _ => None,
+        }
+    }
+
+    pub fn is_enum(&self) -> bool {
+        matches!(self.shape(), Some(Shape::Enum(_)))
+    }
+
+    pub fn is_composite(&self) -> bool {
+        matches!(self.shape(), Some(Shape::Composite { .. }))
+    }
+
+    pub fn is_domain(&self) -> bool {
+        matches!(self.shape(), Some(Shape::Domain(_)))
+    }
+
+    pub fn is_citext(&self) -> bool {
+        matches!(self.shape(), Some(Shape::Citext))
+    }
+
+    /// The fields of a row or composite type, if they are known.
+    pub fn fields(&self) -> Option<&Arc<[(String, Type)]>> {
+        match (self, self.shape()) {
+            (Type::Row(fields), _) | (_, Some(Shape::Composite { fields, .. })) => Some(fields),
+            _ => None,
+        }
+    }
+
+    /// The type of the values: this one without domains.
+    pub fn base(&self) -> Type {
+        match (self, self.shape()) {
+            (Type::Array(element), _) => Type::Array(Box::new(element.base())),
+            (_, Some(Shape::Domain(over))) => over.base(),
+            _ => self.clone(),
+        }
+    }
+
+    /// This type if it is a domain or an array of one.
+    pub fn as_domain(&self) -> Option<Type> {
+        self.element().is_domain().then(|| self.clone())
+    }
+
+    /// The declared types of which this one directly consists.
+    pub fn parts(&self) -> Vec<&Type> {
+        match (self, self.shape()) {
+            (Type::Array(element), _) => vec![element],
+            (_, Some(Shape::Domain(over))) => vec![over],
+            (Type::Defined(defined), _) => defined.attributes().map(|(_, _, ty)| ty).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether this type or a part at any depth has the oid.
+    pub fn contains(&self, oid: u32) -> bool {
+        self.oid() == oid || self.parts().iter().any(|part| part.contains(oid))
+    }
+
+    /// Whether its values have no equality and order.
+    pub fn lacks_order(&self) -> bool {
+        self.contains(Type::Json.oid())
+    }
+
+    /// Returns this type with a new definition of itself or of one of its parts.
+    pub fn with_definition(&self, new: &Arc<Defined>) -> Type {
+        let old = match self {
+            Type::Array(element) => return Type::Array(Box::new(element.with_definition(new))),
+            Type::Defined(old) if old.oid == new.oid => return Type::Defined(Arc::clone(new)),
+            Type::Defined(old) if self.contains(new.oid) => old,
+            _ => return self.clone(),
+        };
+        let renewed = |(number, name, ty): (u16, &str, &Type)| {
+            (number, name.to_owned(), ty.with_definition(new))
+        };
+        let shape = match &old.shape {
+            Shape::Domain(over) => Shape::Domain(over.with_definition(new)),
+            _ => Shape::composite(old.attributes().map(renewed).collect()),
+        };
+        Type::Defined(Arc::new(Defined {
+            shape,
+            ..Defined::clone(old)
+        }))
+    }
+
+    /// The type that encoded arrays record for such elements. They are decoded without a
+    /// schema, and their bytes must not depend on a cast that changes no element.
+    pub(super) fn encoded_element(&self) -> &Type {
+        match self {
+            Type::Defined(_) if self.is_composite() => &Type::Record,
+            Type::Defined(_) => &Type::Unknown,
+            Type::Varchar(_) => &Type::Text,
+            other => other,
+        }
+    }
+}
+
+impl Shape {
+    /// A composite type from the number, name and declared type of each attribute.
+    pub fn composite(declared: Vec<(u16, String, Type)>) -> Shape {
+        let attributes = declared.iter().map(|(number, _, ty)| Attribute {
+            number: *number,
+            domain: ty.as_domain(),
+        });
+        Shape::Composite {
+            attributes: attributes.collect(),
+            fields: declared
+                .into_iter()
+                .map(|(_, name, ty)| (name, ty.base()))
+                .collect(),
+        }
+    }
+}
+
+impl Defined {
+    /// The labels of an enum; none for other types.
+    pub fn labels(&self) -> &[Label] {
+        match &self.shape {
+            Shape::Enum(labels) => labels,
+            _ => &[],
+        }
+    }
+
+    /// The number, name and declared type of each attribute of a composite type.
+    pub fn attributes(&self) -> impl Iterator<Item = (u16, &str, &Type)> {
+        let pairs = match &self.shape {
+            Shape::Composite { fields, attributes } => Some(fields.iter().zip(attributes)),
+            _ => None,
+        };
+        pairs
+            .into_iter()
+            .flatten()
+            .map(|((name, ty), it)| (it.number, name.as_str(), it.domain.as_ref().unwrap_or(ty)))
+    }
+
+    /// The position of a label among those of the enum.
+    pub fn position(&self, text: &str) -> Option<usize> {
+        self.labels()
+            .iter()
+            .position(|it| label::text(&it.value) == text)
+    }
+
+    /// Reads a value of an enum or of citext.
+    pub(super) fn word(&self, text: &str) -> Result<Value> {
+        match self.position(text) {
+            Some(place) => Ok(Value::Enum(Arc::clone(&self.labels()[place].value))),
+            None if self.shape == Shape::Citext => Ok(Value::Citext(text.into())),
+            None => {
+                let message = format!(
+                    "invalid input value for enum {}: \"{text}\"",
+                    self.stored_name
+                );
+                Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message))
+            }
+        }
+    }
+}
+
+impl Value {
+    /// Converts a value to a later definition of its type, in which labels may have other
+    /// texts and attributes may be added or dropped.
+    pub(super) fn redefined(&self, from: &Type, to: &Type) -> Value {
+        match (self, from, to) {
+            (Value::Array(array), Type::Array(from), Type::Array(to)) => {
+                Value::Array(Arc::new(Array {
+                    element: Type::clone(to),
+                    dimensions: array.dimensions.clone(),
+                    values: array
+                        .values
+                        .iter()
+                        .map(|it| it.redefined(from, to))
+                        .collect(),
+                }))
+            }
+            (Value::Enum(value), _, Type::Defined(to)) => {
+                let mut values = to.labels().iter().map(|it| &it.value);
+                let found = values.find(|it| label::rank(it) == label::rank(value));
+                Value::Enum(Arc::clone(found.unwrap_or(value)))
+            }
+            (Value::Record(values), Type::Defined(from), Type::Defined(to)) => {
+                let field = |(number, _, new): (u16, &str, &Type)| {
+                    let found = from
+                        .attributes()
+                        .zip(values.iter())
+                        .find(|(it, _)| it.0 == number);
+                    found.map_or(Value::Null, |((_, _, old), value)| {
+                        value.redefined(&old.base(), &new.base())
+                    })
+                };
+                Value::Record(to.attributes().map(field).collect())
+            }
+            _ => self.clone(),
+        }
+    }
+}
