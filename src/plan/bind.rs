@@ -17,6 +17,7 @@ mod comment;
 mod composite;
 mod compound;
 mod constraint;
+mod copy;
 mod define;
 mod domain;
 mod drop;

@@ -1,5 +1,6 @@
 //! The planned statements.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Plan;
@@ -293,6 +294,17 @@ pub struct Copy {
     pub header: CopyHeader,
     pub quote: u8,
     pub escape: u8,
+    /// The FORCE options, each with a position among the copied columns.
+    pub forced: BTreeSet<(CopyForce, usize)>,
+    /// The WHERE condition of COPY FROM, and the relation that is the complete new row.
+    pub filter: Option<Box<(Expression, RelationId)>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CopyForce {
+    Quote,
+    NotNull,
+    Null,
 }
 
 impl Copy {

@@ -442,6 +442,8 @@ pub struct Copy {
     pub header: CopyHeader,
     pub quote: Option<String>,
     pub escape: Option<String>,
+    /// The FORCE options with their columns; `None` stands for `*`.
+    pub forced: Vec<(super::statement::CopyForce, Option<Vec<Name>>)>,
     pub filter: Option<Expr>,
 }
 

@@ -33,6 +33,7 @@ impl Session {
             columns: columns.clone(),
             defaults: defaults.clone(),
             empty: None,
+            filter: copy.filter.clone(),
             rows: 0,
             pending: Pending::default(),
         });

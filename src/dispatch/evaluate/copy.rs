@@ -14,15 +14,18 @@ use crate::leader::deferral::Pending;
 use crate::leader::refused::{Refused, cancelled};
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::{Rules, lookup_any};
+use crate::plan::evaluate::RowScope;
 use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::Expression;
+use crate::plan::query::RelationId;
 use crate::types::{Array, Row, Type, Value};
 
 /// The state of a COPY.
 pub struct Copying {
     pub table: Arc<Table>,
     pub columns: Vec<usize>,
+    pub filter: Option<Box<(Expression, RelationId)>>,
     pub defaults: Vec<(usize, Expression)>,
     /// Whether the table had no rows when it was claimed. `None` before the
     /// first rows.
@@ -57,6 +60,7 @@ impl Evaluator<'_> {
         for row in &mut rows {
             rules.generated.fill(row, &self.context)?;
         }
+        let rows = self.filtered(copying, rows)?;
         let empty = copying.empty == Some(true) && !rules.has_deferrable();
         let new = empty
             || self
@@ -107,6 +111,25 @@ impl Evaluator<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Keeps the rows for which the WHERE condition is true.
+    fn filtered(&self, copying: &Copying, rows: Vec<Row>) -> Result<Vec<Row>> {
+        let Some((filter, relation)) = copying.filter.as_deref() else {
+            return Ok(rows);
+        };
+        let mut kept = Vec::new();
+        for row in rows {
+            let scope = RowScope {
+                relation: *relation,
+                row: &row,
+                parameters: &[],
+            };
+            if evaluate(filter, &scope, &self.context)? == Value::Bool(true) {
+                kept.push(row);
+            }
+        }
+        Ok(kept)
     }
 
     /// Checks the foreign keys of all rows.

@@ -195,9 +195,6 @@ impl Binder<'_> {
     }
 
     pub(super) fn copy(&mut self, copy: &Copy) -> Outcome {
-        if copy.filter.is_some() {
-            return Err(Error::unsupported("COPY FROM with WHERE"));
-        }
         let (direction, columns) = match (&copy.source, copy.from) {
             (CopySource::Table(path, names), true) => self.copy_in(path, names.as_deref())?,
             (CopySource::Table(path, names), false) => self.copy_table(path, names.as_deref())?,
@@ -209,6 +206,8 @@ impl Binder<'_> {
             }
         };
         let mut planned = copy_options(copy, direction)?;
+        self.force_columns(copy, &mut planned)?;
+        self.filter_copy(copy, &mut planned)?;
         let mut columns = columns;
         if planned.format != crate::plan::statement::CopyFormat::Binary
             && let CopyDirection::Out { query } = &mut planned.direction
@@ -435,6 +434,8 @@ fn copy_options(copy: &Copy, direction: CopyDirection) -> Result<Planned> {
         delimiter,
         null: copy.null.clone().unwrap_or_else(|| default_null.to_owned()),
         header: copy.header,
+        forced: Default::default(),
+        filter: None,
         quote,
         escape,
     })

@@ -3,7 +3,9 @@
 use super::Parser;
 use super::lexer::Token;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::statement::CopyForce;
 use crate::plan::statement::{CopyFormat, CopyHeader};
+use crate::plan::syntax::Place;
 use crate::plan::syntax::{
     Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Name, Node, OnConflict,
     Overriding, Path, Statement, Step, Target, Update, With,
@@ -285,6 +287,7 @@ impl Parser<'_> {
             header: CopyHeader::No,
             quote: None,
             escape: None,
+            forced: Vec::new(),
             filter: None,
         };
         let with = self.take_keyword("with");
@@ -345,13 +348,35 @@ impl Parser<'_> {
                 let encoding = self.word_or_string()?;
                 self.utf8_only(&encoding)?;
             }
-            "force_quote" | "force_not_null" | "force_null" => {
-                return self.unsupported("a FORCE option of COPY");
-            }
+            "force_quote" => self.forced(copy, CopyForce::Quote, place)?,
+            "force_not_null" => self.forced(copy, CopyForce::NotNull, place)?,
+            "force_null" => self.forced(copy, CopyForce::Null, place)?,
             _ => {
                 return Err(self.failure(place, format!("option \"{option}\" not recognized")));
             }
         }
+        Ok(())
+    }
+
+    /// Parses the columns of a FORCE option that begins at `place`.
+    fn forced(&mut self, copy: &mut Copy, force: CopyForce, place: Place) -> Result<()> {
+        if copy.forced.iter().any(|(earlier, _)| *earlier == force) {
+            return Err(self.failure(place, "conflicting or redundant options"));
+        }
+        let name = |parser: &mut Self| {
+            Ok(Name {
+                place: parser.place(),
+                text: parser.word_or_string()?,
+            })
+        };
+        let names = if force == CopyForce::Quote && self.take_operator("*") {
+            None
+        } else if self.is_mark("(") {
+            Some(self.parenthesized(name)?)
+        } else {
+            Some(self.list(Self::name)?)
+        };
+        copy.forced.push((force, names));
         Ok(())
     }
 
@@ -413,7 +438,20 @@ impl Parser<'_> {
                     any = true;
                     continue;
                 }
-                "force" => return self.unsupported("a FORCE option of COPY"),
+                "force" => {
+                    let place = self.place();
+                    self.advance();
+                    let force = match self.take_one_of(&["quote", "null"]) {
+                        Some("quote") => CopyForce::Quote,
+                        Some(_) => CopyForce::Null,
+                        None => self
+                            .expect_keywords(&["not", "null"])
+                            .map(|()| CopyForce::NotNull)?,
+                    };
+                    self.forced(copy, force, place)?;
+                    any = true;
+                    continue;
+                }
                 _ => return Ok(any),
             }
             self.advance();

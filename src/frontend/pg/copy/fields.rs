@@ -1,9 +1,11 @@
 //! Splits the text and CSV formats of COPY into lines and fields.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::Copy;
+use crate::plan::statement::CopyForce;
 
 /// A field before it is converted to its type: `None` for null, or its bytes
 /// without escapes.
@@ -16,6 +18,7 @@ pub(super) struct Layout {
     null: Vec<u8>,
     quote: u8,
     escape: u8,
+    forced: BTreeSet<(CopyForce, usize)>,
 }
 
 impl Layout {
@@ -26,6 +29,7 @@ impl Layout {
             null: copy.null.clone().into_bytes(),
             quote: copy.quote,
             escape: copy.escape,
+            forced: copy.forced.clone(),
         }
     }
 
@@ -38,6 +42,7 @@ impl Layout {
             null: if csv { Vec::new() } else { b"\\N".to_vec() },
             quote: b'"',
             escape: b'"',
+            forced: BTreeSet::new(),
         }
     }
 
@@ -133,6 +138,12 @@ impl Layout {
             let (field, after) = match rest.get(plain) {
                 Some(byte) if *byte == self.quote => self.quoted_field(rest)?,
                 _ => (self.unless_null(&rest[..plain]), &rest[plain..]),
+            };
+            let is_forced = |force| self.forced.contains(&(force, fields.len()));
+            let field = match field {
+                None if is_forced(CopyForce::NotNull) => Some(Cow::Borrowed(&rest[..plain])),
+                Some(text) if is_forced(CopyForce::Null) && *text == *self.null => None,
+                field => field,
             };
             fields.push(field);
             match after.split_first() {

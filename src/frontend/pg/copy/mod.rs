@@ -3,8 +3,7 @@
 //! The boundaries of CopyData messages have no meaning: [`input`] parses the
 //! rows from the stream, and [`output`] writes them.
 //!
-//! Not handled: client encodings other than UTF-8, and options such as
-//! FORCE_QUOTE.
+//! Not handled: client encodings other than UTF-8.
 
 mod fields;
 mod input;

@@ -2,6 +2,7 @@
 
 use super::input::SIGNATURE;
 use crate::plan::query::OutputColumn;
+use crate::plan::statement::CopyForce;
 use crate::plan::statement::{Copy, CopyFormat, CopyHeader};
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, binary, text};
@@ -34,7 +35,7 @@ impl<'a> Output<'a> {
     pub(super) fn put_header_line(&self, out: &mut Vec<u8>) {
         for (place, column) in self.columns.iter().enumerate() {
             self.put_delimiter(out, place);
-            self.put_field(out, &column.name);
+            self.put_field(out, &column.name, false);
         }
         out.push(b'\n');
     }
@@ -49,13 +50,14 @@ impl<'a> Output<'a> {
                 out.extend_from_slice(self.copy.null.as_bytes());
                 continue;
             }
+            let quoted = self.copy.forced.contains(&(CopyForce::Quote, place));
             if let (Value::Text(text), Type::Text | Type::Varchar(_)) = (value, &column.ty) {
-                self.put_field(out, text);
+                self.put_field(out, text, quoted);
                 continue;
             }
             self.scratch.clear();
             text::output(value, &column.ty, self.io, &mut self.scratch);
-            self.put_field(out, &self.scratch);
+            self.put_field(out, &self.scratch, quoted);
         }
         out.push(b'\n');
     }
@@ -81,9 +83,9 @@ impl<'a> Output<'a> {
         }
     }
 
-    fn put_field(&self, out: &mut Vec<u8>, field: &str) {
+    fn put_field(&self, out: &mut Vec<u8>, field: &str, quoted: bool) {
         if self.copy.format == CopyFormat::Csv {
-            return self.put_csv(out, field);
+            return self.put_csv(out, field, quoted);
         }
         for byte in field.bytes() {
             let escaped = match byte {
@@ -104,12 +106,12 @@ impl<'a> Output<'a> {
         }
     }
 
-    fn put_csv(&self, out: &mut Vec<u8>, field: &str) {
+    fn put_csv(&self, out: &mut Vec<u8>, field: &str, quoted: bool) {
         let special = |byte: u8| {
             byte == self.copy.delimiter || byte == self.copy.quote || byte == b'\n' || byte == b'\r'
         };
         let lone_end = self.columns.len() == 1 && field == "\\.";
-        if field != self.copy.null && !lone_end && !field.bytes().any(special) {
+        if !quoted && field != self.copy.null && !lone_end && !field.bytes().any(special) {
             return out.extend_from_slice(field.as_bytes());
         }
         out.push(self.copy.quote);
@@ -166,6 +168,8 @@ mod tests {
         };
         let csv = format == CopyFormat::Csv;
         let copy = Copy {
+            forced: Default::default(),
+            filter: None,
             direction: CopyDirection::Out {
                 query: Box::new(query),
             },
