@@ -17,3 +17,9 @@ copy c to stdout (force_quote (a));
 copy c to stdout (format csv, force_null (a));
 copy c (a) to stdout (format csv, force_quote (b));
 copy c to stdout (format csv, force_quote (e));
+
+-- Whether a row was inserted or updated.
+insert into c (id) values (20) returning xmax, xmax = 0;
+insert into c (id) values (20), (21) on conflict (id) do update set a = 'u' returning *, c, (xmax = 0) as inserted;
+with w as (insert into c (id) values (21), (22) on conflict (id) do update set a = 'u' returning id, c.xmax, (select count(*) from c))
+select id, xmax::text::bigint > 0, count from w order by 1;

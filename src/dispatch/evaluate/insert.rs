@@ -82,20 +82,24 @@ impl Evaluator<'_> {
         } = inserting;
         rules.generated.fill(&mut row, &self.context)?;
         let inserted = match &insert.on_conflict {
-            None => Some(self.insert_row(rules, row).await?),
+            None => Some((self.insert_row(rules, row).await?, false)),
             Some(conflict) => {
                 self.insert_or(rules, insert, conflict, row, touched)
                     .await?
             }
         };
         self.spill_if_large().await?;
-        if let Some(row) = inserted {
+        if let Some((mut row, is_updated)) = inserted {
             for check in &insert.checks {
                 self.check_view(check, (insert.relation, &insert.table), &row)
                     .await?;
             }
             done.rows += 1;
             let returning = insert.returning.as_ref();
+            if returning.is_some() {
+                // The value of `xmax`.
+                row.push(Value::Int(is_updated.into()));
+            }
             self.return_row(returning, insert.relation, &row, &[], done)?;
         }
         Ok(())

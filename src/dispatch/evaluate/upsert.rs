@@ -23,7 +23,8 @@ struct Upsert<'a> {
 }
 
 impl Evaluator<'_> {
-    /// Inserts one row with ON CONFLICT. Returns `None` if nothing was written.
+    /// Inserts one row with ON CONFLICT. Returns the written row, if any, and whether it was
+    /// updated.
     pub(super) async fn insert_or(
         &mut self,
         rules: &Arc<Rules>,
@@ -31,7 +32,7 @@ impl Evaluator<'_> {
         conflict: &OnConflict,
         row: Row,
         touched: &mut HashSet<Vec<u8>>,
-    ) -> Attempt<Option<Row>> {
+    ) -> Attempt<Option<(Row, bool)>> {
         rules.check(&row, &self.context)?;
         let keys = rules.unique_keys(&row)?;
         refuse_deferrable(rules, conflict)?;
@@ -63,7 +64,8 @@ impl Evaluator<'_> {
                 update,
                 proposed: &row,
             };
-            return self.upsert(upsert, existing, read_state, touched).await;
+            let updated = self.upsert(upsert, existing, read_state, touched).await?;
+            return Ok(updated.map(|row| (row, true)));
         }
         for key in keys {
             let unique = rules.unique(&key);
@@ -81,7 +83,7 @@ impl Evaluator<'_> {
             }
         }
         touched.insert(encode::encode_key(&rules.key_of(&row)));
-        self.put_inserted(rules, row).await.map(Some)
+        Ok(Some((self.put_inserted(rules, row).await?, false)))
     }
 
     /// Runs ON CONFLICT DO UPDATE on the existing row.

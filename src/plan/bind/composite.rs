@@ -367,12 +367,22 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns a system column of a stored table. Only `tableoid` is supported.
-    /// It is null where an outer join found no row.
+    /// Returns a system column of a stored table. Only `tableoid` is supported, and `xmax`
+    /// of an inserted row. The former is null where an outer join found no row.
     pub(super) fn system_column(&self, item: &Item, name: &Name) -> Result<Option<ItemColumn>> {
         let (Some(table), Some(relation)) = (&item.table, item.relation) else {
             return Ok(None);
         };
+        if name.text == "xmax"
+            && let Some(expression) = self.xmax(relation)
+        {
+            return Ok(Some(ItemColumn {
+                name: name.text.clone(),
+                expression,
+                origin: None,
+                hidden: false,
+            }));
+        }
         match name.text.as_str() {
             "tableoid" => {}
             "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {

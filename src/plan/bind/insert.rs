@@ -71,6 +71,7 @@ impl Binder<'_> {
             Some(conflict) => Some(self.on_conflict(conflict, (&insert.table, &written), &with)?),
             None => None,
         };
+        self.offer_xmax(relation, &table, on_conflict.is_some());
         let mut returning = self.returning(&insert.returning)?;
         self.query_returning(&mut returning, (relation, &table), &[], &with)?;
         self.scopes.pop();

@@ -32,6 +32,25 @@ impl Binder<'_> {
         }))
     }
 
+    /// Lets the RETURNING of an INSERT use `xmax`, by which clients tell inserted rows (0)
+    /// from updated ones. With ON CONFLICT, its value follows those of the row.
+    pub(super) fn offer_xmax(&mut self, relation: RelationId, table: &Table, may_update: bool) {
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.xmax = Some(match may_update {
+                true => Expression::column(relation, table.columns.len(), Type::Oid),
+                false => Expression::constant(Value::Int(0), Type::Oid),
+            });
+        }
+    }
+
+    pub(super) fn xmax(&self, relation: RelationId) -> Option<Expression> {
+        self.scopes
+            .iter()
+            .find(|it| it.relations.contains(&relation))?
+            .xmax
+            .clone()
+    }
+
     /// Converts RETURNING to a query over the written rows if it needs a
     /// replica.
     pub(super) fn query_returning(
@@ -48,7 +67,11 @@ impl Binder<'_> {
             return Ok(());
         }
         runs_twice(with)?;
-        let others = columns_of_others(from, &returning.expressions);
+        let mut others = columns_of_others(from, &returning.expressions);
+        others.extend(
+            self.xmax(relation)
+                .map(|it| (it, (relation, table.columns.len()))),
+        );
         let id = self.new_memory_table();
         let row = (relation, table);
         returning.query = Some(memory_table::beside(

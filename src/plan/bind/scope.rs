@@ -35,6 +35,8 @@ pub(super) struct Scope {
     /// Whether it is a VALUES list of one row in INSERT, which PostgreSQL treats
     /// as a select list.
     pub(super) single_row: bool,
+    /// The value of `xmax`, which exists only in the RETURNING of an INSERT.
+    pub(super) xmax: Option<Expression>,
     /// The place of the first set-returning function, other than in FROM.
     pub(super) set_call: Option<Place>,
     /// The place and name of the first reference to each column outside
