@@ -23,3 +23,20 @@ insert into c (id) values (20) returning xmax, xmax = 0;
 insert into c (id) values (20), (21) on conflict (id) do update set a = 'u' returning *, c, (xmax = 0) as inserted;
 with w as (insert into c (id) values (21), (22) on conflict (id) do update set a = 'u' returning id, c.xmax, (select count(*) from c))
 select id, xmax::text::bigint > 0, count from w order by 1;
+
+-- Times with a time zone.
+set timezone = 'Asia/Kolkata';
+create table z (t timetz primary key, r time(1) with time zone default current_time(1), d timetz default '01:02+03');
+\d z
+insert into z (t, r) select t::timetz, t::timetz from unnest(array['12:00+01', '11:00Z', '24:00-15:59', '00:00:00.26+15',
+  '04:05 PM PST', '10:00', '2020-07-01 10:00 America/New_York', '040506-0730']) t;
+insert into z values ('12:00:00+01');
+insert into z values ('12:00+02') returning r = current_time(1), pg_typeof(current_time);
+update z set r = t + interval '13 hours' where t = '12:00+02';
+select *, t::time, t at time zone 'UTC', date '2020-01-01' + t, extract(epoch from t), date_part('timezone_hour', t) from z order by t;
+select min(t), max(t), json_agg(t order by t), array_agg(distinct d) from z where t > time '10:00';
+select timestamptz '2020-01-01 20:00Z'::timetz, time with time zone '01:00+01' - interval '2h';
+select 'x'::timetz;
+select '10:00+16'::timetz;
+select data_type, datetime_precision from information_schema.columns where table_name = 'z' order by ordinal_position;
+select oid, opcfamily from pg_opclass where opcname = 'timetz_ops' and opcmethod = 403;

@@ -186,6 +186,8 @@ pub fn in_catalog(from: &Type, to: &Type) -> Option<Strength> {
         (Text | Char(_) | Varchar(_), InternalChar) => Assignment,
         (Date, Timestamp(_) | Timestamptz(_)) => Implicit,
         (Timestamp(_), Timestamptz(_)) | (Time(_), Interval(_)) => Implicit,
+        (Time(_), Type::Timetz(_)) => Implicit,
+        (Type::Timetz(_), Time(_)) | (Timestamptz(_), Type::Timetz(_)) => Assignment,
         (Timestamp(_), Date | Time(_)) => Assignment,
         (Timestamptz(_), Date | Time(_) | Timestamp(_)) => Assignment,
         (Interval(_), Time(_)) | (Json, Jsonb) | (Jsonb, Json) => Assignment,
@@ -235,7 +237,11 @@ pub fn category(ty: &Type) -> char {
         Type::Numeric(_) | Type::Oid | Type::Regclass | Type::Regtype => 'N',
         Type::Regproc | Type::Regnamespace | Type::Regprocedure | Type::Regrole => 'N',
         Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name => STRING,
-        Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => 'D',
+        Type::Date
+        | Type::Time(_)
+        | Type::Timetz(_)
+        | Type::Timestamp(_)
+        | Type::Timestamptz(_) => 'D',
         Type::Interval(_) => 'T',
         Type::Bytea | Type::Uuid | Type::Json | Type::Jsonb => 'U',
         Type::InternalChar => 'Z',

@@ -69,11 +69,12 @@ pub fn identifier(name: &str) -> String {
 }
 
 /// Functions that are called by a keyword without parentheses.
-const CALLED_BY_KEYWORD: [&str; 10] = [
+const CALLED_BY_KEYWORD: [&str; 11] = [
     "current_catalog",
     "current_date",
     "current_role",
     "current_schema",
+    "current_time",
     "current_timestamp",
     "current_user",
     "localtime",

@@ -249,7 +249,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
 
 /// The default btree operator classes: oid, name, family, input type, stored
 /// type.
-const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 24] = [
+const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 25] = [
     (1978, "int4_ops", 1976, 23, 0),
     (1979, "int2_ops", 1976, 21, 0),
     (1981, "oid_ops", 1989, 26, 0),
@@ -271,12 +271,13 @@ const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 24] = [
     (10032, "oidvector_ops", 1991, 30, 0),
     (10034, "record_ops", 2994, 2249, 0),
     (10038, "time_ops", 1996, 1083, 0),
+    (10041, "timetz_ops", 2000, 1266, 0),
     (10065, "uuid_ops", 2968, 2950, 0),
     (10069, "enum_ops", 3522, 3500, 0),
     (10088, "jsonb_ops", 4033, 3802, 0),
 ];
 
-const OPERATOR_FAMILIES: [(u32, &str); 18] = [
+const OPERATOR_FAMILIES: [(u32, &str); 19] = [
     (397, "array_ops"),
     (424, "bool_ops"),
     (426, "bpchar_ops"),
@@ -291,6 +292,7 @@ const OPERATOR_FAMILIES: [(u32, &str); 18] = [
     (1991, "oidvector_ops"),
     (1994, "text_ops"),
     (1996, "time_ops"),
+    (2000, "timetz_ops"),
     (2968, "uuid_ops"),
     (2994, "record_ops"),
     (3522, "enum_ops"),

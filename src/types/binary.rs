@@ -10,6 +10,7 @@ use super::numeric::Numeric;
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Type, Value, array, datetime, json, text};
 use crate::error::{Error, Result, SqlState};
+use crate::types::datetime::timetz::Timetz;
 
 /// The sign word of a numeric.
 mod sign {
@@ -83,6 +84,7 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
             }
             Value::Time(time)
         }
+        Type::Timetz(_) => Value::Timetz(receive_timetz(input)?),
         Type::Timestamp(_) => Value::Timestamp(receive_timestamp(input)?),
         Type::Timestamptz(_) => Value::Timestamptz(receive_timestamp(input)?),
         Type::Interval(_) => {
@@ -184,6 +186,10 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
         }
         Value::Bytes(bytes) => out.extend_from_slice(bytes),
         Value::Date(days) => out.extend_from_slice(&days.to_be_bytes()),
+        Value::Timetz(time) => {
+            out.extend_from_slice(&time.time().to_be_bytes());
+            out.extend_from_slice(&(-time.offset()).to_be_bytes());
+        }
         Value::Time(n) | Value::Timestamp(n) | Value::Timestamptz(n) => {
             out.extend_from_slice(&n.to_be_bytes());
         }
@@ -487,6 +493,12 @@ fn insufficient() -> Error {
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_BINARY_REPRESENTATION, message)
+}
+
+/// The format counts the offset westwards.
+fn receive_timetz(input: &mut &[u8]) -> Result<Timetz> {
+    let time = i64::from_be_bytes(take(input)?);
+    Timetz::new(time, i32::from_be_bytes(take(input)?).saturating_neg())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 use super::settings::Io;
 use super::{Array, Interval, Numeric, Type, Value, datetime, json, text};
 use crate::error::{Error, Result, SqlState};
+use crate::types::datetime::timetz::Timetz;
 use datetime::zone::Zone;
 use datetime::{MICROSECONDS_PER_DAY, is_infinite};
 
@@ -47,9 +48,11 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
         Value::Int(n) => integer_to(*n, to)?,
         Value::Float(x) => float_to(*x, from, to)?,
         Value::Numeric(number) => numeric_to(number, to)?,
-        Value::Date(_) | Value::Time(_) | Value::Timestamp(_) | Value::Timestamptz(_) => {
-            time_to(value, to, io)?
-        }
+        Value::Date(_)
+        | Value::Time(_)
+        | Value::Timetz(_)
+        | Value::Timestamp(_)
+        | Value::Timestamptz(_) => time_to(value, to, io)?,
         Value::Interval(interval) => interval_to(interval, to),
         Value::Json(text) if *to == Type::Jsonb => Some(Value::Jsonb(json::canonical(text)?)),
         Value::Jsonb(text) => jsonb_to(text, to)?,
@@ -71,6 +74,9 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
         (Value::Text(text), Type::Varchar(Some(_)) | Type::Char(_)) => fit_text(text, to, explicit),
         (Value::Numeric(number), Type::Numeric(Some((precision, scale)))) => {
             number.fit(*precision, *scale).map(Value::Numeric)
+        }
+        (Value::Timetz(time), Type::Timetz(Some(digits))) => {
+            Timetz::new(round_to_digits(time.time(), *digits), time.offset()).map(Value::Timetz)
         }
         (Value::Time(time), Type::Time(Some(digits))) => {
             Ok(Value::Time(round_to_digits(*time, *digits)))
@@ -318,6 +324,14 @@ fn time_to(value: &Value, to: &Type, io: Io<'_>) -> Result<Option<Value>> {
             Value::Date(datetime::timestamp_to_date(zone()?.to_local(*instant)?))
         }
         (Value::Timestamptz(instant), Type::Time(_)) => time_of_day(zone()?.to_local(*instant)?),
+        (Value::Timetz(time), Type::Time(_)) => Value::Time(time.time()),
+        (Value::Time(time), Type::Timetz(_)) => {
+            Value::Timetz(Timetz::today(*time, &zone()?, io.transaction_time)?)
+        }
+        (Value::Timestamptz(instant), Type::Timetz(_)) if is_infinite(*instant) => Value::Null,
+        (Value::Timestamptz(instant), Type::Timetz(_)) => {
+            Value::Timetz(Timetz::from_utc(*instant, zone()?.offset_at(*instant))?)
+        }
         (Value::Time(microseconds), Type::Interval(_)) => Value::Interval(Interval {
             microseconds: *microseconds,
             ..Interval::default()

@@ -23,6 +23,7 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
         (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
         (Value::Date(a), Value::Date(b)) => a.cmp(b),
+        (Value::Timetz(a), Value::Timetz(b)) => a.cmp(b),
         (Value::Time(a), Value::Time(b))
         | (Value::Timestamp(a), Value::Timestamp(b))
         | (Value::Timestamptz(a), Value::Timestamptz(b)) => a.cmp(b),
@@ -171,7 +172,7 @@ fn rank(value: &Value) -> u8 {
         Value::Text(_) | Value::Enum(_) | Value::Citext(_) => 2,
         Value::Bytes(_) => 3,
         Value::Date(_) => 4,
-        Value::Time(_) => 5,
+        Value::Time(_) | Value::Timetz(_) => 5,
         Value::Timestamp(_) => 6,
         Value::Timestamptz(_) => 7,
         Value::Interval(_) => 8,

@@ -17,6 +17,7 @@ use num_bigint::{BigInt, Sign};
 use super::write::RowHash;
 use super::{Array, Interval, Numeric, Row, Type, Value, json};
 use crate::error::{Error, Result, SqlState};
+use crate::types::datetime::timetz::Timetz;
 
 /// The version of the encoding described above.
 pub const VERSION: u8 = 1;
@@ -48,6 +49,7 @@ mod tag {
     pub(super) const NUMERIC_NEGATIVE: u8 = 21;
     /// Only in keys: the length of an interval in microseconds.
     pub(super) const SPAN: u8 = 22;
+    pub(super) const TIMETZ: u8 = 23;
     pub(super) const ENUM: u8 = 32;
     pub(super) const CITEXT: u8 = 33;
 }
@@ -116,6 +118,7 @@ pub fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Text(text) => put_bytes(tag::TEXT, text.as_bytes(), out),
         Value::Bytes(bytes) => put_bytes(tag::BYTES, bytes, out),
         Value::Date(days) => put_tagged(tag::DATE, i64::from(*days), out),
+        Value::Timetz(time) => put_tagged(tag::TIMETZ, time.bits(), out),
         Value::Time(n) => put_tagged(tag::TIME, *n, out),
         Value::Timestamp(n) => put_tagged(tag::TIMESTAMP, *n, out),
         Value::Timestamptz(n) => put_tagged(tag::TIMESTAMPTZ, *n, out),
@@ -255,6 +258,7 @@ fn take_value(input: &mut &[u8], depth: usize) -> Result<Value> {
         tag::TEXT => Value::Text(take_text(input)?),
         tag::BYTES => Value::Bytes(take_bytes(input)?.into()),
         tag::DATE => Value::Date(take_i32(input)?),
+        tag::TIMETZ => Value::Timetz(Timetz::from_bits(take_signed(input)?)?),
         tag::TIME => Value::Time(take_signed(input)?),
         tag::TIMESTAMP => Value::Timestamp(take_signed(input)?),
         tag::TIMESTAMPTZ => Value::Timestamptz(take_signed(input)?),

@@ -38,6 +38,7 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         }
         Type::Bytea => input_bytea(text),
         Type::Date => datetime::parse::date(text, io).map(Value::Date),
+        Type::Timetz(_) => cast::fit(Value::Timetz(datetime::parse::timetz(text, io)?), ty, false),
         Type::Time(_) => cast::fit(Value::Time(datetime::parse::time(text, io)?), ty, false),
         Type::Timestamp(_) => cast::fit(
             Value::Timestamp(datetime::parse::timestamp(text, io)?),
@@ -118,6 +119,7 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
         Value::Bytes(bytes) if settings.bytea_hex => write_hexadecimal(bytes, out),
         Value::Bytes(bytes) => write_escaped(bytes, out),
         Value::Date(days) => datetime::format::write_date(*days, settings.date_style, out),
+        Value::Timetz(time) => time.write(out),
         Value::Time(time) => datetime::format::write_time(*time, out),
         Value::Timestamp(time) => {
             datetime::format::write_timestamp(*time, settings.date_style, out);
@@ -159,6 +161,7 @@ pub fn natural_type(value: &Value) -> Type {
         Value::Text(_) => Type::Text,
         Value::Bytes(_) => Type::Bytea,
         Value::Date(_) => Type::Date,
+        Value::Timetz(_) => Type::Timetz(None),
         Value::Time(_) => Type::TIME,
         Value::Timestamp(_) => Type::TIMESTAMP,
         Value::Timestamptz(_) => Type::TIMESTAMPTZ,

@@ -60,6 +60,8 @@ pub enum Type {
     Void,
     /// A type that the data cluster defines.
     Defined(Arc<Defined>),
+    /// Can be stored, and has the same modifier as `Time`.
+    Timetz(Option<u8>),
 }
 
 /// A type of CREATE TYPE, CREATE DOMAIN or CREATE EXTENSION, with all that is needed to read
@@ -133,6 +135,7 @@ impl Type {
             "bytea" => Type::Bytea,
             "date" => Type::Date,
             "time" => Type::TIME,
+            "timetz" => Type::Timetz(None),
             "timestamp" => Type::TIMESTAMP,
             "timestamptz" => Type::TIMESTAMPTZ,
             "interval" => Type::INTERVAL,
@@ -179,6 +182,7 @@ impl Type {
             Type::Varchar(_) => 1043,
             Type::Date => 1082,
             Type::Time(_) => 1083,
+            Type::Timetz(_) => 1266,
             Type::Timestamp(_) => 1114,
             Type::Timestamptz(_) => 1184,
             Type::Interval(_) => 1186,
@@ -219,6 +223,7 @@ impl Type {
             Type::Timestamp(_) => 1115,
             Type::Date => 1182,
             Type::Time(_) => 1183,
+            Type::Timetz(_) => 1270,
             Type::Timestamptz(_) => 1185,
             Type::Interval(_) => 1187,
             Type::Json => 199,
@@ -239,7 +244,7 @@ impl Type {
     /// The type with this oid, without a modifier; `None` if it is not
     /// supported.
     pub fn from_oid(oid: u32) -> Option<Type> {
-        const ALL: [Type; 33] = [
+        const ALL: [Type; 34] = [
             Type::Bool,
             Type::Bytea,
             Type::InternalChar,
@@ -260,6 +265,7 @@ impl Type {
             Type::Varchar(None),
             Type::Date,
             Type::TIME,
+            Type::Timetz(None),
             Type::TIMESTAMP,
             Type::TIMESTAMPTZ,
             Type::INTERVAL,
@@ -288,9 +294,10 @@ impl Type {
                 ((i32::from(*precision) << 16) | (i32::from(*scale) & 0x7ff)) + 4
             }
             Type::Varchar(Some(n)) | Type::Char(Some(n)) => *n as i32 + 4,
-            Type::Time(Some(p)) | Type::Timestamp(Some(p)) | Type::Timestamptz(Some(p)) => {
-                i32::from(*p)
-            }
+            Type::Time(Some(p))
+            | Type::Timetz(Some(p))
+            | Type::Timestamp(Some(p))
+            | Type::Timestamptz(Some(p)) => i32::from(*p),
             Type::Interval(Some(p)) => (0x7fff << 16) | i32::from(*p),
             Type::Array(element) => element.modifier(),
             _ => -1,
@@ -309,6 +316,7 @@ impl Type {
             Type::Timestamp(_) | Type::Timestamptz(_) => 8,
             Type::Interval(_) | Type::Uuid => 16,
             Type::Name => 64,
+            Type::Timetz(_) => 12,
             Type::Unknown => -2,
             Type::Defined(defined) => match &defined.shape {
                 Shape::Enum(_) => 4,
@@ -326,6 +334,7 @@ impl Type {
             Type::Varchar(_) => Type::VARCHAR,
             Type::Char(_) => Type::Char(None),
             Type::Time(_) => Type::TIME,
+            Type::Timetz(_) => Type::Timetz(None),
             Type::Timestamp(_) => Type::TIMESTAMP,
             Type::Timestamptz(_) => Type::TIMESTAMPTZ,
             Type::Interval(_) => Type::INTERVAL,
@@ -363,6 +372,7 @@ impl Type {
                 | Type::Bytea
                 | Type::Date
                 | Type::Time(_)
+                | Type::Timetz(_)
                 | Type::Timestamp(_)
                 | Type::Timestamptz(_)
                 | Type::Interval(_)
@@ -402,7 +412,7 @@ impl Type {
         matches!(
             self,
             Bool | Date | Float4 | Float8 | Interval(_) | Time(_) | Timestamp(_) | Timestamptz(_)
-        ) || matches!(self, Uuid | Type::Oid)
+        ) || matches!(self, Uuid | Type::Oid | Type::Timetz(_))
             || self.is_integer()
     }
 
@@ -437,6 +447,7 @@ impl Type {
             Type::Bytea => "bytea",
             Type::Date => "date",
             Type::Time(_) => "time",
+            Type::Timetz(_) => "timetz",
             Type::Timestamp(_) => "timestamp",
             Type::Timestamptz(_) => "timestamptz",
             Type::Interval(_) => "interval",
@@ -483,6 +494,7 @@ impl fmt::Display for Type {
             Type::Char(None) => f.write_str("bpchar"),
             Type::Char(Some(n)) => write!(f, "character({n})"),
             Type::Time(p) => write!(f, "time{} without time zone", digits(p)),
+            Type::Timetz(p) => write!(f, "time{} with time zone", digits(p)),
             Type::Timestamp(p) => write!(f, "timestamp{} without time zone", digits(p)),
             Type::Timestamptz(p) => write!(f, "timestamp{} with time zone", digits(p)),
             Type::Interval(p) => write!(f, "interval{}", digits(p)),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::interval::Interval;
 use super::numeric::Numeric;
 use super::ty::Type;
+use crate::types::datetime::timetz::Timetz;
 
 /// The maximum size of a value in bytes; the same as in PostgreSQL.
 pub const MAXIMUM_BYTES: usize = 1 << 30;
@@ -48,6 +49,7 @@ pub enum Value {
     /// The rank and text of a label; see [`super::label`].
     Enum(Arc<str>),
     Citext(Arc<str>),
+    Timetz(Timetz),
 }
 
 /// An array value: PostgreSQL's dimensions, lower bounds and elements in row-major order.

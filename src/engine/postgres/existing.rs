@@ -234,6 +234,7 @@ pub(super) fn with_modifier(ty: Type, modifier: i32) -> Type {
             Type::Numeric(Some((precision as u16, scale as i16)))
         }
         Type::Time(_) => Type::Time(digits),
+        Type::Timetz(_) => Type::Timetz(digits),
         Type::Timestamp(_) => Type::Timestamp(digits),
         Type::Timestamptz(_) => Type::Timestamptz(digits),
         Type::Interval(_) => Type::Interval(digits.filter(|digits| *digits <= 6)),

@@ -38,9 +38,12 @@ pub fn storage_type(ty: &Type) -> &'static str {
         ty if ty.is_citext() => "TEXT COLLATE NOCASE",
         ty if matches!(ty, Type::Array(_)) || ty.is_composite() => "TEXT COLLATE pyql_value",
         ty if ty.is_integer() => "INTEGER",
-        Type::Bool | Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
-            "INTEGER"
-        }
+        Type::Bool
+        | Type::Date
+        | Type::Time(_)
+        | Type::Timetz(_)
+        | Type::Timestamp(_)
+        | Type::Timestamptz(_) => "INTEGER",
         _ => "TEXT",
     }
 }

@@ -9,6 +9,7 @@
 //! | bytea | BLOB |
 //! | date | INTEGER, days since 2000-01-01 |
 //! | time, timestamp, timestamptz | INTEGER, microseconds since midnight or 2000-01-01 UTC |
+//! | timetz | INTEGER, see [`Timetz`] |
 //! | interval | TEXT in PostgreSQL's form, collation `pyql_interval` |
 //! | jsonb | TEXT, canonical, collation `pyql_jsonb` |
 //! | enums | TEXT: rank and label, byte order |
@@ -24,6 +25,7 @@ use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
 use crate::error::{Error, Result, SqlState};
 use crate::limits;
+use crate::types::datetime::timetz::Timetz;
 use crate::types::settings::Io;
 use crate::types::value::estimated_bytes;
 use crate::types::{Numeric, Type, Value, encode, text};
@@ -74,6 +76,7 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
         Value::Int(i) | Value::Time(i) | Value::Timestamp(i) | Value::Timestamptz(i) => {
             SqlValue::Integer(*i)
         }
+        Value::Timetz(time) => SqlValue::Integer(time.bits()),
         Value::Date(days) => SqlValue::Integer(i64::from(*days)),
         Value::Float(f) if f.is_nan() => {
             return ToSqlOutput::Borrowed(ValueRef::Text(NAN.as_bytes()));
@@ -143,6 +146,7 @@ fn from_integer(i: i64, ty: &Type) -> Result<Value> {
         Type::Float4 | Type::Float8 => Value::Float(i as f64),
         Type::Numeric(_) => Value::Numeric(Numeric::from_i64(i)),
         Type::Date => Value::Date(i32::try_from(i).map_err(|_| misplaced("a large integer", ty))?),
+        Type::Timetz(_) => Value::Timetz(Timetz::from_bits(i)?),
         Type::Time(_) => Value::Time(i),
         Type::Timestamp(_) => Value::Timestamp(i),
         Type::Timestamptz(_) => Value::Timestamptz(i),

@@ -66,7 +66,7 @@ impl Binder<'_> {
             "localtimestamp" => ("now", Type::Timestamp(precision)),
             "localtime" => ("now", Type::Time(precision)),
             "current_date" => ("now", Type::Date),
-            "current_time" => return self.unsupported("CURRENT_TIME", place),
+            "current_time" => ("now", Type::Timetz(precision)),
             "user" | "current_role" => ("current_user", Type::Name),
             "current_catalog" => ("current_database", Type::Name),
             other => (other, Type::Name),

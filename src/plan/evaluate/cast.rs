@@ -174,6 +174,7 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
         }
         _ if is_reg(from) || is_reg(to) => true,
         (Timestamptz(_), Date | Time(_) | Timestamp(_)) => true,
+        (from, Type::Timetz(_)) => !from.same_base(to),
         (Date | Timestamp(_), Timestamptz(_)) => true,
         (Type::Record | Type::Row(_), _) => true,
         _ => {

@@ -86,6 +86,7 @@ const EXTREMES: &[Definition] = extremes!(
     "bpchar -> bpchar",
     "date -> date",
     "time -> time",
+    "timetz -> timetz",
     "timestamp -> timestamp",
     "timestamptz -> timestamptz",
     "interval -> interval",

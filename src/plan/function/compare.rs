@@ -77,6 +77,7 @@ pub(super) const TABLES: &[&[Definition]] = &[
     &comparisons!("bytea", "", "bytea bytea", same_family),
     &comparisons!("date_", "", "date date", same_family),
     &comparisons!("time_", "", "time time", same_family),
+    &comparisons!("timetz_", "", "timetz timetz", same_family),
     &comparisons!("timestamp_", "", "timestamp timestamp", same_family),
     &comparisons!("timestamptz_", "", "timestamptz timestamptz", same_family),
     &comparisons!("interval_", "", "interval interval", same_family),

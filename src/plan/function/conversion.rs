@@ -25,6 +25,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("bytea", "any -> bytea", convert).stable(),
     scalar("date", "any -> date", convert).stable(),
     scalar("time", "any -> time", convert).stable(),
+    scalar("timetz", "any -> timetz", convert).stable(),
     scalar("timestamp", "any -> timestamp", convert).stable(),
     scalar("timestamptz", "any -> timestamptz", convert).stable(),
     scalar("interval", "any -> interval", convert).stable(),

@@ -1,7 +1,7 @@
 //! Functions and operators for dates, times and intervals.
 //!
 //! Not handled: clock_timestamp() does not advance within a statement, since
-//! the context contains the time; `time with time zone` does not exist.
+//! the context contains the time.
 
 use super::arguments::{date, float, int, int4, interval, text, time, timestamp, timestamptz};
 use super::definition::{Definition, aggregate, scalar, series};
@@ -491,11 +491,11 @@ fn shift_zoned(call: &Call<'_>, at: i64, by: Interval) -> Result<Value> {
     arithmetic::timestamptz_plus_interval(at, &by, &zone).map(Value::Timestamptz)
 }
 
-fn extract(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn extract(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     field::extract(text(&arguments[0])?, &arguments[1], call.io())
 }
 
-fn date_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+pub(super) fn date_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     field::date_part(text(&arguments[0])?, &arguments[1], call.io())
 }
 
@@ -546,7 +546,7 @@ fn make_interval(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     make::make_interval(integers(whole)?, seconds).map(Value::Interval)
 }
 
-fn interval_zone(call: &Call<'_>, value: &Value) -> Result<Zone> {
+pub(super) fn interval_zone(call: &Call<'_>, value: &Value) -> Result<Zone> {
     let offset = interval(value)?;
     if offset.months != 0 || offset.days != 0 {
         let mut shown = String::new();

@@ -50,6 +50,7 @@ mod system;
 mod template;
 #[cfg(test)]
 pub(crate) mod tests;
+mod timetz;
 mod trigram;
 pub mod type_names;
 mod unaccent;

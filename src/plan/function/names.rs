@@ -502,6 +502,7 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
             ((packed >> 16) as u16, scale)
         })),
         Type::Time(_) => Type::Time(precision),
+        Type::Timetz(_) => Type::Timetz(precision),
         Type::Timestamp(_) => Type::Timestamp(precision),
         Type::Timestamptz(_) => Type::Timestamptz(precision),
         Type::Interval(_) => Type::Interval(precision),

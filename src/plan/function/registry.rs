@@ -41,6 +41,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     privilege::TABLES,
     definitions::TABLES,
     datetime::TABLES,
+    super::timetz::TABLES,
     template::TABLES,
     conversion::TABLES,
     aggregate::TABLES,

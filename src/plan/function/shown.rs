@@ -621,6 +621,7 @@ fn type_named(name: &TypeName) -> Option<Type> {
         Type::Varchar(_) => Type::Varchar(length()),
         Type::Char(_) => Type::Char(length()),
         Type::Time(_) => Type::Time(digits()),
+        Type::Timetz(_) => Type::Timetz(digits()),
         Type::Timestamp(_) => Type::Timestamp(digits()),
         Type::Timestamptz(_) => Type::Timestamptz(digits()),
         Type::Interval(_) => Type::Interval(digits()),

@@ -61,6 +61,7 @@ pub fn is_ordered_alike(ty: &Type) -> bool {
             | Type::Numeric(_)
             | Type::Date
             | Type::Time(_)
+            | Type::Timetz(_)
             | Type::Timestamp(_)
             | Type::Timestamptz(_)
             | Type::Uuid

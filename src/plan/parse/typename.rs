@@ -132,11 +132,7 @@ impl Parser<'_> {
         if !zoned {
             self.take_keywords(&["without", "time", "zone"]);
         }
-        if zoned && word == "time" {
-            return self.unsupported("type time with time zone");
-        }
-        let name = if zoned { "timestamptz" } else { word };
-        ty.path = vec![name.to_owned()];
+        ty.path = vec![format!("{word}{}", if zoned { "tz" } else { "" })];
         Ok(())
     }
 }

@@ -166,6 +166,7 @@ pub(super) fn type_facts(ty: &Type) -> Row {
         }
         Type::Date => [None, None, None, None, None, Some(0)],
         Type::Time(digits)
+        | Type::Timetz(digits)
         | Type::Timestamp(digits)
         | Type::Timestamptz(digits)
         | Type::Interval(digits) => {

@@ -119,6 +119,11 @@ pub fn extract(field: &str, value: &Value, io: Io<'_>) -> Result<Value> {
                 None => of_timestamp(kind, zone.to_local(*instant)?, *instant)?,
             }
         }
+        Value::Timetz(time) if kind == Field::Epoch => Some(scaled(time.utc(), 6)?),
+        Value::Timetz(time) if kind.is_timezone() => {
+            of_timezone(kind, time.offset()).map(Value::Numeric)
+        }
+        Value::Timetz(time) => of_time(kind, time.time())?,
         Value::Time(time) if kind == Field::Epoch => Some(scaled(*time, 6)?),
         Value::Time(time) => of_time(kind, *time)?,
         Value::Interval(interval) => of_interval(kind, interval)?,

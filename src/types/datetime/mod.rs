@@ -9,6 +9,7 @@ pub mod field;
 pub mod format;
 pub mod make;
 pub mod parse;
+pub mod timetz;
 pub mod zone;
 
 use crate::error::{Error, Result, SqlState};

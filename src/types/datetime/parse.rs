@@ -14,6 +14,7 @@ use super::{
 };
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
+use crate::types::datetime::timetz::Timetz;
 use crate::types::settings::Io;
 use decode::{Decoded, NamedTime};
 
@@ -22,15 +23,21 @@ use decode::{Decoded, NamedTime};
 enum Target {
     Date,
     Time,
+    Timetz,
     Timestamp,
     Timestamptz,
 }
 
 impl Target {
+    fn is_time(self) -> bool {
+        matches!(self, Target::Time | Target::Timetz)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Target::Date => "date",
             Target::Time => "time",
+            Target::Timetz => "time with time zone",
             Target::Timestamp => "timestamp",
             Target::Timestamptz => "timestamp with time zone",
         }
@@ -76,6 +83,23 @@ pub fn time(text: &str, io: Io<'_>) -> Result<i64> {
     }
 }
 
+/// Reads a time with its offset. Without a zone in the text the session's zone applies.
+pub fn timetz(text: &str, io: Io<'_>) -> Result<Timetz> {
+    let (zone, now) = (Zone::of(&io.settings.time_zone)?, io.transaction_time);
+    match decode::decode(text, Target::Timetz, io)? {
+        NamedTime::Now => Timetz::from_utc(now, zone.offset_at(now)),
+        NamedTime::At(Decoded { civil, zone: named }) => {
+            let zone = named.unwrap_or(zone);
+            match civil.month {
+                // The text has no date.
+                0 => Timetz::today(civil.time, &zone, now),
+                _ => Timetz::new(civil.time, zone.offset_of_local(civil.timestamp()?)),
+            }
+        }
+        NamedTime::Infinity | NamedTime::NegativeInfinity => Err(bad_format(Target::Timetz, text)),
+    }
+}
+
 /// Reads a timestamp: microseconds since 2000-01-01. A zone in the text is
 /// ignored, as the SQL standard requires.
 pub fn timestamp(text: &str, io: Io<'_>) -> Result<i64> {
@@ -113,7 +137,11 @@ pub fn names_current_time(text: &str, ty: &Type) -> bool {
     const WORDS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
     match ty {
         Type::Array(element) => names_current_time(text, element),
-        Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
+        Type::Date
+        | Type::Time(_)
+        | Type::Timetz(_)
+        | Type::Timestamp(_)
+        | Type::Timestamptz(_) => {
             let text = text.to_ascii_lowercase();
             WORDS.iter().any(|word| text.contains(word))
         }

@@ -213,6 +213,7 @@ fn texts_of(ty: &Type) -> &'static [&'static str] {
             "0001-01-01",
             "2000-02-29",
         ],
+        Type::Timetz(_) => &["00:00+15:59", "24:00-15:59", "12:00+00"],
         Type::Time(_) => &["00:00", "24:00", "23:59:59.999999", "12:00"],
         Type::Timestamp(_) | Type::Timestamptz(_) => TIMESTAMPS,
         Type::Interval(_) => INTERVALS,

@@ -206,7 +206,7 @@ impl<'a> Decoder<'a> {
             "pm" => self.afternoon = Some(true),
             "ad" => self.before_christ = Some(false),
             "bc" => self.before_christ = Some(true),
-            "t" if self.has_date() || self.target == Target::Time => self.expect_time = true,
+            "t" if self.has_date() || self.target.is_time() => self.expect_time = true,
             "j" | "jd" | "julian" => self.expect_julian = true,
             "at" | "on" | "dst" => {}
             _ => {
@@ -307,8 +307,8 @@ impl<'a> Decoder<'a> {
             self.days = Some(julian - i64::from(JULIAN_EPOCH_DAYS));
             return Ok(());
         }
-        let is_time_next = self.time.is_none()
-            && (self.has_date() || self.target == Target::Time || self.expect_time);
+        let is_time_next =
+            self.time.is_none() && (self.has_date() || self.target.is_time() || self.expect_time);
         if is_time_next && matches!(whole.len(), 4 | 6) && (fraction.is_empty() || whole.len() == 6)
         {
             let minutes = whole[2..4].to_owned();
@@ -319,7 +319,7 @@ impl<'a> Decoder<'a> {
             };
             return self.clock(&clock);
         }
-        if self.target == Target::Time {
+        if self.target.is_time() {
             return Err(Trouble::Format);
         }
         if text.contains('.') {
@@ -430,7 +430,8 @@ impl<'a> Decoder<'a> {
     fn finish(&mut self) -> Result<Decoded, Trouble> {
         let time = self.time_of_day()?;
         let zone = self.zone.take();
-        if self.target == Target::Time {
+        let needs_date = self.target == Target::Timetz && self.has_date() && self.time.is_some();
+        if self.target.is_time() && !needs_date {
             // A complete date in the text is ignored.
             let has_some = self.year.is_some() || self.month.is_some() || self.day.is_some();
             // A zone with daylight saving time has no fixed offset without a
