@@ -40,3 +40,18 @@ select 'x'::timetz;
 select '10:00+16'::timetz;
 select data_type, datetime_precision from information_schema.columns where table_name = 'z' order by ordinal_position;
 select oid, opcfamily from pg_opclass where opcname = 'timetz_ops' and opcmethod = 403;
+
+-- Subscripts of jsonb.
+create table j (id int primary key, v jsonb);
+insert into j values (1, null), (2, '{"a": [1], "s": 1}'), (3, null);
+update j set v['a'][2]['b']['1'] = '"x"', v['n'] = null where id < 3;
+update j set v[1] = to_jsonb(id) where id = 3;
+update j set v[-2] = 'true' where id = 3;
+insert into j values (2, '[7]') on conflict (id) do update set v['s'] = excluded.v[0];
+select v, v['a'][-1]['b'], v[0] from j order by id;
+update j set v[-9] = '1' where id = 3;
+update j set v['k'] = '1' where id = 3;
+update j set v['s']['t'] = '1' where id = 2;
+update j set v[null] = '1';
+update j set v['a'] = 1;
+update j set v[1.5] = '1';

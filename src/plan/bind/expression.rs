@@ -532,18 +532,24 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let mut arguments = vec![json];
         for key in keys {
-            let bound = self.expression(key)?;
-            let fits = |ty| coerce::can_coerce(&bound.ty, ty, Strength::Implicit);
-            if !fits(&Type::Int4) && !fits(&Type::Text) {
-                let message = format!("subscript type {} is not supported", bound.ty);
-                let error = self.error(SqlState::DATATYPE_MISMATCH, key.place, message);
-                return Err(
-                    error.hint("jsonb subscript must be coercible to either integer or text.")
-                );
-            }
+            let bound = self.json_subscript(key)?;
             arguments.push(self.coerce(bound, &Type::Text, Strength::Explicit, key.place)?);
         }
         self.builtin("jsonb_extract_path", arguments, place)
+    }
+
+    pub(super) fn json_subscript(&mut self, key: &Expr) -> Result<Expression> {
+        let bound = self.expression(key)?;
+        let fits = |ty| coerce::can_coerce(&bound.ty, ty, Strength::Implicit);
+        if !fits(&Type::Int4) && !fits(&Type::Text) {
+            let message = format!("subscript type {} is not supported", bound.ty);
+            let error = self.error(SqlState::DATATYPE_MISMATCH, key.place, message);
+            return Err(error.hint("jsonb subscript must be coercible to either integer or text."));
+        }
+        match bound.ty.is_integer() {
+            true => Ok(bound),
+            false => self.coerce(bound, &Type::Text, Strength::Explicit, key.place),
+        }
     }
 
     pub(super) fn array_operand(&mut self, operand: &Expr) -> Result<Expression> {

@@ -82,6 +82,8 @@ impl Binder<'_> {
                 }
             };
             ("pyql_set_field", vec![old, new, number(place as i64)])
+        } else if ty == Type::Jsonb {
+            return self.with_json_part(old, steps, name, value);
         } else {
             let old = self.subscriptable(old, name.place)?;
             let (steps, rest) = steps.split_at(
@@ -117,6 +119,28 @@ impl Binder<'_> {
             (function, [old, new].into_iter().chain(subscripts).collect())
         };
         call(function, arguments, ty)
+    }
+
+    fn with_json_part(
+        &mut self,
+        old: Expression,
+        steps: &[Step],
+        name: &Name,
+        value: &Expr,
+    ) -> Result<Expression> {
+        let what = format!("subscripted assignment to \"{}\" requires", name.text);
+        let mut arguments = vec![old, self.part_value(value, &Type::Jsonb, &what, name)?];
+        for step in steps {
+            match step {
+                Step::Index(key) => arguments.push(self.json_subscript(key)?),
+                Step::Field(field) => drop(self.assigned_field(&Type::Jsonb, field, name)?),
+                Step::Slice(..) => {
+                    let message = "jsonb subscript does not support slices";
+                    return Err(self.error(SqlState::DATATYPE_MISMATCH, name.place, message));
+                }
+            }
+        }
+        call("pyql_set_json", arguments, Type::Jsonb)
     }
 
     /// The position and type of a field that is assigned to.

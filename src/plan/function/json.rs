@@ -102,6 +102,7 @@ const CHANGES: &[Definition] = &[
         Ok(jsonb(&parsed(&a[0])?.without_path(&full_path(&a[1])?)?))
     })
     .operator("#-"),
+    scalar("pyql_set_json", "jsonb jsonb variadic any -> jsonb", assign).lenient(),
     scalar("jsonb_set", "jsonb text[] jsonb -> jsonb", set),
     scalar("jsonb_set", "jsonb text[] jsonb bool -> jsonb", set),
     scalar("jsonb_set_lax", "jsonb text[] jsonb -> jsonb", set_lax).lenient(),
@@ -266,6 +267,39 @@ fn length(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn flag(arguments: &[Value], place: usize, default: bool) -> Result<bool> {
     arguments.get(place).map_or(Ok(default), boolean)
+}
+
+/// Takes the old value, the new part, and the subscripts as integers or texts.
+fn assign(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let step = |value: &Value| match value {
+        Value::Null => Err(Error::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            "jsonb subscript in assignment must not be null",
+        )),
+        Value::Int(index) => Ok(index.to_string()),
+        Value::Text(key) => Ok(key.to_string()),
+        _ => Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            "jsonb subscript must be an integer or text",
+        )),
+    };
+    let path = arguments[2..]
+        .iter()
+        .map(step)
+        .collect::<Result<Vec<_>>>()?;
+    let mut json = match arguments {
+        [Value::Null, _, Value::Int(_), ..] => Json::Array(Vec::new()),
+        [Value::Null, ..] => Json::Object(Vec::new()),
+        _ => parsed(&arguments[0])?,
+    };
+    let part = match &arguments[1] {
+        Value::Null => Json::Null,
+        part => parsed(part)?,
+    };
+    json.assign(&path, part)?;
+    let result = jsonb(&json);
+    // The result may be nested too deeply to be read again.
+    parsed(&result).map(|_| result)
 }
 
 fn set(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {

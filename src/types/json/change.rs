@@ -7,6 +7,9 @@ use crate::error::{Error, Result, SqlState};
 /// The indentation of each level in `jsonb_pretty`.
 const INDENTATION: usize = 4;
 
+/// The maximum length to which an assignment fills an array with nulls.
+const FILLED_MAX: usize = 1 << 24;
+
 /// What to do at the end of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
@@ -133,6 +136,41 @@ impl Json {
         Ok(self)
     }
 
+    /// Assigns to subscripts. Missing objects and arrays are created, and gaps get nulls.
+    pub fn assign(&mut self, path: &[String], value: Json) -> Result<()> {
+        let (mut target, mut is_new) = (self, false);
+        for (step, position) in path.iter().zip(1..) {
+            if is_new {
+                *target = match index(step, position) {
+                    Ok(_) => Json::Array(Vec::new()),
+                    Err(_) => Json::Object(Vec::new()),
+                };
+            }
+            (target, is_new) = match target {
+                Json::Object(pairs) => {
+                    match pairs.binary_search_by(|(key, _)| key_order(key, step)) {
+                        Ok(at) => (&mut pairs[at].1, false),
+                        Err(at) => {
+                            pairs.insert(at, (step.clone(), Json::Null));
+                            (&mut pairs[at].1, true)
+                        }
+                    }
+                }
+                Json::Array(values) => {
+                    let at = index(step, position)?;
+                    filled_element(values, if is_new { at.max(0) } else { at }, position)?
+                }
+                _ => {
+                    return Err(invalid("cannot replace existing key").detail(
+                        "The path assumes key is a composite object, but it is a scalar value.",
+                    ));
+                }
+            };
+        }
+        *target = value;
+        Ok(())
+    }
+
     /// Removes the keys whose value is null, at every level.
     pub fn strip_nulls(self) -> Json {
         match self {
@@ -235,6 +273,25 @@ fn place_element(values: &mut Vec<Json>, index: i64, value: Json, how: Placement
         (None, _) if index < 0 => values.insert(0, value),
         (None, _) => values.push(value),
     }
+}
+
+/// Returns an element, and whether the array had to grow for it.
+fn filled_element(
+    values: &mut Vec<Json>,
+    index: i64,
+    position: usize,
+) -> Result<(&mut Json, bool)> {
+    if let Some(at) = place(index, values.len()) {
+        return Ok((&mut values[at], false));
+    }
+    let Some(at) = usize::try_from(index).ok().filter(|at| *at < FILLED_MAX) else {
+        return Err(invalid(&format!(
+            "path element at position {position} is out of range: {index}"
+        )));
+    };
+    crate::limits::check_allocation(at * size_of::<Json>())?;
+    values.resize(at + 1, Json::Null);
+    Ok((&mut values[at], true))
 }
 
 /// The position that an index refers to; negative indexes count from the end.
