@@ -2,12 +2,17 @@
 //!
 //! Their ids have a range of their own, which every session uses for itself. They never
 //! reach the log, a replica's tables or another session.
+//!
+//! Other sessions may change the stored objects that they use. Views and types are then
+//! hidden, as if dropped by CASCADE, and tables can only be altered or dropped.
 
 use std::sync::Arc;
 
 use super::change::SchemaChange;
-use super::schema::{CommentTarget, Namespace, Schema};
-use crate::types::id::{ObjectId, SchemaVersion};
+use super::schema::{CommentTarget, Namespace, Schema, Table, View};
+use crate::error::{Error, Result};
+use crate::types::Type;
+use crate::types::id::{ObjectId, SchemaVersion, TableId};
 
 /// What happens to a temporary table at the end of each transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,9 +33,86 @@ impl Schema {
         both.disabled_triggers.extend(&temporary.disabled_triggers);
         both.sequences.extend(temporary.sequences.clone());
         both.comments.extend(temporary.comments.clone());
+        both.types.extend(temporary.types.clone());
+        both.views.extend(temporary.views.clone());
+        both.adopt_labels();
+        both.hide_outdated(temporary);
         both.next_temporary = temporary.next_temporary;
         both.extends = Some((self.clone(), version));
         both
+    }
+
+    /// Gives temporary columns the labels that other sessions have added to their enums.
+    fn adopt_labels(&mut self) {
+        for table in self.tables.values_mut().filter(|it| it.id.is_temporary()) {
+            for place in 0..table.columns.len() {
+                let ty = &table.columns[place].ty;
+                if let Type::Defined(old) = ty.element()
+                    && let Some(new) = self.types.get(&ObjectId(old.oid)).map(|it| &it.defined)
+                    && new.labels().len() > old.labels().len()
+                    && old
+                        .labels()
+                        .iter()
+                        .all(|it| new.labels().iter().any(|new| new.value == it.value))
+                {
+                    let column = &mut Arc::make_mut(table).columns[place];
+                    column.ty = column.ty.with_definition(new);
+                    column.domain = column.domain.as_ref().map(|it| it.with_definition(new));
+                }
+            }
+        }
+    }
+
+    fn hide_outdated(&mut self, temporary: &Schema) {
+        for (id, user) in &temporary.types {
+            if !self.is_current_type(&user.ty()) {
+                self.types.remove(id);
+            }
+        }
+        let is_outdated = |schema: &Schema, id: &TableId| {
+            schema
+                .views
+                .get(id)
+                .is_some_and(|it| !schema.has_all_used_by(it))
+        };
+        while let Some(id) = temporary.views.keys().find(|id| is_outdated(self, id)) {
+            self.views.remove(id);
+        }
+    }
+
+    fn has_all_used_by(&self, view: &View) -> bool {
+        let has_types = view.types.iter().all(|oid| self.type_with(*oid).is_some());
+        has_types
+            && view
+                .uses
+                .iter()
+                .all(|(oid, columns)| match self.heading(TableId(*oid)) {
+                    Some(table) => columns.iter().all(|id| table.column(*id).is_some()),
+                    None => self.relations().any(|it| it.oid == *oid),
+                })
+    }
+
+    /// Whether a type and its parts are defined as the schema defines them now.
+    fn is_current_type(&self, ty: &Type) -> bool {
+        let is_same = match ty {
+            Type::Defined(own) => self.user_type(ty).is_some_and(|it| it.defined == *own),
+            _ => true,
+        };
+        is_same && ty.parts().iter().all(|part| self.is_current_type(part))
+    }
+
+    /// Fails if the values of a temporary table may no longer be valid for their types.
+    pub fn expect_current_types(&self, table: &Table) -> Result<()> {
+        match table
+            .columns
+            .iter()
+            .all(|it| self.is_current_type(it.declared()))
+        {
+            true => Ok(()),
+            false => Err(Error::unsupported(
+                "a temporary table whose column type another session has changed",
+            )),
+        }
     }
 
     /// The schema without temporary objects.
@@ -56,9 +138,14 @@ impl SchemaChange {
     pub fn is_temporary(&self) -> bool {
         let id = match self {
             SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => it.id,
-            SchemaChange::DropSequence(id) => *id,
+            SchemaChange::DropSequence(id) | SchemaChange::DropType(id) => *id,
+            SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
+            SchemaChange::PutView(view) => ObjectId(view.id.0),
+            SchemaChange::DropView(id) => ObjectId(id.0),
             SchemaChange::Comment { on, .. } => match on {
-                CommentTarget::Relation(id) | CommentTarget::Constraint(id) => *id,
+                CommentTarget::Relation(id)
+                | CommentTarget::Constraint(id)
+                | CommentTarget::Type(id) => *id,
                 CommentTarget::Column(table, _) => ObjectId(table.0),
                 _ => return false,
             },
@@ -66,4 +153,9 @@ impl SchemaChange {
         };
         id.is_temporary()
     }
+}
+
+/// Whether a stored text may name a temporary object. Such names are always qualified.
+pub fn names_temporary(text: &str) -> bool {
+    text.contains(&format!("{}.", Namespace::Temporary.name()))
 }

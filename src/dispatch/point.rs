@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::evaluate::{Done, Relations, row_of_values};
 use crate::catalog::schema::Schema;
+use crate::catalog::temporary::names_temporary;
 use crate::error::Result;
 use crate::leader::claim::{ClaimKey, Contended, Held, Mode};
 use crate::leader::cluster::DataCluster;
@@ -213,6 +214,9 @@ impl Caller<'_> {
                 _ => {
                     let row = Some((&*update.table, update.relation));
                     let text = deparse::expression(&pinned.expression, self.schema, row);
+                    if self.schema.extends.is_some() && names_temporary(&text) {
+                        return Ok(None);
+                    }
                     Assigned::Expression {
                         text: text.into(),
                         parameters: pinned.parameters,

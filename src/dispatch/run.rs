@@ -258,7 +258,11 @@ impl Dispatch {
                 Done::default()
             }
             Statement::Schema(statement) => {
-                let rows = evaluator.change_schema(statement).await?;
+                // Changes of temporary objects do not claim the schema, so the statement may
+                // have to be planned again after it has made some.
+                let place = evaluator.transaction.place();
+                let rows = evaluator.change_schema(statement).await;
+                let rows = rows.inspect_err(|_| evaluator.transaction.return_to(&place))?;
                 Done::new(rows, Vec::new())
             }
             _ => return Err(Error::internal("no writing statement").into()),

@@ -413,6 +413,9 @@ impl<'a> Binder<'a> {
         let Some(table) = self.find_table(path)? else {
             return Err(self.unknown_relation(path));
         };
+        if table.id.is_temporary() {
+            self.binding.schema.expect_current_types(table)?;
+        }
         self.uses(table);
         Ok(Arc::clone(table))
     }

@@ -157,7 +157,9 @@ impl Temporary {
             .unwrap_or_default()
             .apply(std::slice::from_ref(change))?;
         let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
-        let bytes = (schema.relations().count() + columns) * DEFINITION_BYTES;
+        let queries: usize = schema.views.values().map(|it| it.query.len()).sum();
+        let bytes = (schema.relations().count() + schema.types.len() + columns) * DEFINITION_BYTES
+            + queries;
         let earlier = objects
             .memory
             .replace(Arc::new(Counted::new(&self.store, bytes)));

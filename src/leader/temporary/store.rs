@@ -71,7 +71,10 @@ impl Store {
             offset,
             length: bytes.len(),
         };
-        page.file.file.write_all_at(bytes, offset).map_err(failed)?;
+        page.file
+            .file()
+            .write_all_at(bytes, offset)
+            .map_err(failed)?;
         Ok(page)
     }
 
@@ -92,7 +95,11 @@ impl Store {
             length: TemporaryFile::new(&self.limits),
             free: BTreeMap::new(),
         });
-        let file = Arc::new(PageFile { file, room });
+        let file = Arc::new(PageFile {
+            file: Some(file),
+            room,
+            cluster: self.cluster.clone(),
+        });
         *current = Arc::downgrade(&file);
         Ok(file)
     }
@@ -131,8 +138,30 @@ impl Drop for Counted {
 }
 
 struct PageFile {
-    file: File,
+    /// `None` while it is dropped.
+    file: Option<File>,
     room: Mutex<Room>,
+    cluster: Arc<DataCluster>,
+}
+
+impl PageFile {
+    fn file(&self) -> &File {
+        self.file.as_ref().expect("it is not being dropped")
+    }
+}
+
+impl Drop for PageFile {
+    /// Freeing a large file may take seconds, so the async threads must not do it.
+    fn drop(&mut self) {
+        if tokio::runtime::Handle::try_current().is_ok() {
+            let (file, runtime) = (self.file.take(), self.cluster.runtime.clone());
+            self.cluster
+                .tasks
+                .spawn("close temporary tables", async move {
+                    runtime.blocking(move || drop(file)).await
+                });
+        }
+    }
 }
 
 struct Room {
@@ -162,7 +191,7 @@ impl Page {
     pub(super) fn read(&self) -> Result<Vec<u8>> {
         let mut bytes = vec![0; self.length];
         self.file
-            .file
+            .file()
             .read_exact_at(&mut bytes, self.offset)
             .map_err(failed)?;
         Ok(bytes)

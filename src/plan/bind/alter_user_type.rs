@@ -52,8 +52,9 @@ impl Definer<'_> {
         if old.namespace == namespace {
             return Ok(());
         }
-        if namespace == Namespace::Temporary {
-            return Err(Error::unsupported("a temporary type"));
+        if [old.namespace, namespace].contains(&Namespace::Temporary) {
+            let message = "cannot move objects into or out of temporary schemas";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let mut new = UserType {
             namespace,

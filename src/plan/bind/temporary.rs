@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{IndexKey, Namespace, Table};
-use crate::catalog::temporary::OnCommit;
+use crate::catalog::schema::{IndexKey, Namespace, Schema, Table};
+use crate::catalog::temporary::{OnCommit, names_temporary};
 use crate::error::{Error, Result, SqlState};
+use crate::types::Type;
 use crate::types::id::{ObjectId, TEMPORARY_IDS, TableId};
 
 /// No statement creates more objects than this, so it cannot run out of ids halfway.
@@ -20,6 +21,14 @@ impl Definer<'_> {
             .created_namespaces
             .insert(Namespace::Temporary);
         Namespace::Temporary
+    }
+
+    /// Skips the ids up to one that a new object uses.
+    pub(super) fn reserve_up_to(&mut self, id: ObjectId) {
+        match id.is_temporary() {
+            true => self.next_temporary = id.0 + 1,
+            false => self.next_object = id.0 + 1,
+        }
     }
 
     pub(super) fn temporary_object(&mut self) -> ObjectId {
@@ -49,8 +58,13 @@ impl Definer<'_> {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         let is_temporary = change.is_temporary();
-        if self.namespace == Namespace::Temporary && !is_temporary {
-            return Err(Error::unsupported("a temporary object of this kind"));
+        if let SchemaChange::CreateTable(table) = change {
+            self.schema.expect_current_types(table)?;
+        }
+        if !is_temporary && depends_on_temporary(change, &self.schema) {
+            return Err(Error::unsupported(
+                "a permanent object that depends on a temporary one",
+            ));
         }
         let Some(table) = change.table().and_then(|id| self.schema.table(id)) else {
             return Ok(());
@@ -69,26 +83,47 @@ impl Definer<'_> {
                 "constraints on {kind} tables may reference only {kind} tables"
             )));
         }
-        let using = match change {
-            SchemaChange::SetType { using, .. } => Some(using),
-            _ => None,
-        };
-        if !is_temporary
-            && expressions(table)
-                .chain(using)
-                .any(|it| names_temporary(it))
-        {
-            return Err(Error::unsupported(
-                "a permanent table that depends on a temporary object",
-            ));
-        }
         Ok(())
     }
 }
 
-/// Whether a stored text may name a temporary object. Such names are always qualified.
-pub(super) fn names_temporary(text: &str) -> bool {
-    text.contains(&format!("{}.", Namespace::Temporary.name()))
+/// Whether the object that a change has left in the schema uses a temporary one.
+fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
+    let table = match change {
+        SchemaChange::SetType { using, .. } if names_temporary(using) => return true,
+        SchemaChange::PutTypes(types) => {
+            return types.iter().any(|user| {
+                let mut texts = user
+                    .checks
+                    .iter()
+                    .map(|it| &it.expression)
+                    .chain(&user.default);
+                is_temporary_type(&user.ty()) || texts.any(|it| names_temporary(it))
+            });
+        }
+        SchemaChange::PutView(view)
+            if view
+                .uses
+                .keys()
+                .chain(&view.types)
+                .any(|it| TEMPORARY_IDS.contains(it)) =>
+        {
+            return true;
+        }
+        SchemaChange::PutView(view) => view.heading(),
+        other => other.table().and_then(|id| schema.table(id)),
+    };
+    table.is_some_and(|table| {
+        table
+            .columns
+            .iter()
+            .any(|it| is_temporary_type(&it.ty) || is_temporary_type(it.declared()))
+            || expressions(table).any(|it| names_temporary(it))
+    })
+}
+
+fn is_temporary_type(ty: &Type) -> bool {
+    TEMPORARY_IDS.contains(&ty.oid()) || ty.parts().into_iter().any(is_temporary_type)
 }
 
 fn expressions(table: &Table) -> impl Iterator<Item = &String> {

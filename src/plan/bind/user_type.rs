@@ -103,9 +103,7 @@ impl Definer<'_> {
     /// Returns a type with a free name and new oids, which is not in the schema yet.
     pub(super) fn new_type(&mut self, path: &[Name], shape: Shape) -> Result<UserType> {
         let name = self.new_name(path)?;
-        if self.namespace == Namespace::Temporary {
-            return Err(Error::unsupported("a temporary type"));
-        }
+
         self.type_in(self.namespace, &name.text, shape)
     }
 
@@ -123,7 +121,7 @@ impl Definer<'_> {
             default: None,
             checks: Vec::new(),
         };
-        self.next_object = new.last_object().0 + 1;
+        self.reserve_up_to(new.last_object());
         self.name_type(&mut new, name)?;
         Ok(new)
     }
@@ -193,15 +191,10 @@ impl Definer<'_> {
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
         }
-        let mut texts = types
-            .iter()
-            .flat_map(|it| it.checks.iter().map(|it| &it.expression).chain(&it.default));
-        if texts.any(|it| super::temporary::names_temporary(it)) {
-            return Err(Error::unsupported(
-                "a domain that depends on a temporary object",
-            ));
-        }
-        self.change(SchemaChange::PutTypes(types))
+        let (temporary, stored): (Vec<_>, Vec<_>) =
+            types.into_iter().partition(|it| it.id().is_temporary());
+        let mut lists = [stored, temporary].into_iter().filter(|it| !it.is_empty());
+        lists.try_for_each(|types| self.change(SchemaChange::PutTypes(types)))
     }
 
     /// Finds the type that a path names. Fails for those that users cannot change.

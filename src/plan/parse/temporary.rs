@@ -22,10 +22,7 @@ impl Parser<'_> {
 
     /// Parses the rest of CREATE TEMPORARY.
     pub(super) fn create_temporary(&mut self) -> Result<Statement> {
-        if !matches!(
-            self.word(0),
-            Some("table" | "sequence" | "view" | "recursive")
-        ) {
+        if !matches!(self.word(0), Some("table" | "sequence")) {
             return self.unexpected();
         }
         let mut statement = self.create_object()?;

@@ -44,15 +44,13 @@ impl Parser<'_> {
             };
         }
         let or_replace = self.take_keywords(&["or", "replace"]);
-        if matches!(
-            self.word(0),
-            Some("temp" | "temporary" | "local" | "global")
-        ) {
-            return self.unsupported("a temporary view");
-        }
+        let is_temporary = self.take_temporary();
         let is_recursive = self.take_keyword("recursive");
         self.expect_keyword("view")?;
-        let path = self.path()?;
+        let mut path = self.path()?;
+        if is_temporary {
+            self.make_temporary(&mut path)?;
+        }
         let (mut columns, mut options) = (Vec::new(), Vec::new());
         if is_recursive || self.is_mark("(") {
             columns = self.parenthesized(Self::name)?;

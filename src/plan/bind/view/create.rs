@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::catalog::change::SchemaChange;
+use crate::catalog::schema::Namespace;
 use crate::catalog::schema::{Table, View, ViewBase, ViewKind};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::canonical::Analysed;
@@ -50,6 +51,15 @@ impl Definer<'_> {
         const TAG: &str = "CREATE VIEW";
         let written = self.analyse(&create.query, "views")?;
         let name = self.new_name(&create.path)?;
+        if self.namespace != Namespace::Temporary && uses_temporary(&written) {
+            if create.path.len() > 1 {
+                let message = "cannot create temporary relation in non-temporary schema";
+                return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+            }
+            self.notices
+                .push(format!("view \"{}\" will be a temporary view", name.text));
+            self.enter(Namespace::Temporary);
+        }
         let old = self.schema.view_named(self.namespace, &name.text).cloned();
         match (self.is_taken(&name.text), create.or_replace, &old) {
             (true, false, _) => return self.already_there(name, false, TAG),
@@ -229,6 +239,14 @@ impl Definer<'_> {
         }
         Ok(())
     }
+}
+
+pub(super) fn uses_temporary(query: &Analysed) -> bool {
+    query
+        .notes
+        .uses()
+        .keys()
+        .any(|oid| TableId(*oid).is_temporary())
 }
 
 /// The error for a valid query whose canonical form is not valid.

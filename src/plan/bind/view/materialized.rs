@@ -17,6 +17,10 @@ impl Definer<'_> {
     ) -> Result<&'static str> {
         const TAG: &str = "CREATE MATERIALIZED VIEW";
         let written = self.analyse(&create.query, "materialized views")?;
+        if super::create::uses_temporary(&written) {
+            let message = "materialized views must not use temporary tables or views";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         let tag = self.create_table_as(create, written.bound.clone())?;
         let Some(id) = self.changes.iter().find_map(|it| it.table()) else {
             return Ok(TAG);
