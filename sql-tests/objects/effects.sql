@@ -10,7 +10,9 @@ SELECT pg_advisory_unlock(1), pg_advisory_unlock(1), pg_advisory_unlock(1), pg_a
 :locks;
 COMMIT;
 :locks;
-SELECT pg_advisory_unlock_all();
+WITH RECURSIVE r AS (SELECT 10 id, false held UNION ALL SELECT id + 1, pg_try_advisory_lock(id + 1) FROM r WHERE id < 15) SELECT id FROM r WHERE held LIMIT 1;
+:locks;
+SELECT pg_advisory_unlock_all()::text;
 
 -- Queries that are too long for their first attempt take each lock once.
 CREATE TABLE jobs (id int PRIMARY KEY, made bigint DEFAULT txid_current());

@@ -68,10 +68,13 @@ INSERT INTO t (v) VALUES ('word');
 SELECT n FROM t WHERE j @> '{"a": 1}' AND v = 'word' AND v % 'Word';
 ALTER INDEX t_j_idx RENAME TO paths;
 \d t
-SELECT relname, amname, opcname, opcdefault FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_am a ON a.oid = relam
+SELECT relname, amname, opcname, opcdefault, reloptions FROM pg_index JOIN pg_class c ON c.oid = indexrelid JOIN pg_am a ON a.oid = relam
   JOIN pg_opclass o ON o.oid = indclass[0] WHERE indrelid = 't'::regclass ORDER BY 1;
 
 -- Moving and dropping.
+ALTER TABLE t ALTER j TYPE text;
+CREATE DOMAIN hashed text CHECK (digest(VALUE, 'md5') <> '');
+ALTER TABLE t ADD hash bytea GENERATED ALWAYS AS (digest(v, 'md5')) STORED;
 ALTER EXTENSION pg_trgm SET SCHEMA more;
 ALTER SCHEMA more RENAME TO other;
 DROP SCHEMA other;

@@ -48,6 +48,11 @@ pub const AVAILABLE: &[Available] = &[
         "data type for case-insensitive character strings",
     ),
     offer(
+        "hstore",
+        "1.8",
+        "data type for storing sets of (key, value) pairs",
+    ),
+    offer(
         "pg_trgm",
         "1.6",
         "text similarity measurement and index searching based on trigrams",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::schema::{Column, Namespace, PrimaryKey, Relation, Schema, Table};
 use super::user_type::UserType;
 use crate::types::Type;
+use crate::types::hstore;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Schema {
@@ -38,6 +39,7 @@ impl Schema {
     /// Like [`Schema::find_type`] for a name in a stored expression.
     pub fn stored_type(&self, path: &[String]) -> Option<Type> {
         match path {
+            [name] if name == hstore::NAME => self.type_with(hstore::OID),
             [name] => self.find_type(&[Namespace::PgCatalog, Namespace::Public], name),
             [namespace, name] => self.find_type(&[self.namespace_named(namespace)?], name),
             _ => None,

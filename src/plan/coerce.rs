@@ -141,6 +141,7 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         (Type::Defined(_), Type::Record) if from.is_composite() => return true,
         (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,
         (Type::Defined(_), Type::Text | Type::Varchar(_)) if from.is_citext() => return true,
+        (Type::Void, _) if to.is_string() => {}
         (Type::Void, _) | (_, Type::Void) => return false,
         _ => {}
     }
@@ -192,6 +193,8 @@ pub fn in_catalog(from: &Type, to: &Type) -> Option<Strength> {
         (Timestamptz(_), Date | Time(_) | Timestamp(_)) => Assignment,
         (Interval(_), Time(_)) | (Json, Jsonb) | (Jsonb, Json) => Assignment,
         (Jsonb, Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_)) => Explicit,
+        (_, Json | Jsonb) if from.is_hstore() => Explicit,
+        (Array(element), _) if to.is_hstore() && **element == Text => Explicit,
         (Int2Vector, Array(element)) if **element == Int2 => Implicit,
         (OidVector, Array(element)) if **element == Oid => Implicit,
         _ => return None,
@@ -253,6 +256,7 @@ pub fn category(ty: &Type) -> char {
             Shape::Composite { .. } => 'C',
             Shape::Domain(over) => category(over),
             Shape::Citext => STRING,
+            Shape::Hstore => 'U',
         },
     }
 }

@@ -119,6 +119,11 @@ pub(crate) fn described(ty: &Type) -> Described {
             }
         }
         (_, Shape::Citext) => described(&Type::Text),
+        (_, Shape::Hstore) => Described {
+            category: 'U',
+            collation: 0,
+            ..described(&Type::Text)
+        },
     };
     Described {
         oid,

@@ -115,7 +115,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("frontend/pg/fetch.rs", "frontend/pg/portal.rs"),
             ("frontend/pg/prepared.rs", "frontend/pg/portal.rs"),
             ("frontend/pg/startup.rs", "frontend/pg/authenticate.rs"),
-            ("plan/bind/table.rs", "plan/bind/index.rs"),
             ("runtime/time.rs", "runtime/mod.rs"),
             ("runtime/time.rs", "runtime/simulated.rs"),
             ("types/datetime/format.rs", "types/datetime/zone.rs"),

@@ -6,6 +6,7 @@
 use num_bigint::{BigInt, Sign};
 use num_traits::ToPrimitive;
 
+use super::hstore::{Hstore, pair};
 use super::numeric::Numeric;
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Type, Value, array, datetime, json, text};
@@ -116,6 +117,16 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
 }
 
 fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
+    if defined.shape == Shape::Hstore {
+        let count = u32::from_be_bytes(take(input)?);
+        let pairs = (0..count).map(|_| {
+            pair(
+                &receive_sized(input, &Type::Text)?,
+                &receive_sized(input, &Type::Text)?,
+            )
+        });
+        return Ok(Hstore::new(pairs.collect::<Result<_>>()?)?.to_value());
+    }
     if !matches!(defined.shape, Shape::Composite { .. }) {
         return defined.word(take_text(input)?);
     }
@@ -177,6 +188,7 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
             _ => out.extend_from_slice(&x.to_be_bytes()),
         },
         Value::Numeric(number) => send_numeric(number, out),
+        Value::Text(text) if ty.is_hstore() => send_hstore(text, out),
         Value::Text(text) => {
             out.extend_from_slice(text.as_bytes());
             if let Type::Char(Some(length)) = ty {
@@ -208,6 +220,14 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
         Value::Citext(text) => out.extend_from_slice(text.as_bytes()),
         Value::Array(array) => send_array(array, array.element_in(ty), out),
         Value::Record(values) => send_record(values, ty, out),
+    }
+}
+
+fn send_hstore(text: &str, out: &mut Vec<u8>) {
+    let pairs = Hstore::of_value(text).pairs();
+    put_i32(pairs.len(), out);
+    for part in pairs.flat_map(|(key, value)| [Some(key), value]) {
+        send_sized(&part.map_or(Value::Null, Value::text), &Type::Text, out);
     }
 }
 

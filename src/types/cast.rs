@@ -4,6 +4,7 @@
 //! Not handled: names of relations and types for the reg types, which need the
 //! schema.
 
+use super::hstore::Hstore;
 use super::settings::Io;
 use super::{Array, Interval, Numeric, Type, Value, datetime, json, text};
 use crate::error::{Error, Result, SqlState};
@@ -26,6 +27,10 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             let byte = text.bytes().next().unwrap_or(0);
             Some(Value::Int(i64::from(byte as i8)))
         }
+        Value::Text(pairs) if from.is_hstore() && matches!(to, Type::Json | Type::Jsonb) => {
+            return text::input(&json::build::of_hstore(pairs, false), to, io);
+        }
+        Value::Array(array) if to.is_hstore() => Some(Hstore::of_array(array)?.to_value()),
         Value::Text(text) | Value::Citext(text) => return text::input(text, to, io),
         _ if to.is_citext() => {
             let text = cast_to_string(value, from, &Type::Text, explicit, io)?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::hstore::Hstore;
 use super::label;
 use crate::error::{Error, Result, SqlState};
 use crate::types::ty::{Attribute, Defined, Label, Shape};
@@ -37,6 +38,11 @@ impl Type {
 
     pub fn is_citext(&self) -> bool {
         matches!(self.shape(), Some(Shape::Citext))
+    }
+
+    /// Whether it belongs to an extension, which has the same name.
+    pub fn is_of_extension(&self) -> bool {
+        self.is_citext() || self.is_hstore()
     }
 
     /// The fields of a row or composite type, if they are known.
@@ -159,10 +165,11 @@ impl Defined {
             .position(|it| label::text(&it.value) == text)
     }
 
-    /// Reads a value of an enum or of citext.
+    /// Reads a value of an enum or of the type of an extension.
     pub(super) fn word(&self, text: &str) -> Result<Value> {
         match self.position(text) {
             Some(place) => Ok(Value::Enum(Arc::clone(&self.labels()[place].value))),
+            None if self.shape == Shape::Hstore => Ok(Hstore::parse(text)?.to_value()),
             None if self.shape == Shape::Citext => Ok(Value::Citext(text.into())),
             None => {
                 let message = format!(

@@ -12,6 +12,7 @@ pub mod digest;
 pub mod encode;
 pub mod fetch;
 pub mod float;
+pub mod hstore;
 pub mod id;
 pub mod interval;
 #[cfg(test)]

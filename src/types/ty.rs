@@ -90,6 +90,8 @@ pub enum Shape {
     Domain(Type),
     /// Text that is compared without regard to the case of ASCII letters.
     Citext,
+    /// Keys with values; see [`super::hstore`].
+    Hstore,
 }
 
 /// A label of an enum.

@@ -63,8 +63,9 @@ fn create(user: &UserType) -> String {
             );
             parts.join(" ")
         }
-        Shape::Citext => format!(
-            "CREATE EXTENSION IF NOT EXISTS citext SCHEMA {}",
+        Shape::Citext | Shape::Hstore => format!(
+            "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
+            user.defined.name,
             quote(user.namespace.name())
         ),
     }

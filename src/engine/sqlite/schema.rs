@@ -84,7 +84,7 @@ fn check_key_types(table: &Table) -> Result<()> {
     let key = key_columns(table);
     for column in &table.columns {
         let (ty, element) = (&column.ty, column.ty.element());
-        if element.shape().is_none() || ty.is_enum() || ty.is_citext() {
+        if element.shape().is_none() || ty.is_enum() || ty.is_of_extension() {
             continue;
         }
         let mut uniques = table

@@ -468,6 +468,7 @@ impl Definer<'_> {
         let place = table.position(column.id).unwrap_or_default();
 
         self.check_type_change(table, &column, &ty)?;
+        self.check_indexed_type(table, column.id, &ty.base())?;
         let (value, at) = match using {
             Some(expr) => {
                 let value = self.binder(Some(table), Clause::Transform, |binder| {

@@ -513,6 +513,10 @@ impl Binder<'_> {
             let letter = self.subscript(index)?;
             return self.builtin("pyql_letter", vec![array, letter], place);
         }
+        if array.ty.is_hstore() && chain.len() == 1 {
+            let key = self.hstore_key(index)?;
+            return self.builtin("fetchval", vec![array, key], place);
+        }
         let indexes = chain.into_iter().rev();
         if array.ty == Type::Jsonb {
             return self.json_element(array, indexes, place);

@@ -16,7 +16,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::function::{Function, names};
-use crate::plan::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name};
+use crate::plan::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name, Place};
 use crate::plan::visit;
 use crate::types::Type;
 
@@ -164,6 +164,7 @@ impl Definer<'_> {
         if let Some(user) = self.extension_type(name) {
             self.remove_types(&[user.ty()], &what, cascade)?;
         }
+        self.drop_computed_with(name, &mut dropped)?;
         for table in self.schema.tables.clone().values() {
             for (object, change) in self.extension_users(name, table)? {
                 dropped.push(object);
@@ -184,13 +185,59 @@ impl Definer<'_> {
         self.set_extension(name, None)
     }
 
+    /// Drops the generated columns, domains and checks of domains that use an extension.
+    fn drop_computed_with(&mut self, name: &str, dropped: &mut Vec<String>) -> Result<()> {
+        let before = Arc::clone(&self.schema);
+        for table in before.tables.values() {
+            for column in &table.columns {
+                if let Some(text) = &column.generated
+                    && self.uses_extension(name, text, table)?
+                {
+                    dropped.push(format!(
+                        "column {} of table {}",
+                        column.name,
+                        self.shown(table.namespace, &table.name)
+                    ));
+                    let column = Name {
+                        text: column.name.clone(),
+                        place: Place(0),
+                    };
+                    self.drop_column(&self.current(table.id)?, &column, false, true)?;
+                }
+            }
+        }
+        for id in before.types.keys() {
+            let Some(old) = self.schema.types.get(id).cloned() else {
+                continue;
+            };
+            let (table, mut new) = (old.value_table(), (*old).clone());
+            if let Some(text) = &old.default
+                && self.uses_extension(name, text, &table)?
+            {
+                dropped.push(format!("type {}", self.shown_type(&old.ty())));
+                self.remove_types(&[old.ty()], name, true)?;
+                continue;
+            }
+            for check in &old.checks {
+                if self.uses_extension(name, &check.expression, &table)? {
+                    dropped.push(format!("constraint {}", check.name));
+                    new.checks.retain(|it| it.id != check.id);
+                    self.put_types(vec![new.clone()])?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn uses_extension(&self, name: &str, text: &str, table: &Arc<Table>) -> Result<bool> {
+        Ok(visit::any(&self.stored(text, table)?, &mut |part| {
+            calls(part, name)
+        }))
+    }
+
     /// The parts of a table that use an extension, each with the change that drops it.
     fn extension_users(&self, name: &str, of: &Arc<Table>) -> Result<Vec<(String, SchemaChange)>> {
-        let uses = |text: &String| -> Result<bool> {
-            Ok(visit::any(&self.stored(text, of)?, &mut |part| {
-                calls(part, name)
-            }))
-        };
+        let uses = |text: &String| self.uses_extension(name, text, of);
         let (table, shown, mut users) = (of.id, self.shown(of.namespace, &of.name), Vec::new());
         for column in &of.columns {
             if column.default.as_ref().map_or(Ok(false), uses)? {

@@ -3,12 +3,13 @@
 use super::define::Definer;
 use super::scope::Clause;
 use crate::catalog::index_method::{ChosenClass, IndexMethod, OperatorClass};
-use crate::catalog::schema::Index;
+use crate::catalog::schema::{Index, IndexKey, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::Expression;
 use crate::plan::function::names::type_name;
 use crate::plan::syntax::{CreateIndex, Path};
 use crate::types::Type;
+use crate::types::id::ColumnId;
 
 impl Definer<'_> {
     pub(super) fn index_method(&self, create: &CreateIndex) -> Result<IndexMethod> {
@@ -59,6 +60,25 @@ impl Definer<'_> {
             );
         }
         Ok(classes)
+    }
+
+    /// Fails unless the indexes over a column can take another type.
+    pub(super) fn check_indexed_type(
+        &self,
+        table: &Table,
+        column: ColumnId,
+        ty: &Type,
+    ) -> Result<()> {
+        for index in &table.indexes {
+            for (at, class) in index.classes(table).enumerate() {
+                match (index.options.classes.get(at), class) {
+                    _ if index.columns[at].key != IndexKey::Column(column) => {}
+                    (Some(Some(_)), Some(class)) => check_accepted(class, ty)?,
+                    _ => self.check_default_class(index.options.method, ty)?,
+                }
+            }
+        }
+        Ok(())
     }
 
     fn operator_class(&self, method: IndexMethod, path: &Path) -> Result<&'static OperatorClass> {

@@ -228,7 +228,12 @@ impl Definer<'_> {
         for (name, extension) in &self.schema.extensions {
             add(DropKind::Extension, "extension", extension.namespace, name);
         }
-        for ty in self.schema.types.values().filter(|it| !it.ty().is_citext()) {
+        for ty in self
+            .schema
+            .types
+            .values()
+            .filter(|it| !it.ty().is_of_extension())
+        {
             add(DropKind::Type, "type", ty.namespace, &ty.defined.name);
         }
         members

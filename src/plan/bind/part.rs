@@ -49,10 +49,13 @@ impl Binder<'_> {
                     Expression::column(*relation, at, table.columns[at].ty.clone())
                 }
             };
-            set.push((
-                at,
-                self.with_part(old, &assignment.part, name, &assignment.value)?,
-            ));
+            let new = match assignment.part.as_slice() {
+                [Step::Index(key)] if old.ty.is_hstore() => {
+                    self.with_key(old, key, name, &assignment.value)?
+                }
+                steps => self.with_part(old, steps, name, &assignment.value)?,
+            };
+            set.push((at, new));
         }
         Ok(())
     }
@@ -141,6 +144,28 @@ impl Binder<'_> {
             }
         }
         call("pyql_set_json", arguments, Type::Jsonb)
+    }
+
+    /// Returns a value of hstore with a new value for a key.
+    fn with_key(
+        &mut self,
+        old: Expression,
+        key: &Expr,
+        name: &Name,
+        value: &Expr,
+    ) -> Result<Expression> {
+        let what = format!("subscripted assignment to \"{}\" requires", name.text);
+        let arguments = vec![
+            old,
+            self.hstore_key(key)?,
+            self.part_value(value, &Type::Text, &what, name)?,
+        ];
+        self.builtin("pyql_set_key", arguments, name.place)
+    }
+
+    pub(super) fn hstore_key(&mut self, key: &Expr) -> Result<Expression> {
+        let bound = self.expression(key)?;
+        self.coerce(bound, &Type::Text, Strength::Assignment, key.place)
     }
 
     /// The position and type of a field that is assigned to.

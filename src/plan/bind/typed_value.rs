@@ -82,6 +82,9 @@ impl Binder<'_> {
         else {
             return Ok(None);
         };
+        if self.stored && qualifiers.is_empty() {
+            return Ok(schema.stored_type(path));
+        }
         let qualifiers: Vec<Name> = qualifiers
             .iter()
             .map(|text| Name {

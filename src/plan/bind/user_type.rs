@@ -13,6 +13,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::function::{names, type_names};
 use crate::plan::syntax::{Name, Path, Place, TypeName, TypeStatement};
 use crate::types::Type;
+use crate::types::hstore;
 use crate::types::id::{ColumnId, TableId};
 use crate::types::ty::{Defined, Shape};
 
@@ -131,7 +132,7 @@ impl Definer<'_> {
         self.schema
             .types
             .values()
-            .find(|it| extension == CITEXT && it.ty().is_citext())
+            .find(|it| it.defined.name == extension && it.ty().is_of_extension())
             .cloned()
     }
 
@@ -143,6 +144,11 @@ impl Definer<'_> {
     ) -> Result<()> {
         match self.extension_type(extension) {
             Some(old) => self.move_type(&old, namespace),
+            None if extension == hstore::NAME => {
+                let mut new = self.type_in(namespace, hstore::NAME, Shape::Hstore)?;
+                new.defined = hstore::definition();
+                self.put_types(vec![new])
+            }
             None if extension == CITEXT => {
                 let new = self.type_in(namespace, CITEXT, Shape::Citext)?;
                 self.put_types(vec![new])
@@ -169,6 +175,8 @@ impl Definer<'_> {
         let defined = Arc::make_mut(&mut user.defined);
         name.clone_into(&mut defined.name);
         defined.stored_name = match Type::named(name) {
+            _ if defined.shape == Shape::Hstore => name.to_owned(),
+            None if name == hstore::NAME => names::full_name(namespace, name),
             Some(_) => names::full_name(namespace, name),
             None => names::stored_name(namespace, name),
         };
@@ -217,7 +225,9 @@ impl Definer<'_> {
             ));
         }
         match self.schema.user_type(&ty) {
-            Some(_) if ty.is_citext() => Err(Error::unsupported("changing a type of an extension")),
+            Some(_) if ty.is_of_extension() => {
+                Err(Error::unsupported("changing a type of an extension"))
+            }
             Some(user) => Ok(Some(Arc::clone(user))),
             None => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,

@@ -25,6 +25,7 @@ mod effects;
 mod enums;
 mod float;
 mod hashtext;
+mod hstore;
 mod integer;
 mod json;
 mod json_build;

@@ -55,6 +55,7 @@ const EXTENSIONS: &[(&str, &[Definition])] = &[
     ("citext", super::citext::TABLE),
     ("citext", super::compare::CITEXT),
     ("citext", super::aggregate::CITEXT),
+    ("hstore", super::hstore::TABLE),
     ("pg_trgm", super::trigram::TABLE),
     ("pgcrypto", super::crypto::TABLE),
     ("unaccent", super::unaccent::TABLE),

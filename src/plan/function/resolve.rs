@@ -29,7 +29,10 @@ struct Candidate {
 
 /// Resolves an operator with one argument (prefix) or two.
 pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
-    operator_among(symbol, arguments, &|_| true)
+    let is_defined = arguments.iter().any(|it| it.shape().is_some());
+    operator_among(symbol, arguments, &|it| {
+        is_defined || it.extension.is_none()
+    })
 }
 
 /// Says whether a function can be found by the name that a statement uses.

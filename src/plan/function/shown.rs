@@ -275,6 +275,7 @@ impl Printer<'_> {
     }
 
     fn operator(&mut self, symbol: &str, left: Option<&Expr>, right: &Expr) {
+        let name = self.operator_name(symbol, left, right);
         self.mark("(");
         match left {
             Some(left) => {
@@ -283,16 +284,41 @@ impl Printer<'_> {
                     self.common_type(left, right),
                     Around::Operator(symbol, true),
                 );
-                self.push(&format!(" {symbol} "));
+                self.push(&format!(" {name} "));
                 let common = self.common_type(right, left);
                 self.converted(right, common, Around::Operator(symbol, false));
             }
             None => {
-                self.push(&format!("{symbol} "));
+                self.push(&format!("{name} "));
                 self.operand(right, Around::Other);
             }
         }
         self.mark(")");
+    }
+
+    /// Qualifies the operator of an extension that is not on the search path, if the known
+    /// types of the operands leave no other.
+    fn operator_name(&self, symbol: &str, left: Option<&Expr>, right: &Expr) -> String {
+        let types = left.into_iter().chain([right]).map(|it| match &it.node {
+            Node::Cast { ty, .. } if ty.dimensions == 0 => {
+                type_named(ty).or_else(|| self.context.schema.stored_type(&ty.path))
+            }
+            _ => self.type_of(it),
+        });
+        let types: Vec<_> = types.collect();
+        let takes = |(parameter, ty): (&Parameter, &Option<Type>)| match (parameter, ty) {
+            (_, None) | (Parameter::Of(Type::Text), Some(Type::Varchar(_))) => true,
+            (Parameter::Of(wanted), Some(ty)) => wanted.same_base(ty),
+            (Parameter::Citext, Some(ty)) => ty.is_citext(),
+            (_, Some(ty)) => !ty.is_of_extension(),
+        };
+        let fitting =
+            registry::operators(symbol).filter(|it| it.arguments.iter().zip(&types).all(takes));
+        match names::extension_prefix(fitting.map(|it| it.extension).min().flatten(), self.context)
+        {
+            prefix if prefix.is_empty() => symbol.to_owned(),
+            prefix => format!("OPERATOR({prefix}{symbol})"),
+        }
     }
 
     /// Prints an operand with the implicit cast that stored text omits.

@@ -6,7 +6,7 @@
 //! written as `(key text, value json)`.
 
 use super::{Parameter, Returns};
-use crate::types::Type;
+use crate::types::{Type, hstore};
 
 /// A parsed signature.
 pub(super) struct Signature {
@@ -75,6 +75,9 @@ fn returns(text: &str) -> Result<Returns, String> {
 fn ty(word: &str) -> Result<Type, String> {
     if let Some(element) = word.strip_suffix("[]") {
         return Ok(Type::Array(Box::new(ty(element)?)));
+    }
+    if word == hstore::NAME {
+        return Ok(Type::Defined(hstore::definition()));
     }
     Type::named(word).ok_or_else(|| format!("no type {word}"))
 }

@@ -29,7 +29,23 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
                 method: index.method(),
                 natts,
             };
-            rows.push(what.row(shown.namespace(), shown.owner, 0.0, Value::Null));
+            let mut row = what.row(shown.namespace(), shown.owner, 0.0, Value::Null);
+            if let Some(parameters @ [_, ..]) =
+                index.definition.map(|it| &it.options.parameters[..])
+            {
+                let options = parameters
+                    .iter()
+                    .map(|(name, value)| Value::text(format!("{name}={value}")));
+                let no = Value::Bool(false);
+                row.extend([
+                    no.clone(),
+                    no.clone(),
+                    Value::Int(0),
+                    no,
+                    list(Type::Text, options),
+                ]);
+            }
+            rows.push(row);
         }
     }
     let sequence_access = access::relation(view, 'S');

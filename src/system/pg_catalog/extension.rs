@@ -123,7 +123,10 @@ pub(crate) fn operator_classes(view: &CatalogView) -> Rows {
                 oid(namespace.oid()),
                 oid(SYSTEM_ROLE),
                 oid(0),
-                oid(pg_type::oid_named(class.input)),
+                oid(view
+                    .schema
+                    .user_type_named(namespace, class.input)
+                    .map_or_else(|| pg_type::oid_named(class.input), |it| it.defined.oid)),
                 Value::Bool(class.is_default),
             ]);
         }

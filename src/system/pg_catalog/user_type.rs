@@ -1,11 +1,11 @@
 //! The labels of enums, and the dependencies of and on defined types.
 
-use crate::catalog::schema::FIRST_USER_OID;
 use crate::plan::function::names;
 use crate::plan::parse::casts;
 use crate::system::CatalogView;
 use crate::system::relation::Rows;
 use crate::system::value::{letter, oid};
+use crate::types::Type;
 use crate::types::ty::Shape;
 use crate::types::{Row, Value, label};
 
@@ -37,7 +37,7 @@ pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add = |(class, object, number): (u32, u32, u16), (on_class, on): (u32, u32), kind| {
         // Nothing is recorded for built-in types.
-        if on_class != TYPE || on >= FIRST_USER_OID {
+        if on_class != TYPE || Type::from_oid(on).is_none() {
             rows.push(vec![
                 oid(class),
                 oid(object),
@@ -57,7 +57,7 @@ pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
             .schema
             .extensions
             .get(&user.defined.name)
-            .filter(|_| user.ty().is_citext())
+            .filter(|_| user.ty().is_of_extension())
         {
             add(own, (EXTENSION, extension.id.0), 'e');
         }

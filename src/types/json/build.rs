@@ -1,6 +1,7 @@
 //! Conversion of SQL values to JSON: `to_json` and the functions based on it.
 
 use super::{navigate, quote};
+use crate::types::hstore::Hstore;
 use crate::types::settings::{DateFormat, DateOrder, DateStyle, Io, Settings};
 use crate::types::{Array, Type, Value, text};
 
@@ -17,6 +18,7 @@ pub fn write_parts(value: &Value, ty: &Type, separator: &str, io: Io<'_>, out: &
     match value {
         Value::Null => out.push_str("null"),
         Value::Bool(b) => out.push_str(if *b { "true" } else { "false" }),
+        Value::Text(pairs) if ty.is_hstore() => out.push_str(&of_hstore(pairs, false)),
         Value::Json(json) | Value::Jsonb(json) => out.push_str(json),
         Value::Int(_) | Value::Float(_) | Value::Numeric(_) => {
             let printed = text::to_text(value, ty, io);
@@ -124,4 +126,27 @@ fn write_dimension<'a>(
         }
     }
     out.push(']');
+}
+
+/// The JSON object for a value of hstore. If `is_loose`, values that look like numbers or booleans become such.
+pub fn of_hstore(value: &str, is_loose: bool) -> String {
+    let is_number = |text: &str| {
+        let is_bare = text.starts_with(|it: char| it == '-' || it.is_ascii_digit())
+            && text.trim_end() == text;
+        is_bare && super::validate(text).is_ok()
+    };
+    let mut out = "{".to_owned();
+    for (at, (key, value)) in Hstore::of_value(value).pairs().enumerate() {
+        out.push_str(if at > 0 { ", " } else { "" });
+        quote(&key, &mut out);
+        out.push_str(": ");
+        match value.as_deref() {
+            None => out.push_str("null"),
+            Some("t") if is_loose => out.push_str("true"),
+            Some("f") if is_loose => out.push_str("false"),
+            Some(text) if is_loose && is_number(text) => out.push_str(text),
+            Some(text) => quote(text, &mut out),
+        }
+    }
+    out + "}"
 }

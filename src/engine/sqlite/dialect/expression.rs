@@ -570,6 +570,7 @@ fn class(ty: &Type) -> Option<Class> {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => Class::Array,
         Type::Defined(_) if ty.is_enum() => Class::Enum,
         Type::Defined(_) if ty.is_citext() => Class::Citext,
+        Type::Defined(_) if ty.is_hstore() => Class::Text,
         Type::Defined(_) => Class::Array,
         Type::Record | Type::Row(_) | Type::Void => return None,
     })

@@ -21,7 +21,7 @@ impl Renderer<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<String> {
         self.check_size(query)?;
         let query = &*self.layered(query);
-        let with = self.with(&query.with)?;
+        let with = self.with(query)?;
         let body = match &query.body {
             Body::Select(select) => match &select.distinct {
                 Distinct::On(keys) => self.distinct_on(query, select, keys)?,
@@ -38,7 +38,8 @@ impl Renderer<'_> {
         Ok(format!("{with}{body}{limit}"))
     }
 
-    fn with(&mut self, tables: &[CommonTable]) -> Result<String> {
+    fn with(&mut self, outer: &Query) -> Result<String> {
+        let tables = &outer.with;
         if tables.len() > MAX_COMMON_TABLES {
             let message = format!("more than {MAX_COMMON_TABLES} common tables in one WITH");
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
@@ -53,6 +54,7 @@ impl Renderer<'_> {
             });
             let volatile = visit::is_volatile_query(&common.query);
             let materialized = match common.materialized {
+                _ if volatile && self.is_single_scan(common, outer) => "",
                 // It must be evaluated only once, however often it is used.
                 _ if volatile => "MATERIALIZED ",
                 Some(true) => "MATERIALIZED ",
@@ -77,6 +79,17 @@ impl Renderer<'_> {
             sql.push(' ');
         }
         Ok(sql)
+    }
+
+    /// Whether a recursive common table is all that its query reads. It then need not be
+    /// stored, and LIMIT ends it early. Job queues take their advisory locks this way.
+    fn is_single_scan(&self, table: &CommonTable, outer: &Query) -> bool {
+        let Body::Select(select) = &outer.body else {
+            return false;
+        };
+        matches!(select.from[..], [From::Common { common, .. }] if common == table.id)
+            && self.common_uses.get(&table.id) == Some(&2)
+            && walk::names_common(&table.query, table.id)
     }
 
     /// Renders a recursive common table. SQLite requires that its two parts are
