@@ -8,6 +8,7 @@ use super::fields::{Field, Layout};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::pg::message::{Reader, text_value};
 use crate::plan::statement::{Copy, CopyDirection, CopyFormat, CopyHeader};
+use crate::types::cast::fit;
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, binary};
 
@@ -290,7 +291,9 @@ fn tuple(reader: &mut Reader<'_>, columns: &[Column]) -> Result<Option<Row>> {
         .zip(columns)
         .map(|(value, column)| match value {
             None => Ok(Value::Null),
-            Some(bytes) => binary::receive(bytes, &column.ty).map_err(not_a_short_read),
+            Some(bytes) => binary::receive(bytes, &column.ty)
+                .map_err(not_a_short_read)
+                .and_then(|value| fit(value, &column.ty, false)),
         })
         .collect::<Result<_>>()?;
     Ok(Some(row))
