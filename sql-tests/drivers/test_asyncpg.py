@@ -37,6 +37,24 @@ async def values(connection):
     assert "Plan" in (await statement.explain(1000))[0]
 
 
+async def defined_types(connection):
+    await connection.execute("""CREATE SCHEMA as_types; SET search_path = as_types;
+        CREATE TYPE size AS ENUM ('s', 'l'); CREATE DOMAIN few AS int CHECK (VALUE < 5);
+        CREATE TYPE pack AS (s size, n few); CREATE TABLE packs (s size, p pack[], v varchar(2)[])""")
+    await connection.execute("INSERT INTO packs VALUES ($1, $2, $3)", "s", [("l", 1)], ["ab"])
+    select = "SELECT * FROM packs WHERE s = ANY ($1)"
+    assert tuple(await connection.fetchrow(select, ["s"])) == ("s", [("l", 1)], ["ab"])
+    await connection.execute("ALTER TYPE size ADD VALUE 'xl'")
+    assert await connection.fetch(select, ["xl"]) == []
+    for row, state in [(("s", [("l", 5)], None), "23514"), (("s", None, ["abc"]), "22001")]:
+        try:
+            await connection.copy_records_to_table("packs", records=[row])
+            assert False, row
+        except asyncpg.PostgresError as error:
+            assert error.sqlstate == state, error
+    await connection.execute("DROP SCHEMA as_types CASCADE")
+
+
 async def transactions(connection):
     await connection.execute("DROP TABLE IF EXISTS as_rows; CREATE TABLE as_rows (id int PRIMARY KEY, t text)")
     async with connection.transaction():
@@ -86,7 +104,7 @@ async def pools_and_time_limits(connection):
 
 async def main():
     failed = 0
-    for topic in (values, transactions, copies, pools_and_time_limits):
+    for topic in (values, defined_types, transactions, copies, pools_and_time_limits):
         connection = await asyncpg.connect(**PLACE)
         try:
             await asyncio.wait_for(topic(connection), 30)

@@ -52,4 +52,5 @@ UPDATE every SET v[1] = 'long' || id;
 UPDATE every SET l[2000000000] = 1;
 INSERT INTO every (id) VALUES (2) ON CONFLICT (id) DO UPDATE SET l[4] = excluded.id;
 SELECT l, t, i, i[1:][2], i[:1][2:3] FROM every ORDER BY id;
+SELECT ARRAY[l, l]::text[] FROM every ORDER BY id;
 SELECT * FROM json_to_record('{"a": [[1, 2], [3, null]], "b": []}') AS r (a int[], b text[]);

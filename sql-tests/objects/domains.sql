@@ -30,7 +30,7 @@ UPDATE item SET d = 7;
 ALTER DOMAIN positive RENAME CONSTRAINT positive_check1 TO lucky;
 ALTER DOMAIN positive DROP CONSTRAINT lucky;
 ALTER DOMAIN positive DROP CONSTRAINT IF EXISTS lucky;
-ALTER DOMAIN code ADD CONSTRAINT known CHECK (VALUE IN ('x', 'y')) NOT VALID;
+ALTER DOMAIN code ADD CONSTRAINT known CHECK (VALUE > 'b') NOT VALID;
 ALTER DOMAIN code VALIDATE CONSTRAINT known;
 ALTER DOMAIN positive SET DEFAULT 3;
 CREATE VIEW checked AS SELECT id, (id - 1)::positive AS less FROM item;
@@ -45,6 +45,16 @@ SELECT column_name, is_nullable, data_type, udt_name, domain_name, character_max
 SELECT domain_name, data_type, udt_name, domain_default FROM information_schema.domains WHERE domain_schema = 'public' ORDER BY 1;
 DROP DOMAIN "natural";
 DROP DOMAIN pair CASCADE;
+
+CREATE SEQUENCE counter;
+CREATE DOMAIN counted AS int DEFAULT nextval('counter') CHECK (VALUE > 0);
+ALTER SEQUENCE counter RENAME TO numbers;
+ALTER TABLE item ADD n counted;
+DROP SEQUENCE numbers;
+SELECT sum(n) FROM item;
+SELECT check_clause FROM information_schema.check_constraints WHERE constraint_name = 'counted_check';
+ALTER TABLE item RENAME TO counted;
+DROP DOMAIN counted, digit;
 
 -- Composite types.
 CREATE TYPE size AS ENUM ('s', 'm', 'l');
@@ -63,6 +73,7 @@ UPDATE stock SET p.size = 'm', p.price = 1.005, k.main.name = 'n', k.spare[2].co
 UPDATE stock SET p.nothing = 1;
 UPDATE stock SET id.part = 1;
 SELECT id, s.* FROM stock, unnest((k).spare) WITH ORDINALITY s ORDER BY id, ordinality;
+SELECT spare[1].size FROM (SELECT (k).* FROM stock WHERE id = 1) AS s;
 SELECT unnest((k).spare) FROM stock WHERE id = 1;
 SELECT * FROM jsonb_populate_record(NULL::kit, '{"main": {"size": "l"}, "spare": [{"name": "a"}, null]}');
 SELECT * FROM json_populate_recordset(NULL::part, '[{"name": "a"}, {"price": 2}]');

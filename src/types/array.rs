@@ -514,10 +514,16 @@ mod tests {
             let mut out = String::new();
             write(
                 &slice(&array, &[(Some(2), None), (Some(2), Some(9))]),
+                &array.element,
                 io,
                 &mut out,
             );
-            write(&slice(&array, &[(Some(3), None)]), io, &mut out);
+            write(
+                &slice(&array, &[(Some(3), None)]),
+                &array.element,
+                io,
+                &mut out,
+            );
             assert_eq!(out, "{{5,6}}{}");
         });
     }

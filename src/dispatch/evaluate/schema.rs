@@ -23,8 +23,8 @@ use crate::leader::transaction::ReadState;
 use crate::plan::evaluation::{from_table, of_select, plain};
 use crate::plan::query::Query;
 use crate::plan::statement::{SchemaCheck, SchemaStatement};
-use crate::types::id::{Index, TableId};
 use crate::types::Value;
+use crate::types::id::{Index, TableId};
 
 impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.

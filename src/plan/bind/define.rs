@@ -117,6 +117,8 @@ impl Binder<'_> {
             Statement::Type(statement) => definer.type_statement(statement)?,
             _ => return Err(Error::unsupported("this statement")),
         };
+        definer.check_row_type_names()?;
+        definer.rewrite_domains()?;
         definer.rewrite_views()?;
         definer.count_cascades();
         for table in definer.touched() {

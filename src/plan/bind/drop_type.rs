@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::define::Definer;
-use super::drop::has_dependents;
+use super::drop::{SEVERAL, has_dependents};
 use super::redefine_type::index_texts;
 use crate::catalog::change::SchemaChange;
 use crate::error::Result;
@@ -25,13 +25,11 @@ impl Definer<'_> {
                 None => self.nothing_there("type", path, drop)?,
             }
         }
-        if let Some(first) = types.first() {
-            self.remove_types(
-                &types,
-                &format!("type {}", self.shown_type(first)),
-                drop.cascade,
-            )?;
-        }
+        let what = match types.as_slice() {
+            [only] => format!("type {}", self.shown_type(only)),
+            _ => SEVERAL.to_owned(),
+        };
+        self.remove_types(&types, &what, drop.cascade)?;
         Ok(if is_domain {
             "DROP DOMAIN"
         } else {
@@ -44,7 +42,11 @@ impl Definer<'_> {
     pub(super) fn remove_types(&mut self, types: &[Type], what: &str, cascade: bool) -> Result<()> {
         let mut dependents = Vec::new();
         for ty in types {
-            self.remove_type(ty, types, &mut dependents)?;
+            let removed = self.remove_type(ty, types, &mut dependents);
+            // Without CASCADE, it does not matter whether the dependents could be dropped.
+            if cascade || dependents.is_empty() {
+                removed?;
+            }
         }
 
         if !cascade && !dependents.is_empty() {

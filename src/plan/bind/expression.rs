@@ -465,7 +465,13 @@ impl Binder<'_> {
             self.expressions(elements)?
         };
         let (items, ty) = match element {
-            Some(element) if !nested => {
+            Some(element) => {
+                let has_arrays = bound.iter().any(|it| matches!(it.ty, Type::Array(_)));
+                let element = if has_arrays {
+                    Type::Array(Box::new(element))
+                } else {
+                    element
+                };
                 let pairs = bound.into_iter().zip(&places);
                 let items = pairs
                     .map(|(item, at)| self.coerce(item, &element, Strength::Explicit, *at))

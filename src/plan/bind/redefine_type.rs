@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use super::define::Definer;
+use super::drop::has_dependents;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Index, IndexKey, Schema, Table};
+use crate::catalog::schema::{Column, FIRST_USER_OID, Index, IndexKey, Schema, Table};
 use crate::catalog::user_type::UserType;
 use crate::error::{Error, Result};
 use crate::plan::deparse::identifier;
 use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::function::definitions::relation_names;
+use crate::plan::function::names;
 use crate::plan::parse::casts;
 use crate::plan::visit;
 use crate::types::id::ObjectId;
@@ -141,6 +144,45 @@ impl Definer<'_> {
                     index: index.id,
                 })?;
                 afterwards.push(SchemaChange::AddIndex { table, index });
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the names of relations that the statement has changed into the texts of domains.
+    /// Fails if it has dropped one that they name.
+    pub(super) fn rewrite_domains(&mut self) -> Result<()> {
+        for old in self.schema.types.clone().values() {
+            let mut new = UserType::clone(old);
+            for text in new
+                .checks
+                .iter_mut()
+                .map(|it| &mut it.expression)
+                .chain(&mut new.default)
+            {
+                for range in relation_names(text).into_iter().rev() {
+                    let name = text[range.clone()].replace("''", "'");
+                    let Ok(Some(oid @ FIRST_USER_OID..)) =
+                        names::stored_relation_oid(&name, self.binding.context)
+                    else {
+                        continue;
+                    };
+                    let Some(now) = self.schema.relations().find(|it| it.oid == oid) else {
+                        let what = format!("{} {name}", self.binding.schema.kind_of(oid));
+                        let error = has_dependents(
+                            &what,
+                            &[format!("type {} depends on {what}", old.ty())],
+                        );
+                        return Err(error.hint("Alter or drop the domain first."));
+                    };
+                    text.replace_range(
+                        range,
+                        &names::stored_name(*now.namespace, now.name).replace('\'', "''"),
+                    );
+                }
+            }
+            if new != **old {
+                self.put_types(vec![new])?;
             }
         }
         Ok(())

@@ -452,7 +452,6 @@ impl Definer<'_> {
     /// Adds the constraints, a hidden key if the table has no primary key, and
     /// the schema changes.
     fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
-        self.expect_no_type(&draft.table.name)?;
         for constraint in std::mem::take(&mut draft.constraints) {
             self.draft_constraint(&mut draft, &constraint)?;
         }

@@ -178,18 +178,31 @@ impl Definer<'_> {
             _ if defined.shape == Shape::Hstore => name.to_owned(),
             None if name == hstore::NAME => names::full_name(namespace, name),
             Some(_) => names::full_name(namespace, name),
+            // The parser would expect `double precision`.
+            None if name == "double" => names::full_name(namespace, name),
             None => names::stored_name(namespace, name),
         };
         Ok(())
     }
 
-    /// Fails if a type has the name of a new table, which PostgreSQL needs for its row type.
-    pub(super) fn expect_no_type(&self, name: &str) -> Result<()> {
-        const HINT: &str = "A relation has an associated type of the same name, so you must use a name that doesn't conflict with any existing type.";
-        match self.schema.user_type_named(self.namespace, name) {
-            Some(_) => Err(duplicate_type(name).hint(HINT)),
-            None => Ok(()),
+    /// Fails if the statement has given a table or view the name of a type. PostgreSQL needs
+    /// the name for the row type.
+    pub(super) fn check_row_type_names(&self) -> Result<()> {
+        for change in &self.changes {
+            let id = match change {
+                SchemaChange::PutView(view) => Some(view.id),
+                other => other.table(),
+            };
+            if let Some(table) = id.and_then(|id| self.schema.heading(id))
+                && self
+                    .schema
+                    .user_type_named(table.namespace, &table.name)
+                    .is_some()
+            {
+                return Err(duplicate_type(&table.name));
+            }
         }
+        Ok(())
     }
 
     pub(super) fn put_types(&mut self, types: Vec<UserType>) -> Result<()> {
@@ -229,9 +242,8 @@ impl Definer<'_> {
                 Err(Error::unsupported("changing a type of an extension"))
             }
             Some(user) => Ok(Some(Arc::clone(user))),
-            None => Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("must be owner of type {ty}"),
+            None => Err(Error::unsupported(
+                "changing a built-in type or an array type",
             )),
         }
     }

@@ -125,8 +125,7 @@ fn window_children(window: &Window) -> Vec<&Expression> {
 pub fn each_child(expression: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
     use ExpressionKind as Kind;
     match &mut expression.kind {
-        Kind::Constant(_) | Kind::Parameter(_) | Kind::Column { .. } => {}
-        Kind::CaseOperand => {}
+        Kind::Constant(_) | Kind::Parameter(_) | Kind::Column { .. } | Kind::CaseOperand => {}
         Kind::Exists { .. } | Kind::Scalar(_) | Kind::ArrayQuery(_) => {}
         Kind::Call { arguments, .. } | Kind::Extreme { arguments, .. } => {
             arguments.iter_mut().for_each(visit);
@@ -136,9 +135,8 @@ pub fn each_child(expression: &mut Expression, visit: &mut dyn FnMut(&mut Expres
             list.iter_mut().for_each(visit);
         }
         Kind::AnyQuery { operands, .. } => operands.iter_mut().for_each(visit),
-        Kind::Cast { operand, .. } | Kind::Checked { operand, .. } | Kind::Not(operand) => {
-            visit(operand)
-        }
+        Kind::Cast { operand, .. } | Kind::Not(operand) => visit(operand),
+        Kind::Checked { operand, .. } => visit(operand),
         Kind::IsNull { operand, .. } | Kind::IsTruth { operand, .. } => visit(operand),
         Kind::IsDistinct { left, right, .. } => {
             visit(left);

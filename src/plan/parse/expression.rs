@@ -430,7 +430,10 @@ impl Parser<'_> {
                 );
             } else if has_elements && self.take_mark("[") {
                 operand = self.subscripts(operand)?;
-            } else if indirect && self.take_mark(".") {
+            } else if (indirect
+                || matches!(operand.node, Node::Subscript { .. } | Node::Field { .. }))
+                && self.take_mark(".")
+            {
                 let operand_before = boxed(operand);
                 let field = match self.take_operator("*") {
                     true => None,

@@ -90,6 +90,17 @@ pub(crate) fn checks(view: &CatalogView) -> Rows {
         "check_clause",
     ];
     let mut rows = Vec::new();
+    for domain in view.schema.types.values() {
+        let table = domain.value_table();
+        for check in &domain.checks {
+            let mut row = named(view, &table, &check.name);
+            row.push(Value::text(format!(
+                "({})",
+                view.shown(&check.expression, &table)
+            )));
+            rows.push(row);
+        }
+    }
     for shown in object::tables(view) {
         for check in &shown.table.checks {
             let mut row = named(view, shown.table, &check.name);

@@ -37,8 +37,8 @@ const REFUSED: [(&str, &str); 15] = [
         "column m of table t: a data cluster does not have the type public.mood",
     ),
     (
-        "CREATE TABLE t (a int[])",
-        "column a of table t: a data cluster does not have the type integer[]",
+        "CREATE TABLE t (a point[])",
+        "column a of table t: a data cluster does not have the type point[]",
     ),
     (
         "CREATE TABLE t (a interval year)",
@@ -138,7 +138,7 @@ async fn refusals_name_their_object() {
 async fn a_refused_table_is_reported_once() {
     let server = Server::get();
     let config = server.database().await;
-    let tables = "CREATE TABLE p (id int PRIMARY KEY, bad int[]); CREATE INDEX i ON p (id);
+    let tables = "CREATE TABLE p (id int PRIMARY KEY, bad point[]); CREATE INDEX i ON p (id);
         CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p);
         COMMENT ON COLUMN p.bad IS 'a list'";
     server.run(&config, tables).await;

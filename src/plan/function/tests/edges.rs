@@ -291,8 +291,8 @@ fn argument_types(function: FunctionRef, element: &Type, random: &mut RandomStat
     ];
     let mut one = |parameter: &Parameter| match parameter {
         Parameter::Of(ty) => ty.clone(),
+        Parameter::Citext => Type::Text,
         Parameter::AnyEnum
-        | Parameter::Citext
         | Parameter::AnyElement
         | Parameter::AnyNonArray
         | Parameter::Compatible => element.clone(),
