@@ -16,7 +16,6 @@ mod write;
 use super::statement::{
     AdminStatement, ExplainFormat, SessionStatement, TransactionStatement as Transaction,
 };
-use super::statement::{CopyFormat, CopyHeader};
 use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
 use crate::catalog::temporary::OnCommit;
@@ -25,7 +24,10 @@ pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
 pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
-pub use write::{Assignment, ConflictTarget, Delete, Insert, OnConflict, Overriding, Step, Update};
+pub use write::{
+    Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, OnConflict, Overriding, Step,
+    Update,
+};
 
 pub use clause::{
     Comment, CommentObject, GroupBy, GroupItem, Over, WindowBound, WindowFrame, WindowSpec,
@@ -430,27 +432,6 @@ pub enum Statement {
     Nothing {
         tag: &'static str,
     },
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct Copy {
-    pub source: CopySource,
-    pub from: bool,
-    pub format: CopyFormat,
-    pub delimiter: Option<String>,
-    pub null: Option<String>,
-    pub header: CopyHeader,
-    pub quote: Option<String>,
-    pub escape: Option<String>,
-    /// The FORCE options with their columns; `None` stands for `*`.
-    pub forced: Vec<(super::statement::CopyForce, Option<Vec<Name>>)>,
-    pub filter: Option<Expr>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum CopySource {
-    Table(Path, Option<Vec<Name>>),
-    Query(Box<Query>),
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -1,6 +1,7 @@
-//! INSERT, UPDATE and DELETE.
+//! INSERT, UPDATE, DELETE and COPY.
 
 use super::{Expr, FromItem, Name, Path, Place, Query, Target, With};
+use crate::plan::statement::{CopyForce, CopyFormat, CopyHeader};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insert {
@@ -74,4 +75,25 @@ pub enum Step {
     Field(Name),
     Index(Box<Expr>),
     Slice(Option<Box<Expr>>, Option<Box<Expr>>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Copy {
+    pub source: CopySource,
+    pub from: bool,
+    pub format: CopyFormat,
+    pub delimiter: Option<String>,
+    pub null: Option<String>,
+    pub header: CopyHeader,
+    pub quote: Option<String>,
+    pub escape: Option<String>,
+    /// The FORCE options with their columns; `None` stands for `*`.
+    pub forced: Vec<(CopyForce, Option<Vec<Name>>)>,
+    pub filter: Option<Expr>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum CopySource {
+    Table(Path, Option<Vec<Name>>),
+    Query(Box<Query>),
 }
