@@ -29,7 +29,7 @@ set timezone = 'Asia/Kolkata';
 create table z (t timetz primary key, r time(1) with time zone default current_time(1), d timetz default '01:02+03');
 \d z
 insert into z (t, r) select t::timetz, t::timetz from unnest(array['12:00+01', '11:00Z', '24:00-15:59', '00:00:00.26+15',
-  '04:05 PM PST', '10:00', '2020-07-01 10:00 America/New_York', '040506+0730']) t;
+  '04:05 PM PST', '10:00', '2020-07-01 10:00 America/New_York', '040506-0730']) t;
 insert into z values ('12:00:00+01');
 insert into z values ('12:00+02') returning r = current_time(1), pg_typeof(current_time);
 update z set r = t + interval '13 hours' where t = '12:00+02';

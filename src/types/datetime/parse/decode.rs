@@ -272,6 +272,18 @@ impl<'a> Decoder<'a> {
 
     /// `1999-01-08`, `8/1/99`, `08-Jan-1999`.
     fn date(&mut self, text: &str) -> Result<(), Trouble> {
+        // `040506-08` only looks like a date.
+        if self.target.is_time()
+            && let Some((clock, offset)) = text.split_once('-')
+            && matches!(clock.len(), 4 | 6)
+            && clock
+                .bytes()
+                .chain(offset.bytes())
+                .all(|it| it.is_ascii_digit())
+        {
+            self.number(clock)?;
+            return self.offset(&text[clock.len()..]);
+        }
         if self.year.is_some() || self.day.is_some() || self.days.is_some() {
             return Err(Trouble::Format);
         }
