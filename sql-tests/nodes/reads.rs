@@ -34,7 +34,7 @@ const DAY: &str = "SELECT day FROM days";
 
 /// Statements that a client runs in one session, how many of them its node answers
 /// itself, and their values.
-const CASES: [(&str, &[&str], &str); 9] = [
+const CASES: [(&str, &[&str], &str); 10] = [
     ("a read", &[DAY, DAY], "2: 2024-03-05, 2024-03-05"),
     (
         "settings",
@@ -72,6 +72,11 @@ const CASES: [(&str, &[&str], &str); 9] = [
             "SELECT set_config('a.b', 'c', false)",
         ],
         "0: 1, 1, c",
+    ),
+    (
+        "a temporary table",
+        &["SELECT 7 AS day INTO TEMP days", DAY, "DISCARD TEMP", DAY],
+        "1: , 7, , 2024-03-05",
     ),
     ("a setting", &["SELECT current_setting('a.b')"], "1: c"),
     ("locked rows", &["SELECT id FROM days FOR UPDATE"], "0: 1"),

@@ -104,6 +104,11 @@ select 1 as a, 'x' as b into temp union select 2, 'y';
 table public.temp order by 1;
 select * from (select 1 into no) s;
 select 1 union select 2 into no;
+-- Rows that move to a file.
+create temp table large as select n, repeat(repeat('x', 1000), 500) as v from generate_series(1, 80) n;
+begin; delete from large where n < 9; rollback;
+update large set v = 'short' where n = 3;
+select sum(n), sum(octet_length(v)) from large;
 -- Views and types.
 create view implicit as select id, w from big where id < 3 with check option;
 create or replace temp view explicit as select id, v from made;
