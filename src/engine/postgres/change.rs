@@ -182,6 +182,41 @@ impl Step<'_> {
             }
             SchemaChange::SetNamespace { table, .. } => self.move_table(*table).await,
             SchemaChange::RenameTable { table, name } => self.rename_table(*table, name).await,
+            SchemaChange::RenameColumn { .. }
+            | SchemaChange::AddColumn { .. }
+            | SchemaChange::DropColumn { .. }
+            | SchemaChange::SetType { .. }
+            | SchemaChange::SetNotNull { .. }
+            | SchemaChange::AddPrimaryKey { .. }
+            | SchemaChange::DropPrimaryKey { .. }
+            | SchemaChange::AddIndex { .. }
+            | SchemaChange::DropIndex { .. }
+            | SchemaChange::RenameIndex { .. }
+            | SchemaChange::RenameConstraint { .. } => self.run_within_table(change).await,
+            SchemaChange::SetDefault { .. }
+            | SchemaChange::SetGenerated { .. }
+            | SchemaChange::Redeclare { .. }
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
+            | SchemaChange::SetIdentity { .. }
+            | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::SetTriggers { .. }
+            | SchemaChange::Validate { .. }
+            | SchemaChange::AddCheck { .. }
+            | SchemaChange::DropConstraint { .. }
+            | SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
+            | SchemaChange::AlterSequence(_)
+            | SchemaChange::DropSequence(_)
+            | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
+            | SchemaChange::Comment { .. } => Ok(()),
+        }
+    }
+
+    async fn run_within_table(mut self, change: &SchemaChange) -> Result<(), StorageError> {
+        match change {
             SchemaChange::RenameColumn {
                 table,
                 column,
@@ -224,25 +259,7 @@ impl Step<'_> {
                 constraint: index,
                 name,
             } => self.rename_index(*table, *index, name).await,
-            SchemaChange::SetDefault { .. }
-            | SchemaChange::SetGenerated { .. }
-            | SchemaChange::Redeclare { .. }
-            | SchemaChange::PutTypes(_)
-            | SchemaChange::DropType(_)
-            | SchemaChange::SetIdentity { .. }
-            | SchemaChange::AddForeignKey { .. }
-            | SchemaChange::SetTriggers { .. }
-            | SchemaChange::Validate { .. }
-            | SchemaChange::AddCheck { .. }
-            | SchemaChange::DropConstraint { .. }
-            | SchemaChange::CreateSequence(_)
-            | SchemaChange::PutView(_)
-            | SchemaChange::DropView(_)
-            | SchemaChange::AlterSequence(_)
-            | SchemaChange::DropSequence(_)
-            | SchemaChange::Arrival { .. }
-            | SchemaChange::Extension { .. }
-            | SchemaChange::Comment { .. } => Ok(()),
+            _ => Ok(()),
         }
     }
 

@@ -467,6 +467,10 @@ impl Definer<'_> {
         let ty = self.type_name(ty)?;
         let place = table.position(column.id).unwrap_or_default();
 
+        if column.generated.is_some() && using.is_some() {
+            let message = "cannot specify USING when altering type of generated column";
+            return Err(Error::new(SqlState(*b"42611"), message));
+        }
         self.check_type_change(table, &column, &ty)?;
         self.check_indexed_type(table, column.id, &ty.base())?;
         let (value, at) = match using {

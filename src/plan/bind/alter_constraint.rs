@@ -71,30 +71,41 @@ impl Definer<'_> {
                         index,
                     });
                 }
-                let name = |text: &str| Name {
-                    text: text.to_owned(),
-                    place: constraint.place,
-                };
-                let names = |ids: &[ColumnId]| -> Vec<Name> {
-                    ids.iter()
-                        .filter_map(|id| Some(name(&table.column(*id)?.name)))
-                        .collect()
-                };
-                let options = KeyOptions {
-                    include: names(&index.options.include),
-                    ..options.clone()
-                };
-                let named = TableConstraint {
-                    name: Some(name(&index.name)),
-                    ..constraint.clone()
-                };
-                self.add_primary_key(
-                    table,
-                    (&names(&column_ids(&index).unwrap_or_default()), &options),
-                    &named,
-                )
+                self.key_of_index(table, &index, options, constraint)
             }
         }
+    }
+
+    /// Adds a primary key with the name and columns of a dropped index.
+    fn key_of_index(
+        &mut self,
+        table: &Arc<Table>,
+        index: &Index,
+        options: &KeyOptions,
+        constraint: &TableConstraint,
+    ) -> Result<()> {
+        let name = |text: &str| Name {
+            text: text.to_owned(),
+            place: constraint.place,
+        };
+        let names = |ids: &[ColumnId]| -> Vec<Name> {
+            ids.iter()
+                .filter_map(|id| Some(name(&table.column(*id)?.name)))
+                .collect()
+        };
+        let options = KeyOptions {
+            include: names(&index.options.include),
+            ..options.clone()
+        };
+        let named = TableConstraint {
+            name: Some(name(&index.name)),
+            ..constraint.clone()
+        };
+        self.add_primary_key(
+            table,
+            (&names(&column_ids(index).unwrap_or_default()), &options),
+            &named,
+        )
     }
 
     /// Handles USING INDEX: drops the index, and returns it as that of the constraint.

@@ -183,9 +183,7 @@ impl Definer<'_> {
 
     fn drop_index(&mut self, path: &Path, drop: &Drop) -> Result<()> {
         let Some((table, id)) = self.find_index(path) else {
-            if self.table(path)?.is_some() {
-                return Err(self.wrong_kind(path, "index", "table"));
-            }
+            self.expect_kind(path, "index")?;
             return self.nothing_there("index", path, drop);
         };
         let table = self.current(table)?;
@@ -262,9 +260,7 @@ impl Definer<'_> {
 
     fn drop_sequence(&mut self, path: &Path, drop: &Drop) -> Result<()> {
         let Some(sequence) = self.find_sequence(path) else {
-            if self.table(path)?.is_some() {
-                return Err(self.wrong_kind(path, "sequence", "table"));
-            }
+            self.expect_kind(path, "sequence")?;
             return self.nothing_there("sequence", path, drop);
         };
         for table in self.schema.tables.values() {
@@ -319,11 +315,7 @@ impl Definer<'_> {
             let name = self.shown(sequence.namespace, &sequence.name);
             details.push(format!("{default} depends on sequence {name}"));
             self.notices.push(format!("drop cascades to {default}"));
-            self.change(SchemaChange::SetDefault {
-                table: table.id,
-                column: column.id,
-                default: None,
-            })?;
+            self.put_default(table.id, column.id, None)?;
         }
         match cascade || details.is_empty() {
             true => Ok(()),

@@ -81,9 +81,23 @@ impl Definer<'_> {
             }
         }
         self.put_types(types)?;
+        self.edit_view_defaults(&redefinition)?;
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))
+    }
+
+    fn edit_view_defaults(&mut self, redefinition: &Redefinition<'_>) -> Result<()> {
+        for view in redefinition.before.view_headings() {
+            for column in &view.columns {
+                if let Some(mut text) = column.default.clone()
+                    && redefinition.edit(&mut text)?
+                {
+                    self.put_default(view.id, column.id, Some(text))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Drops the checks and indexes whose texts change, and collects the steps that bring the

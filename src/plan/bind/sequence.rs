@@ -121,7 +121,12 @@ impl Definer<'_> {
         let (old, new) = (regclass_text(before), regclass_text(&sequence));
         let mut defaults = Vec::new();
         if old != new {
-            for table in self.schema.tables.values() {
+            for table in self
+                .schema
+                .tables
+                .values()
+                .chain(self.schema.view_headings())
+            {
                 for column in &table.columns {
                     let Some(text) = &column.default else {
                         continue;
@@ -135,11 +140,7 @@ impl Definer<'_> {
         }
         self.change(SchemaChange::AlterSequence(sequence))?;
         for (table, column, default) in defaults {
-            self.change(SchemaChange::SetDefault {
-                table,
-                column,
-                default,
-            })?;
+            self.put_default(table, column, default)?;
         }
         Ok(())
     }
@@ -392,7 +393,7 @@ fn check_bounds(sequence: &Sequence) -> Result<()> {
 /// Finds the columns whose default refers to a sequence, each with its position.
 pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>, usize)> {
     let (name, mut users) = (regclass_text(sequence), Vec::new());
-    for table in schema.tables.values() {
+    for table in schema.tables.values().chain(schema.view_headings()) {
         for (place, column) in table.visible() {
             if column
                 .default

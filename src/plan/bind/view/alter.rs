@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Table, View, ViewKind};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::define::Definer;
 use crate::plan::syntax::{AlterAction, Name};
-use crate::types::id::TableId;
+use crate::types::id::{ColumnId, TableId};
 
 impl Definer<'_> {
     /// Finds a table or a view of either kind.
@@ -78,12 +79,35 @@ impl Definer<'_> {
                     .as_ref()
                     .map(|it| self.default_text(it, column))
                     .transpose()?;
-                let at = heading.position(column.id).unwrap_or_default();
-                heading.columns[at].default = text.flatten();
+                return self
+                    .put_default(id, column.id, text.flatten())
+                    .map(|()| true);
             }
             _ => return Err(self.not_for_views(heading, action)),
         }
         self.put_view(view).map(|()| true)
+    }
+
+    /// Sets the default of a column of a table or view.
+    pub(in crate::plan::bind) fn put_default(
+        &mut self,
+        table: TableId,
+        column: ColumnId,
+        default: Option<String>,
+    ) -> Result<()> {
+        let Some(mut view) = self.schema.views.get(&table).map(|it| View::clone(it)) else {
+            return self.change(SchemaChange::SetDefault {
+                table,
+                column,
+                default,
+            });
+        };
+        if let ViewKind::Plain(heading) = &mut view.kind
+            && let Some(at) = heading.position(column)
+        {
+            Arc::make_mut(heading).columns[at].default = default;
+        }
+        self.put_view(view)
     }
 
     fn not_for_views(&self, heading: &Table, action: &AlterAction) -> Error {

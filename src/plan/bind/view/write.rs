@@ -127,7 +127,9 @@ impl Binder<'_> {
             column.expression = value;
             if let Some(stored) = position(column).map(|at| &mut named.columns[at]) {
                 (stored.name, stored.hidden) = (own.name.clone(), false);
-                stored.default = own.default.clone().or(stored.default.take());
+                // Only an INSERT falls back on the default of the relation below.
+                let below = stored.default.take().filter(|_| written.verb != "update");
+                stored.default = own.default.clone().or(below);
             }
         }
         Ok(())
