@@ -107,10 +107,7 @@ impl Step<'_> {
                 Ok(())
             }
             SchemaChange::AddIndex { table, index } => {
-                let table = self.table_after(*table)?;
-                let index = table.indexes.iter().find(|found| found.id == index.id);
-                let index = index.ok_or_else(|| StorageError::failed("no such index"))?;
-                self.create_index(table, index)
+                self.create_index(self.table_after(*table)?, index)
             }
             SchemaChange::DropIndex { table, index } => self.drop_index(*table, *index),
             SchemaChange::SetDefault { .. }
