@@ -54,3 +54,6 @@ INSERT INTO every (id) VALUES (2) ON CONFLICT (id) DO UPDATE SET l[4] = excluded
 SELECT l, t, i, i[1:][2], i[:1][2:3] FROM every ORDER BY id;
 SELECT ARRAY[l, l]::text[] FROM every ORDER BY id;
 SELECT * FROM json_to_record('{"a": [[1, 2], [3, null]], "b": []}') AS r (a int[], b text[]);
+
+ALTER TABLE paths ADD zoned timetz[] DEFAULT '{10:00+02}';
+UPDATE paths SET zoned[2] = '11:00-03' WHERE path = '{2}' RETURNING zoned;

@@ -83,6 +83,10 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ),
             (
                 "system/information_schema/mod.rs",
+                "system/information_schema/user_type.rs",
+            ),
+            (
+                "system/information_schema/mod.rs",
                 "system/information_schema/table.rs",
             ),
             ("system/relation.rs", "system/information_schema/mod.rs"),
