@@ -136,7 +136,7 @@ async fn interrupted_joins_resume() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_match_those_of_postgresql() {
-    report(&endpoints::objects_match().await);
+    report(&endpoints::objects_match(seed()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

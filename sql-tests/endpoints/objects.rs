@@ -3,6 +3,9 @@
 //!
 //! With `PYQL_TEST_ALL`, they also run on a PostgreSQL replica alone, what they leave is
 //! copied to a SQLite file, and its dump is restored. `SLT` selects scripts by name.
+//! Migrations run twice, and then once more on the restored dump.
+
+mod random;
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +17,7 @@ use crate::nodes::PASSWORD;
 /// The number of lines that are shown of a difference.
 const SHOWN_LINES: usize = 200;
 
-pub(crate) async fn objects_match() -> Vec<String> {
+pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     let (place, mut wrong) = (Place::start().await, Vec::new());
     run(
         &place.database("postgres").await,
@@ -23,8 +26,10 @@ pub(crate) async fn objects_match() -> Vec<String> {
     .await;
     let chosen = std::env::var("SLT").unwrap_or_default();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/objects");
-    for entry in directory.read_dir().expect("the scripts are there") {
-        let script = entry.expect("it can be listed").path();
+    let listed = directory.read_dir().expect("the scripts are there");
+    let random = place.directory.path().join("random.sql");
+    std::fs::write(&random, random::script(seed)).expect("it can be written");
+    for script in listed.map(|it| it.expect("it can be listed").path()).chain([random]) {
         let name = script
             .file_stem()
             .and_then(|it| it.to_str())
@@ -41,7 +46,9 @@ pub(crate) async fn objects_match() -> Vec<String> {
 
 async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String> {
     place.create(name, "").await;
-    let (expected, node) = (psql(place.port(), name, script), place.node.pg);
+    let runs = if name.contains("migrations") { 2 } else { 1 };
+    let printed = |port, database: &str, script| (0..runs).map(|_| psql(port, database, script)).collect::<String>();
+    let (expected, node) = (printed(place.port(), name, script), place.node.pg);
     let (replica, alone, restored) = (
         format!("{name}_replica"),
         format!("{name}_alone"),
@@ -50,7 +57,7 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     place.create(&replica, "").await;
     let _program = place.join_as(&replica, name, &[]).await?;
     place.is_in_sync(name).await?;
-    same(place, "mixed", &expected, &psql(node, name, script))?;
+    same(place, "mixed", &expected, &printed(node, name, script))?;
     let failed = "SELECT reason FROM pyql.replicas WHERE state <> 'in_sync'";
     same(
         place,
@@ -67,7 +74,7 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     place.create(&alone, "").await;
     let _program = place.join(&alone, &["--no-embedded"]).await?;
     consists_of(&place.client(&alone).await, "postgres in_sync").await;
-    same(place, "alone", &expected, &psql(node, &alone, script))?;
+    same(place, "alone", &expected, &printed(node, &alone, script))?;
     place.create_file(name, "");
     let file = format!("sqlite:{}", place.file(name).display());
     let _program = place.join_at(&file, name, &alone, &[]).await?;
@@ -79,19 +86,23 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
         &format!("CREATE DATABASE {restored}"),
     )
     .await;
-    match psql(node, &restored, &path) {
-        printed if printed.contains("ERROR") => Err(format!("restoring: {printed}")),
-        _ => same(place, "restored", &dumped, &dump(node, &restored)),
+    let output = psql(node, &restored, &path);
+    let errors: String = output.split_inclusive('\n').filter(|it| it.contains("ERROR")).collect();
+    same(place, "restoring", "", &errors)?;
+    same(place, "restored", &dumped, &dump(node, &restored))?;
+    if runs == 1 {
+        return Ok(());
     }
+    same(place, "on the dump", &psql(place.port(), name, script), &psql(node, &restored, script))
 }
 
 fn psql(port: u16, database: &str, script: &Path) -> String {
     let flags = "--no-psqlrc --echo-all --no-align --set VERBOSITY=terse";
-    client(
-        port,
-        database,
-        &format!("psql {flags} < '{}'", script.display()),
-    )
+    let output = client(port, database, &format!("psql {flags} < '{}'", script.display()));
+    match script.ends_with("random.sql") {
+        true => random::without_states(&output),
+        false => output,
+    }
 }
 
 /// The dump without comments and without the random keys of `\restrict`.
