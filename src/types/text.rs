@@ -13,7 +13,7 @@ use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float,
 use crate::error::{Error, Result, SqlState};
 
 /// The maximum length of a `name` in bytes; longer ones are truncated.
-const MAXIMUM_NAME_BYTES: usize = 63;
+pub(super) const MAXIMUM_NAME_BYTES: usize = 63;
 
 /// Reads a value of a type and applies the type's modifier as an assignment
 /// does.
