@@ -9,6 +9,7 @@ use super::{Binding, Fold, FoldKind, Relation, Renderer, alias, walk};
 use crate::error::{Error, Result};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::FunctionRef;
+use crate::plan::function::{Parameter, registry};
 use crate::plan::query::{Body, Query, RelationId};
 use crate::plan::visit;
 use crate::types::{Array, Type, Value};
@@ -59,10 +60,14 @@ impl Renderer<'_> {
     fn array_query(&mut self, query: &Query, ty: &Type) -> Result<String> {
         let inner = self.query(query)?;
         let argument = query.columns.first().map(|c| c.ty.clone());
-        let element = argument.clone().unwrap_or(Type::Unknown);
+        let element = ty.element().clone();
+        // Arrays become the rows of an array with one more dimension.
+        let stacking = registry::named("array_agg").find(|it| {
+            matches!(argument, Some(Type::Array(_))) && it.arguments == [Parameter::AnyArray]
+        });
         let number = self.out.folds.len();
         self.out.folds.push(Fold {
-            kind: FoldKind::Array,
+            kind: stacking.map_or(FoldKind::Array, FoldKind::Aggregate),
             arguments: argument.into_iter().collect(),
             result: ty.clone(),
             distinct: false,
