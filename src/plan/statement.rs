@@ -421,6 +421,8 @@ impl Isolation {
 pub enum SessionStatement {
     Channel(ChannelStatement),
     Do(super::script::Block),
+    /// CREATE SCHEMA with statements inside. Without a name, it is named after the user.
+    CreateSchema(Option<String>, Vec<String>),
     Set {
         name: String,
         value: SettingValue,

@@ -158,7 +158,7 @@ pub enum Node {
         lower: Option<Box<Expr>>,
         upper: Option<Box<Expr>>,
     },
-    /// Several subscripts, of which at least one is a slice.
+    /// Several subscripts, of which at least one is a slice, or those after `(a[1])`.
     Slices {
         operand: Box<Expr>,
         steps: Vec<Step>,

@@ -91,6 +91,8 @@ impl Session {
         let cluster = catalog.cluster(self.cluster.id);
         for name in users {
             let has_access = match name.as_str() {
+                // Whoever can connect may use all schemas already.
+                PUBLIC if relations.is_empty() => continue,
                 PUBLIC => false,
                 name => {
                     let user = self.role(name)?;

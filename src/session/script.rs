@@ -17,6 +17,7 @@ use crate::plan::parse::literal;
 use crate::plan::script::{Block, Part, Raise, Step, Text, condition};
 use crate::plan::statement::{SessionStatement, Statement, TransactionStatement};
 use crate::types::Value;
+use crate::types::name::quote;
 
 /// The levels of messages from the least severe one. `info` is always sent.
 const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"];
@@ -35,19 +36,56 @@ impl Session {
     pub(super) fn run_script<'a>(&'a mut self, block: &'a Block) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
             let is_alone = self.begin_if_alone();
-            let mut script = Script {
-                session: self,
-                found: false,
-                handled: None,
-                has_returned: false,
-            };
+            let mut script = Script::new(self);
             let ran = script.block(block).await.map_err(Error::without_position);
             self.end_if_alone(is_alone, ran.map(|()| done("DO"))).await
+        })
+    }
+
+    /// Runs CREATE SCHEMA and the statements inside it.
+    pub(super) fn create_schema<'a>(
+        &'a mut self,
+        name: Option<&'a str>,
+        inside: &'a [String],
+    ) -> BoxFuture<'a, Result<Reply>> {
+        Box::pin(async move {
+            let name = quote(name.unwrap_or(&self.user.name));
+            let is_alone = self.begin_if_alone();
+            let ran = Script::new(self)
+                .fill_schema(&name, inside)
+                .await
+                .map_err(Error::without_position);
+            self.end_if_alone(is_alone, ran.map(|()| done("CREATE SCHEMA")))
+                .await
         })
     }
 }
 
 impl Script<'_> {
+    fn new(session: &mut Session) -> Script<'_> {
+        Script {
+            session,
+            found: false,
+            handled: None,
+            has_returned: false,
+        }
+    }
+
+    /// Creates a schema, and runs statements while it is the first of the search path.
+    async fn fill_schema(&mut self, quoted: &str, inside: &[String]) -> Result<()> {
+        let set = |path: &str| format!("SELECT set_config('search_path', {}, true)", literal(path));
+        let before = self.session.variables.get("search_path")?;
+        self.count(&format!("CREATE SCHEMA {quoted}")).await?;
+        self.count(&set(
+            format!("{quoted}, {before}").trim_end_matches([',', ' '])
+        ))
+        .await?;
+        for sql in inside {
+            self.count(sql).await?;
+        }
+        self.count(&set(&before)).await.map(drop)
+    }
+
     async fn block(&mut self, block: &Block) -> Result<()> {
         if block.handlers.is_empty() {
             return self.steps(&block.steps).await;

@@ -53,6 +53,7 @@ impl Session {
             }
             S::Channel(statement) => Box::pin(self.channel_statement(statement)).await,
             S::Do(block) => self.run_script(block).await,
+            S::CreateSchema(name, inside) => self.create_schema(name.as_deref(), inside).await,
             S::Discard(what) => self.discard(what),
             S::Prepare { name, types, text } => self.prepare(name, types, text),
             S::Execute { name, arguments } => {

@@ -381,7 +381,14 @@ impl Type {
                 | Type::Uuid
                 | Type::Json
                 | Type::Jsonb
+                | Type::Oid
+                | Type::Name
         )
+    }
+
+    /// Whether a column of a temporary table, which no replica stores, may have this type.
+    pub fn is_storable_in_session(&self) -> bool {
+        self.is_storable() || self.element().is_reg() || *self.element() == Type::InternalChar
     }
 
     /// Whether this is a `reg` type: an oid that prints as the name of the

@@ -213,7 +213,9 @@ fn stored_type(oid: i64, modifier: i32, declared: &str) -> Option<Type> {
     let ty = with_modifier(ty, modifier);
     // The names differ if the type has a modifier that is not supported, such as
     // the fields of an interval.
-    (ty.is_storable() && ty.to_string() == declared).then_some(ty)
+    let is_known = ty.is_storable() && ty.to_string() == declared;
+    // Oids refer to large objects or catalogs that only this database has.
+    (is_known && *ty.element() != Type::Oid).then_some(ty)
 }
 
 /// Adds PostgreSQL's `atttypmod` to a type.

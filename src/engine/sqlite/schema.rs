@@ -37,7 +37,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Bytea => "BLOB",
         ty if ty.is_citext() => "TEXT COLLATE NOCASE",
         ty if matches!(ty, Type::Array(_)) || ty.is_composite() => "TEXT COLLATE pyql_value",
-        ty if ty.is_integer() => "INTEGER",
+        ty if ty.is_integer() || *ty == Type::Oid || ty.is_reg() => "INTEGER",
         Type::Bool
         | Type::Date
         | Type::Time(_)
@@ -113,8 +113,9 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
         let (own, referred) = (&own.ty, &referred.ty);
         let exact = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
         let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
-        let alike = own.same_base(referred)
-            || (own.is_string() && referred.is_string())
+        let text = |ty: &Type| ty.is_string() && *ty != Type::Name;
+let alike = own.same_base(referred)
+            || (text(own) && text(referred))
             || (exact(own) && exact(referred))
             || (float(own) && float(referred));
         if !alike {

@@ -5,9 +5,10 @@ use super::scope::Clause;
 use crate::error::{Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::expression::{Aggregate, Expression, ExpressionKind};
+use crate::plan::function::registry;
 use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::procedure::Procedure;
-use crate::plan::syntax::{Call, Place, SortItem};
+use crate::plan::syntax::{Call, Place, SortItem, TypeName};
 use crate::plan::visit;
 use crate::types::{Type, Value};
 
@@ -17,6 +18,14 @@ pub(super) type Sorted = (Expression, bool, bool);
 
 impl Binder<'_> {
     pub(super) fn function_call(&mut self, call: &Call, place: Place) -> Result<Expression> {
+        if let Some(ty) = self.called_type(call, place) {
+            self.only_plain(call, &ty.path.join("."), place)?;
+            let declared = self.declared_type(&ty)?;
+            if let Some(notes) = &mut self.notes {
+                notes.called_types.insert(place, declared);
+            }
+            return self.cast(&call.arguments[0], &ty, place);
+        }
         let name = self.function_name(call, place)?;
         if !call.names.is_empty() {
             let call = self.in_order(&name, call, place)?;
@@ -29,7 +38,7 @@ impl Binder<'_> {
             return self.window_call(&name, call, over, place);
         }
         // The arguments of an aggregate are bound differently.
-        let aggregate = crate::plan::function::registry::named(&name).any(|f| f.is_aggregate());
+        let aggregate = registry::named(&name).any(|f| f.is_aggregate());
         if aggregate {
             return self.aggregate(&name, call, place);
         }
@@ -59,6 +68,28 @@ impl Binder<'_> {
             ));
         }
         self.call_at(resolved, arguments, &argument_places(call))
+    }
+
+    /// The defined type to which a call such as `mood('ok')` is a cast.
+    fn called_type(&self, call: &Call, place: Place) -> Option<TypeName> {
+        let is_plain = call.names.is_empty() && call.within.is_empty() && call.over.is_none();
+        if !is_plain
+            || call.arguments.len() != 1
+            || registry::named(&call.name.last()?.text).next().is_some()
+        {
+            return None;
+        }
+        let path: Vec<String> = call.name.iter().map(|it| it.text.clone()).collect();
+        self.defined_type(&path, place)
+            .ok()?
+            .filter(|it| !it.is_composite())?;
+        Some(TypeName {
+            place,
+            path,
+            modifiers: Vec::new(),
+            dimensions: 0,
+            fields: None,
+        })
     }
 
     /// Returns the name of the function without its schema, which must be

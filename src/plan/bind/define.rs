@@ -261,9 +261,17 @@ impl<'a> Definer<'a> {
         binder.table_text(text, table, TABLE_RELATION)
     }
 
+    /// Whether a column of the object that is being created may have this type.
+    pub(super) fn can_store(&self, ty: &Type) -> bool {
+        match self.namespace {
+            Namespace::Temporary => ty.is_storable_in_session(),
+            _ => ty.is_storable(),
+        }
+    }
+
     pub(super) fn type_name(&self, name: &TypeName) -> Result<Type> {
         let ty = self.binder(None, Clause::Default, |binder| binder.type_name(name))?;
-        if ty.is_storable() {
+        if self.can_store(&ty) {
             return Ok(ty);
         }
         match ty {

@@ -273,7 +273,12 @@ impl Binder<'_> {
             .collect()
     }
 
-    fn cast(&mut self, operand: &Expr, name: &TypeName, place: Place) -> Result<Expression> {
+    pub(super) fn cast(
+        &mut self,
+        operand: &Expr,
+        name: &TypeName,
+        place: Place,
+    ) -> Result<Expression> {
         let declared = self.declared_type(name)?;
         let ty = declared.base();
         if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
@@ -514,16 +519,30 @@ impl Binder<'_> {
             chain.push(index);
             operand = inner;
         }
+        self.element_at(operand, &chain, place)
+    }
+
+    /// Binds subscripts, which are listed from the last to the first.
+    pub(super) fn element_at(
+        &mut self,
+        operand: &Expr,
+        chain: &[&Expr],
+        place: Place,
+    ) -> Result<Expression> {
         let array = self.expression(operand)?;
-        if array.ty == Type::Name && chain.len() == 1 {
+        if array.ty == Type::Name
+            && let [index] = chain
+        {
             let letter = self.subscript(index)?;
             return self.builtin("pyql_letter", vec![array, letter], place);
         }
-        if array.ty.is_hstore() && chain.len() == 1 {
+        if array.ty.is_hstore()
+            && let [index] = chain
+        {
             let key = self.hstore_key(index)?;
             return self.builtin("fetchval", vec![array, key], place);
         }
-        let indexes = chain.into_iter().rev();
+        let indexes = chain.iter().copied().rev();
         if array.ty == Type::Jsonb {
             return self.json_element(array, indexes, place);
         }

@@ -25,8 +25,8 @@ use crate::plan::syntax::{
     ConflictTarget, Expr, Insert, Name, Node, OnConflict, Overriding, Path, Place, Query, QueryBody,
 };
 use crate::plan::visit::is_volatile;
-use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId};
+use crate::types::{Type, Value};
 
 impl Binder<'_> {
     pub(super) fn insert(&mut self, insert: &Insert) -> Result<(Statement, Vec<OutputColumn>)> {
@@ -46,7 +46,7 @@ impl Binder<'_> {
             .as_ref()
             .and_then(|it| plain_values(it)?.first());
         let targets = match &insert.columns {
-            Some(names) => self.written_columns(&table, names)?,
+            Some(names) => self.inserted_columns(&table, names, insert)?,
             None => written.leading(first.map_or(0, Vec::len))?,
         };
         let mut defaults_last = Vec::new();
@@ -151,8 +151,19 @@ impl Binder<'_> {
             let place = last.map_or(Place(0), |expr| expr.place);
             self.check_width(insert, targets.len(), row.len(), place)?;
             let mut full = defaults.clone();
-            for (target, expr) in targets.iter().zip(row) {
+            for (at, (target, expr)) in targets.iter().zip(row).enumerate() {
                 let column = &table.columns[*target];
+                if let Some(names) = &insert.columns
+                    && !insert.parts[at].is_empty()
+                {
+                    not_generated(column, true)?;
+                    let mut old = Expression::constant(Value::Null, column.ty.clone());
+                    if targets[..at].contains(target) {
+                        std::mem::swap(&mut old, &mut full[*target]);
+                    }
+                    full[*target] = self.with_part(old, &insert.parts[at], &names[at], expr)?;
+                    continue;
+                }
                 if matches!(expr.node, Node::Default) {
                     continue;
                 }
@@ -190,6 +201,9 @@ impl Binder<'_> {
         targets: Vec<usize>,
         query: &Query,
     ) -> Result<InsertSource> {
+        if insert.parts.iter().any(|it| !it.is_empty()) {
+            return self.unsupported("a query for a part of a column", query.place);
+        }
         let mut bound = self.query(query, false)?;
         let places = super::output::column_places(query, bound.columns.len());
         let extra = places.get(targets.len()).copied().unwrap_or(query.place);

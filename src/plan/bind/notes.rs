@@ -31,6 +31,8 @@ pub(super) struct Notes {
     pub(super) types: HashMap<Key, Type>,
     /// The domains that casts name.
     pub(super) domains: HashMap<Key, Type>,
+    /// The types of casts that are written as calls.
+    pub(super) called_types: BTreeMap<Place, Type>,
     /// The values of literals.
     pub(super) constants: HashMap<Key, Expression>,
     /// The types to which expressions are converted implicitly.
@@ -162,6 +164,7 @@ impl Notes {
             .types
             .values()
             .chain(self.domains.values())
+            .chain(self.called_types.values())
             .map(|ty| match ty {
                 Type::Array(element) => element.oid(),
                 ty => ty.oid(),

@@ -1,5 +1,6 @@
 //! Assignments to elements, slices and fields, and slices of several dimensions.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::Binder;
@@ -12,7 +13,7 @@ use crate::plan::coerce::{Strength, can_coerce};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::parts::OMITTED;
 use crate::plan::function::registry;
-use crate::plan::syntax::{Assignment, Expr, Name, Step};
+use crate::plan::syntax::{Assignment, Expr, Insert, Name, Node, Step};
 use crate::types::{Type, Value};
 
 /// The maximum number of subscripts and fields on the left sides of one SET. Each may make an
@@ -49,19 +50,38 @@ impl Binder<'_> {
                     Expression::column(*relation, at, table.columns[at].ty.clone())
                 }
             };
-            let new = match assignment.part.as_slice() {
-                [Step::Index(key)] if old.ty.is_hstore() => {
-                    self.with_key(old, key, name, &assignment.value)?
-                }
-                steps => self.with_part(old, steps, name, &assignment.value)?,
-            };
+            let new = self.with_part(old, &assignment.part, name, &assignment.value)?;
             set.push((at, new));
         }
         Ok(())
     }
 
+    /// The positions of the columns that INSERT lists. Only parts of a column may repeat it.
+    pub(super) fn inserted_columns(
+        &self,
+        table: &Table,
+        names: &[Name],
+        insert: &Insert,
+    ) -> Result<Vec<usize>> {
+        match insert.parts.iter().map(Vec::len).sum() {
+            0 => return self.written_columns(table, names),
+            1..=STEPS_MAX => {}
+            _ => return Err(super::too_complex()),
+        }
+        let mut in_parts = HashSet::new();
+        let once = names
+            .iter()
+            .zip(&insert.parts)
+            .filter(|(name, part)| part.is_empty() || in_parts.insert(name.text.clone()));
+        self.written_columns(table, &once.map(|it| it.0.clone()).collect::<Vec<_>>())?;
+        names
+            .iter()
+            .map(|name| self.written_column(table, name))
+            .collect()
+    }
+
     /// Returns `old` with a new value for one of its parts. `name` is its column or field.
-    fn with_part(
+    pub(super) fn with_part(
         &mut self,
         old: Expression,
         steps: &[Step],
@@ -85,6 +105,8 @@ impl Binder<'_> {
                 }
             };
             ("pyql_set_field", vec![old, new, number(place as i64)])
+        } else if let ([Step::Index(key)], true) = (steps, ty.is_hstore()) {
+            return self.with_key(old, key, name, value);
         } else if ty == Type::Jsonb {
             return self.with_json_part(old, steps, name, value);
         } else {
@@ -193,6 +215,9 @@ impl Binder<'_> {
 
     /// Binds the new value of a part. `what` begins the message for a wrong type.
     fn part_value(&mut self, value: &Expr, to: &Type, what: &str, of: &Name) -> Result<Expression> {
+        if matches!(value.node, Node::Default) {
+            return self.unsupported("DEFAULT for a part of a column", of.place);
+        }
         let bound = self.expression_for(value, to, Strength::Assignment)?;
         if !can_coerce(&bound.ty, to, Strength::Assignment) {
             let message = format!("{what} type {to} but expression is of type {}", bound.ty);
@@ -203,8 +228,15 @@ impl Binder<'_> {
         self.coerce(bound, to, Strength::Assignment, value.place)
     }
 
-    /// Binds `a[1:2][3]`.
+    /// Binds `a[1:2][3]` and `(a[1])[2]`.
     pub(super) fn slices(&mut self, operand: &Expr, steps: &[Step]) -> Result<Expression> {
+        let indexes = steps.iter().rev().map(|step| match step {
+            Step::Index(index) => Some(&**index),
+            _ => None,
+        });
+        if let Some(chain) = indexes.collect::<Option<Vec<_>>>() {
+            return self.element_at(operand, &chain, operand.place);
+        }
         let array = self.array_operand(operand)?;
         let ty = array.ty.clone();
         call(

@@ -476,6 +476,17 @@ impl Definer<'_> {
             draft.edit().columns.push(column);
             draft.sequences.push(sequence);
         }
+        if let Some(column) = draft
+            .table
+            .columns
+            .iter()
+            .find(|it| !self.can_store(&it.ty))
+        {
+            return Err(Error::unsupported(format!(
+                "a column of type {}",
+                column.ty
+            )));
+        }
         for sequence in draft.sequences {
             self.change(SchemaChange::CreateSequence(sequence))?;
         }
@@ -511,12 +522,6 @@ impl Definer<'_> {
                 ));
             }
             self.not_system_column(&column)?;
-            if !output.ty.is_storable() {
-                return Err(Error::unsupported(format!(
-                    "a column of type {}",
-                    output.ty
-                )));
-            }
             let table = draft.edit();
             table.columns.push(Column {
                 id: ColumnId(table.next_column),

@@ -20,6 +20,7 @@ mod decimal;
 mod definition;
 pub mod definitions;
 mod degrees;
+mod description;
 mod digest;
 mod effects;
 mod enums;

@@ -7,8 +7,8 @@ use super::definition::Definition;
 use super::{Function, FunctionRef, Parameter, signature};
 use super::{
     acl, aggregate, array, bits, comment, compare, conversion, datetime, decimal, definitions,
-    degrees, digest, float, integer, json, json_build, like, notation, ordered, privilege, records,
-    regex, rows, sequence, statistics, string, system, template, window,
+    degrees, description, digest, float, integer, json, json_build, like, notation, ordered,
+    privilege, records, regex, rows, sequence, statistics, string, system, template, window,
 };
 
 /// The tables of definitions, one per topic.
@@ -16,6 +16,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     bits::TABLES,
     comment::TABLES,
     degrees::TABLES,
+    description::TABLES,
     super::view::TABLES,
     notation::TABLES,
     compare::TABLES,

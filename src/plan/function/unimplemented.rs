@@ -25,6 +25,7 @@ const NAMES: &[&str] = &[
     "pg_current_wal*",
     "pg_export_snapshot",
     "pg_identify_object",
+    "pg_notification_queue_usage",
     "pg_reload_conf",
     "pg_sequence_parameters",
     "pg_terminate_backend",

@@ -465,7 +465,11 @@ impl Parser<'_> {
             steps.push(self.subscript()?);
             self.grow()?;
         }
-        if steps.len() > 1 && steps.iter().any(|it| matches!(it, Step::Slice(..))) {
+        // `(a[1])[2]` is a part of an element, and not `a[1][2]`.
+        let is_of_element = matches!(operand.node, Node::Subscript { .. });
+        if is_of_element
+            || (steps.len() > 1 && steps.iter().any(|it| matches!(it, Step::Slice(..))))
+        {
             return Ok(expr(
                 place,
                 Node::Slices {

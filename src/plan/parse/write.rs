@@ -20,10 +20,11 @@ impl Parser<'_> {
         } else {
             None
         };
-        let columns = if self.is_mark("(") && !self.starts_parenthesized_query() {
-            Some(self.parenthesized(Self::target_column)?)
+        let (columns, parts) = if self.is_mark("(") && !self.starts_parenthesized_query() {
+            let (names, parts) = self.parenthesized(Self::target_column)?.into_iter().unzip();
+            (Some(names), parts)
         } else {
-            None
+            (None, Vec::new())
         };
         let overriding = if self.take_keyword("overriding") {
             let kind = match self.take_one_of(&["user", "system"]) {
@@ -48,6 +49,7 @@ impl Parser<'_> {
             table,
             alias,
             columns,
+            parts,
             overriding,
             source,
             on_conflict,
@@ -55,14 +57,18 @@ impl Parser<'_> {
         })))
     }
 
-    /// Parses the name of a column to be written. Assigning to an element or
-    /// field of it is not supported.
-    fn target_column(&mut self) -> Result<Name> {
-        let name = self.name()?;
-        if self.is_mark("[") || self.is_mark(".") {
-            return self.unsupported("a part of a column in a list of columns");
+    /// Parses the name of a column to be written, and the steps to a part of it.
+    fn target_column(&mut self) -> Result<(Name, Vec<Step>)> {
+        let (name, mut part) = (self.name()?, Vec::new());
+        loop {
+            if self.take_mark(".") {
+                part.push(Step::Field(self.label()?));
+            } else if self.take_mark("[") {
+                part.push(self.subscript()?);
+            } else {
+                return Ok((name, part));
+            }
         }
-        Ok(name)
     }
 
     fn returning(&mut self) -> Result<Vec<Target>> {
@@ -111,7 +117,7 @@ impl Parser<'_> {
                 )
                 .hint("For example, ON CONFLICT (column_name)."));
         }
-        let set = self.list(Self::assignment)?;
+        let set = self.assignments()?;
         let filter = self.where_clause()?;
         Ok(Some(OnConflict {
             place,
@@ -121,32 +127,46 @@ impl Parser<'_> {
         }))
     }
 
-    fn assignment(&mut self) -> Result<Assignment> {
-        let (columns, multiple) = if self.is_mark("(") {
-            (self.parenthesized(Self::target_column)?, true)
-        } else {
-            (vec![self.name()?], false)
+    fn assignments(&mut self) -> Result<Vec<Assignment>> {
+        Ok(self.list(Self::assignment)?.into_iter().flatten().collect())
+    }
+
+    /// Parses an assignment. `(a[1], b) = (…)` becomes one for each column.
+    fn assignment(&mut self) -> Result<Vec<Assignment>> {
+        let multiple = self.is_mark("(");
+        let targets = match multiple {
+            true => self.parenthesized(Self::target_column)?,
+            false => vec![self.target_column()?],
         };
-        let mut part = Vec::new();
-        while !multiple && (self.is_mark(".") || self.is_mark("[")) {
-            part.push(match self.take_mark(".") {
-                true => Step::Field(self.label()?),
-                false => {
-                    self.advance();
-                    self.subscript()?
-                }
-            });
-        }
         if !self.take_operator("=") {
             return self.unexpected();
         }
         let value = self.expression()?;
-        Ok(Assignment {
-            columns,
+        let values = match &value.node {
+            _ if !multiple => vec![value],
+            _ if targets.iter().all(|it| it.1.is_empty()) => {
+                let columns = targets.into_iter().map(|it| it.0).collect();
+                return Ok(vec![Assignment {
+                    columns,
+                    part: Vec::new(),
+                    multiple,
+                    value,
+                }]);
+            }
+            Node::Row(items) if items.len() == targets.len() => items.clone(),
+            Node::Row(_) => {
+                let message = "number of columns does not match number of values";
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            }
+            _ => return self.unsupported("a query for a part of a column"),
+        };
+        let single = |((name, part), value)| Assignment {
+            columns: vec![name],
             part,
-            multiple,
+            multiple: false,
             value,
-        })
+        };
+        Ok(targets.into_iter().zip(values).map(single).collect())
     }
 
     /// Parses the table of UPDATE or DELETE and its alias.
@@ -166,7 +186,7 @@ impl Parser<'_> {
         self.expect_keyword("update")?;
         let (table, alias) = self.written_table("set")?;
         self.expect_keyword("set")?;
-        let set = self.list(Self::assignment)?;
+        let set = self.assignments()?;
         let from = if self.take_keyword("from") {
             self.list(Self::relation_item)?
         } else {

@@ -9,6 +9,8 @@ pub struct Insert {
     pub table: Path,
     pub alias: Option<Name>,
     pub columns: Option<Vec<Name>>,
+    /// The part of each listed column that is assigned to; empty for all of it.
+    pub parts: Vec<Vec<Step>>,
     pub overriding: Option<Overriding>,
     /// `None` stands for DEFAULT VALUES.
     pub source: Option<Query>,

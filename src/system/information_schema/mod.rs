@@ -30,6 +30,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("domain_constraints", user_type::constraints),
     ("domain_udt_usage", user_type::bases),
     ("domains", user_type::domains),
+    ("element_types", user_type::elements),
     ("enabled_roles", table::enabled_roles),
     ("information_schema_catalog_name", table::catalog_name),
     ("key_column_usage", constraint::key_columns),

@@ -2,9 +2,9 @@
 
 use super::column::{type_facts, type_path};
 use crate::catalog::user_type::UserType;
-use crate::system::CatalogView;
 use crate::system::relation::Rows;
 use crate::system::value::{optional, yes_or_no};
+use crate::system::{CatalogView, object};
 use crate::types::ty::Shape;
 use crate::types::{Type, Value};
 
@@ -162,6 +162,62 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
                     type_path(view, ty),
                 ]
                 .concat(),
+            );
+        }
+    }
+    Rows::new(COLUMNS, rows)
+}
+
+/// The types of the elements of columns, attributes and domains that are arrays.
+pub(crate) fn elements(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "object_catalog",
+        "object_schema",
+        "object_name",
+        "object_type",
+        "collection_type_identifier",
+        "dtd_identifier",
+        "data_type",
+        "udt_catalog",
+        "udt_schema",
+        "udt_name",
+    ];
+    let mut rows = Vec::new();
+    let mut add = |path: &[Value], kind: &str, number: u16, ty: &Type| {
+        if let Type::Array(element) = ty {
+            let own = [kind.to_owned(), number.to_string(), format!("a{number}")].map(Value::text);
+            rows.push(
+                [
+                    path,
+                    &own,
+                    &type_facts(element)[..1],
+                    &type_path(view, element),
+                ]
+                .concat(),
+            );
+        }
+    };
+    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
+        let path = [
+            &*view.context.database,
+            shown.table.namespace.name(),
+            &shown.table.name,
+        ]
+        .map(Value::text);
+        for column in shown.columns() {
+            add(&path, "TABLE", column.id.0, column.declared());
+        }
+    }
+    for (domain, over) in all_domains(view) {
+        add(&type_path(view, &domain.ty()), "DOMAIN", 1, over);
+    }
+    for user in view.schema.types.values() {
+        for (number, _, ty) in user.defined.attributes() {
+            add(
+                &type_path(view, &user.ty()),
+                "USER-DEFINED TYPE",
+                number,
+                ty,
             );
         }
     }

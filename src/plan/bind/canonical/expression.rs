@@ -26,6 +26,15 @@ impl<'a> Rewriter<'a> {
                 *expr = self.written_cast(operand, own.ok_or_else(unresolved)?)?;
                 return Ok(());
             }
+            Node::Call(call) => {
+                if let (Some(ty), [operand]) = (
+                    self.notes.called_types.get(&expr.place),
+                    call.arguments.as_mut_slice(),
+                ) {
+                    *expr = self.written_cast(operand, ty)?;
+                    return Ok(());
+                }
+            }
             Node::Row(items) => {
                 for expr in std::mem::take(items) {
                     items.extend(
