@@ -156,6 +156,8 @@ struct Binder<'a> {
     /// The length of the statement and of the queries of these views.
     text_bytes: usize,
     depth: usize,
+    /// The greatest depth since this was last set.
+    deepest: usize,
     /// The number of expressions copied so far by [`Binder::copy_of`].
     copies: usize,
     /// The number of expressions and queries planned so far.
@@ -197,6 +199,7 @@ impl<'a> Binder<'a> {
             views: Vec::new(),
             text_bytes: text.len(),
             depth: 0,
+            deepest: 0,
             copies: 0,
             parts: 0,
             copied_before: copied_queries(),
@@ -328,6 +331,7 @@ impl<'a> Binder<'a> {
             return Err(too_complex());
         }
         self.depth += 1;
+        self.deepest = self.deepest.max(self.depth);
         let result = inner(self);
         self.depth -= 1;
         result
@@ -336,13 +340,18 @@ impl<'a> Binder<'a> {
     /// Copies an expression, where PostgreSQL's grammar also repeats it. Fails
     /// if the statement has copied too many.
     fn copy_of(&mut self, expression: &Expression) -> Result<Expression> {
+        self.count_copy(expression)?;
+        Ok(expression.clone())
+    }
+
+    fn count_copy(&mut self, expression: &Expression) -> Result<()> {
         let copied = visit::size(expression) - 1;
         spend(copied)?;
         self.copies = self.copies.saturating_add(copied);
         if self.copies > MAX_COPIES {
             return Err(too_complex());
         }
-        Ok(expression.clone())
+        Ok(())
     }
 
     /// Finds the table that a path names, or `None` if there is none. Without a

@@ -33,7 +33,7 @@ impl Binder<'_> {
             [] => return Err(Error::internal("a column reference without a name")),
         };
         let Found { column, level } = found;
-        self.note_use(&column, level, place, qualifier);
+        self.note_use(&column, level, place, qualifier)?;
         if let Some(notes) = &mut self.notes {
             notes.columns.insert(place, column.expression.clone());
         }
@@ -46,10 +46,12 @@ impl Binder<'_> {
         level: usize,
         place: Place,
         qualifier: Option<String>,
-    ) {
+    ) -> Result<()> {
+        // A column of a view that is written to stands for its whole expression.
+        self.count_copy(&column.expression)?;
         let scope = &mut self.scopes[level];
         if scope.in_aggregate {
-            return;
+            return Ok(());
         }
         if let ExpressionKind::Column {
             relation,
@@ -68,6 +70,7 @@ impl Binder<'_> {
             };
             scope.uses.entry((relation, at)).or_insert((place, name));
         }
+        Ok(())
     }
 
     /// Resolves an unqualified name. Returns `None` if it names a relation,
@@ -303,7 +306,7 @@ impl Binder<'_> {
         let mut columns = Vec::new();
         for item in items {
             for column in item.visible() {
-                self.note_use(column, level, place, Some(item.alias.clone()));
+                self.note_use(column, level, place, Some(item.alias.clone()))?;
                 columns.push(column.clone());
             }
         }

@@ -191,7 +191,7 @@ impl Binder<'_> {
         }
         let columns: Vec<ItemColumn> = item.visible().cloned().collect();
         for column in &columns {
-            self.note_use(column, level, place, Some(item.alias.clone()));
+            self.note_use(column, level, place, Some(item.alias.clone()))?;
         }
         if let (true, [value]) = (item.scalar, columns.as_slice()) {
             return Ok(value.expression.clone());

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::catalog::schema::{Table, View};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::bind::Binder;
 use crate::plan::bind::expression::boolean;
 use crate::plan::bind::scope::{Item, ItemColumn, Scope};
+use crate::plan::bind::{Binder, MAX_DEPTH, too_complex};
 use crate::plan::evaluate::is_evaluable;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
@@ -27,6 +27,8 @@ pub(in crate::plan::bind) struct Written {
     /// The views from the innermost one, each with its name and WHERE.
     conditions: Vec<Condition>,
     is_view: bool,
+    /// How deep the expressions of the views can nest, when each is put into the next.
+    depth: usize,
     /// What the statement does, in messages.
     verb: &'static str,
 }
@@ -62,6 +64,7 @@ impl Binder<'_> {
                 item,
                 conditions: Vec::new(),
                 is_view: false,
+                depth: 0,
                 verb,
             });
         };
@@ -100,7 +103,12 @@ impl Binder<'_> {
             relations: vec![written.relation],
             ..Scope::default()
         });
+        self.deepest = self.depth;
         let values = self.targets(&select.targets)?.expressions;
+        written.depth += self.deepest - self.depth;
+        if written.depth > MAX_DEPTH {
+            return Err(too_complex());
+        }
         for inner in &mut written.conditions {
             inner.is_checked |= view.check_option() == Some("cascaded");
         }
