@@ -153,3 +153,14 @@ insert into big default values returning a;
 \set QUIET on
 \c
 table big;
+
+-- A read-only transaction moves only temporary sequences.
+CREATE SEQUENCE public.lasting;
+CREATE TEMP TABLE drawing (own serial, other int DEFAULT nextval('public.lasting'));
+SET default_transaction_read_only = on;
+INSERT INTO drawing (other) VALUES (0) RETURNING own;
+INSERT INTO drawing DEFAULT VALUES;
+SELECT nextval('public.lasting');
+SELECT setval('public.lasting', 5);
+RESET default_transaction_read_only;
+SELECT nextval('public.lasting');

@@ -236,6 +236,8 @@ pub struct SessionSequences {
     pub schema: Arc<Schema>,
     /// Set when the statement changes a counter.
     pub moved: Arc<AtomicBool>,
+    /// Whether the transaction may only move temporary sequences.
+    pub read_only: bool,
 }
 
 impl SessionSequences {
@@ -246,6 +248,15 @@ impl SessionSequences {
                 format!("could not open sequence with OID {id}"),
             )
         })
+    }
+
+    /// Returns a sequence that `function` is about to move.
+    fn writable(&self, id: ObjectId, function: &str) -> Result<&Arc<Sequence>> {
+        if self.read_only && !id.is_temporary() {
+            let message = format!("cannot execute {function}() in a read-only transaction");
+            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
+        }
+        self.sequence(id)
     }
 
     fn remember(&self, sequence: ObjectId, value: i64) {
@@ -273,7 +284,7 @@ impl Sequences for SessionSequences {
     }
 
     fn next(&self, id: ObjectId) -> Result<i64> {
-        let sequence = self.sequence(id)?;
+        let sequence = self.writable(id, "nextval")?;
         let own = self.own.as_ref().and_then(|own| own.next(sequence));
         let value = own.unwrap_or_else(|| self.counters_of(id).next(sequence))?;
         self.remember(id, value);
@@ -300,7 +311,7 @@ impl Sequences for SessionSequences {
     }
 
     fn set(&self, id: ObjectId, value: i64, called: bool) -> Result<i64> {
-        let sequence = self.sequence(id)?;
+        let sequence = self.writable(id, "setval")?;
         if !(sequence.min..=sequence.max).contains(&value) {
             let (name, min, max) = (&sequence.name, sequence.min, sequence.max);
             let message = format!(

@@ -293,6 +293,7 @@ impl Session {
                 drawn: self.drawn.clone(),
                 schema: schema.clone(),
                 moved: self.used_sequence.clone(),
+                read_only: self.block.is_read_only(&self.parsed),
             })),
             variables,
             effects: Some(self.effects.0.clone()),
