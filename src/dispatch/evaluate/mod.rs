@@ -22,6 +22,7 @@ mod compound;
 mod constraint;
 pub mod copy;
 mod deferred;
+mod entries;
 mod evaluator;
 mod existing;
 mod found;

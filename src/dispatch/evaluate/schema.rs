@@ -62,6 +62,7 @@ impl Evaluator<'_> {
             }
             self.check_rows(check).await?;
         }
+        Box::pin(self.check_entries(&statement.changes)).await?;
         if let Some(table) = statement.emptied {
             self.truncate(&[table]).await?;
         }

@@ -51,9 +51,21 @@ impl EntrySizes {
         }
     }
 
+    /// Whether the data cluster has the limit.
+    pub(super) fn applies(&self) -> bool {
+        self.applies.load(Ordering::Relaxed)
+    }
+
+    /// Whether the column at this position is in an index whose entries may be too large.
+    pub(super) fn covers(&self, place: usize) -> bool {
+        self.indexes
+            .iter()
+            .any(|(_, places)| places.contains(&place))
+    }
+
     /// Fails with 54000 if the row has a value that is too large for an index.
     pub(super) fn check(&self, row: &Row) -> Result<()> {
-        if self.indexes.is_empty() || !self.applies.load(Ordering::Relaxed) {
+        if self.indexes.is_empty() || !self.applies() {
             return Ok(());
         }
         for (name, places) in &self.indexes {
@@ -64,7 +76,7 @@ impl EntrySizes {
 
     /// Like [`EntrySizes::check`] for the values of one index entry.
     pub(super) fn check_values(&self, index: &str, values: &[Value]) -> Result<()> {
-        match self.applies.load(Ordering::Relaxed) {
+        match self.applies() {
             true => check(index, values.iter()),
             false => Ok(()),
         }

@@ -246,6 +246,24 @@ impl Rules {
         self.sizes.check(row)
     }
 
+    /// Whether an index entry with this part may be too large for a replica.
+    pub fn limits_entries(&self, key: &IndexKey) -> bool {
+        let place = match key {
+            IndexKey::Column(id) => self.table.position(*id),
+            IndexKey::Expression(..) => None,
+        };
+        let mut parts = self.uniques.iter().flat_map(|it| &it.parts);
+        self.sizes.applies()
+            && (place.is_some_and(|it| self.sizes.covers(it))
+                || parts.any(|it| matches!(it, KeyPart::Expression(..))))
+    }
+
+    /// Checks only the sizes of a row's index entries.
+    pub fn check_entries(&self, row: &Row) -> Result<()> {
+        self.sizes.check(row)?;
+        self.unique_keys(row).map(drop)
+    }
+
     /// Whether a unique key depends on the column at this position.
     pub fn is_in_unique(&self, place: usize) -> bool {
         self.uniques.iter().any(|unique| {

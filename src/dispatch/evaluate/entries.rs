@@ -1,0 +1,66 @@
+//! Checks that a PostgreSQL replica can index the existing rows after a schema change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::evaluator::Evaluator;
+use super::found::Found;
+use super::queries::CHILD;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::schema::IndexKey;
+use crate::dispatch::read;
+use crate::leader::refused::Refused;
+use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
+use crate::types::id::TableId;
+
+impl Evaluator<'_> {
+    /// Fails with 54000 if changes that were just made lead to too large an index entry.
+    pub(super) async fn check_entries(&mut self, changes: &[SchemaChange]) -> Result<(), Refused> {
+        let mut limited = BTreeMap::new();
+        for (id, keys) in changes.iter().filter_map(indexed_anew) {
+            // A table that arrives had its indexes before.
+            if !id.is_temporary()
+                && !self.schema.is_arriving(id.0)
+                && let Some(table) = self.schema.table(id).cloned()
+            {
+                let rules = self.rules(&table)?;
+                if keys.iter().any(|it| rules.limits_entries(it)) {
+                    limited.insert(id, rules);
+                }
+            }
+        }
+        for (id, rules) in limited {
+            let table = self.table(id).await?;
+            let select = plain(
+                whole_row(&table, CHILD),
+                vec![from_table(&table, CHILD)],
+                None,
+            );
+            let mut question = self.question_now(Arc::new(of_select(select)), Arc::from([]));
+            question.overlay = self.transaction.written.overlay()?;
+            let mut found =
+                Found::portions(read::read(&self.transaction.cluster, &question).await?);
+            while let rows = found.next().await?
+                && !rows.is_empty()
+            {
+                rows.iter().try_for_each(|row| rules.check_entries(row))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The parts of indexes for which a change may make new entries.
+fn indexed_anew(change: &SchemaChange) -> Option<(TableId, Vec<IndexKey>)> {
+    let keys = match change {
+        SchemaChange::AddIndex { index, .. } => {
+            index.columns.iter().map(|it| it.key.clone()).collect()
+        }
+        SchemaChange::AddPrimaryKey { columns, .. } => {
+            columns.iter().copied().map(IndexKey::Column).collect()
+        }
+        SchemaChange::SetType { column, .. } => vec![IndexKey::Column(*column)],
+        _ => return None,
+    };
+    Some((change.table()?, keys))
+}
