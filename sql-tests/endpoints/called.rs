@@ -1,10 +1,12 @@
 //! Databases that join and leave a data cluster by CALL.
 
+use std::time::{Duration, Instant};
+
 use tokio_postgres::Client;
 
 use super::alone::consists_of;
 use super::files::{address, ask, value};
-use super::{Place, answer, check, run};
+use super::{Place, answer, becomes, check, run};
 use crate::cluster;
 
 /// The tables that the PostgreSQL database brings.
@@ -18,6 +20,17 @@ INSERT INTO prices SELECT id, id / 4.0 FROM items";
 const OTHERS: &str = "
 CREATE TABLE Items (a INT); INSERT INTO Items VALUES (5);
 CREATE TABLE notes (id INTEGER PRIMARY KEY, note TEXT); INSERT INTO notes VALUES (1, 'one'), (2, 'two')";
+
+/// What the databases have when they leave.
+const OBJECTS: &str = "
+CREATE EXTENSION citext; CREATE DOMAIN amount AS int; CREATE TABLE bare ();
+CREATE TABLE users (name citext PRIMARY KEY, mail citext UNIQUE, credit amount, tags text[]);
+INSERT INTO users VALUES ('Ann', 'A@b', -1, '{x}');
+ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID;
+CREATE SCHEMA more; CREATE EXTENSION hstore SCHEMA more; ALTER TABLE users ADD h more.hstore";
+
+/// The maximum time until a file that was removed has ordinary tables.
+const RELEASE_MAX: Duration = Duration::from_secs(20);
 
 /// The local user of the programs.
 const USER: (&str, &str) = ("demo", "demo1234");
@@ -75,6 +88,7 @@ pub(crate) async fn databases_join_over_sql() -> Vec<String> {
     consists_of(&client, "postgres in_sync").await;
     let sums = "SELECT count(*), sum(price) FROM items JOIN prices ON item = id";
     check(&client, &[(sums, "300 11287.50")], &mut wrong).await;
+    wrong.extend(large_entries(&client).await);
     wrong.extend(file(&place, &client).await);
     if cluster::has_logged(&database.token) {
         wrong.push("a token is in a log".to_owned());
@@ -108,8 +122,68 @@ async fn refused(place: &Place, database: &Served, client: &Client) -> Vec<Strin
     wrong
 }
 
-/// A file joins, which has a table that the data cluster has, too. Then the first
-/// database leaves.
+/// Nothing is logged that the PostgreSQL database could not index.
+async fn large_entries(client: &Client) -> Vec<String> {
+    run(client, OBJECTS).await;
+    let long = "INSERT INTO long SELECT string_agg(md5(i::text), ''), 'x'
+        FROM generate_series(1, 400) AS i";
+    let expected = [
+        ("CREATE TABLE long (a citext PRIMARY KEY, b text)", ""),
+        ("ALTER TABLE long DROP CONSTRAINT long_pkey", ""),
+        (long, ""),
+        ("CREATE INDEX ON long (b)", ""),
+        ("CREATE INDEX ON long USING hash (a)", ""),
+        ("CREATE INDEX ON long (a)", "54000"),
+        ("CREATE UNIQUE INDEX ON long (upper(a))", "54000"),
+        ("ALTER TABLE long ADD PRIMARY KEY (a)", "54000"),
+        (
+            "ALTER TABLE long ALTER b TYPE text[] USING ARRAY[a]",
+            "54000",
+        ),
+        (
+            "ALTER TABLE long ADD c text GENERATED ALWAYS AS (a) STORED UNIQUE",
+            "54000",
+        ),
+    ];
+    let mut wrong = Vec::new();
+    check(client, &expected, &mut wrong).await;
+    wrong
+}
+
+/// The databases that have left treat [`OBJECTS`] as the data cluster did.
+async fn released(place: &Place, wrong: &mut Vec<String>) {
+    let database = place.database("called").await;
+    becomes(&database, "SELECT pg_typeof(credit) FROM users", "amount").await;
+    let expected = [
+        (
+            "INSERT INTO users VALUES ('Bo', 'a@B') ON CONFLICT (mail) DO NOTHING",
+            "",
+        ),
+        ("SELECT pg_typeof(h) FROM users", "more.hstore"),
+        ("INSERT INTO users VALUES ('Bo', 'b', -1)", "23514"),
+        (
+            "SELECT count(*) FROM pg_indexes WHERE tablename = 'users'",
+            "2",
+        ),
+    ];
+    check(&database, &expected, wrong).await;
+    let tags = || {
+        value(
+            &place.file("called"),
+            "SELECT tags FROM users WHERE name = 'ANN'",
+        )
+    };
+    let began = Instant::now();
+    while tags() != "{x}" {
+        if began.elapsed() > RELEASE_MAX {
+            return wrong.push(format!("the released file has {}", tags()));
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// A file joins, which has a table that the data cluster has, too. Then both
+/// databases leave.
 async fn file(place: &Place, client: &Client) -> Vec<String> {
     place.create_file("called", OTHERS);
     let path = place.file("called");
@@ -139,5 +213,7 @@ async fn file(place: &Place, client: &Client) -> Vec<String> {
     let expected = [(embedded.as_str(), "42809"), (postgres.as_str(), "")];
     check(client, &expected, &mut wrong).await;
     consists_of(client, "sqlite in_sync sqlite in_sync").await;
+    run(client, &remove(endpoints[2])).await;
+    released(place, &mut wrong).await;
     wrong
 }

@@ -13,7 +13,7 @@ use super::room::{has_dependents, make_room};
 use super::rows::{Pages, insert};
 use super::schema::{
     add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
-    drop_namespace, key_name, literal, names, side_table,
+    drop_folded_key, drop_namespace, key_name, literal, names, side_table,
 };
 use super::session::Session;
 use super::stored;
@@ -412,6 +412,9 @@ impl Step<'_> {
             quote(&key_name(&old)),
         );
         self.session.run(&sql).await?;
+        if let Some(sql) = drop_folded_key(&old) {
+            self.session.run(&sql).await?;
+        }
         self.take_key(&old, &new).await?;
         self.set_not_null(id, &old_key).await
     }

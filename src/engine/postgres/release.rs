@@ -12,10 +12,10 @@ use std::sync::Arc;
 use super::change::{drop_entries, drop_table};
 use super::edits;
 use super::privileges;
-use super::schema::{create_index, names};
+use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use crate::catalog::Counters;
-use crate::catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table};
+use crate::catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::constant_context;
 use crate::engine::sqlite::schema::has_side_table;
@@ -71,12 +71,16 @@ pub(super) async fn release(
 fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
+    let mut path = vec!["public".to_owned()];
     for (name, extension) in &schema.extensions {
         let (name, namespace) = (quote(name), quote(extension.namespace.name()));
         statements.push(format!(
             "CREATE EXTENSION IF NOT EXISTS {name} SCHEMA {namespace}"
         ));
+        path.push(namespace);
     }
+    // Stored texts name the objects of extensions without their schema.
+    statements.push(format!("SET LOCAL search_path = {}", path.join(", ")));
     let sequences = schema.sequences.values().filter(|it| !it.hidden);
     for sequence in sequences.clone() {
         let is_used = counters.contains_key(&sequence.id)
@@ -182,10 +186,19 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
 }
 
 fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
+    statements.extend(drop_folded_key(table));
     for index in &table.indexes {
+        let citext = index.columns.iter().find_map(|part| match &part.key {
+            IndexKey::Column(id) => table.column(*id).filter(|it| it.ty.is_citext()),
+            IndexKey::Expression(..) => None,
+        });
+        let is_complete = citext.is_none() && !has_side_table(index);
+        // On a server without citext this fails, and the index over `lower` stays.
+        let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
         let (name, of) = (quote(&index.name), table.qualified());
         let qualified = table.namespace.qualify(&index.name);
-        if index.constraint && !index.options.deferrable && !has_side_table(index) {
+        let drop = format!("{required}DROP INDEX IF EXISTS {qualified}");
+        if index.constraint && !index.options.deferrable && is_complete {
             let kind = if index.options.primary {
                 "PRIMARY KEY"
             } else {
@@ -196,13 +209,12 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
             ));
         } else if index.constraint {
             let definition = definitions::constraint(context, table, index.id).unwrap_or_default();
-            let drop = format!("DROP INDEX IF EXISTS {qualified}");
             statements.push(format!(
                 "{drop}; ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
             ));
-        } else if has_side_table(index) || create_index(table, index).is_none() {
+        } else if !is_complete || create_index(table, index).is_none() {
             let definition = definitions::index(context, index.id).unwrap_or_default();
-            statements.push(format!("DROP INDEX IF EXISTS {qualified}; {definition}"));
+            statements.push(format!("{drop}; {definition}"));
         }
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn statements(schema: &Schema) -> Vec<String> {
             .count()
     });
     let mut statements: Vec<String> = types.into_iter().map(|it| create(it)).collect();
+    statements.extend(checks(schema, false));
     for table in schema.tables.values() {
         for column in table
             .columns
@@ -33,7 +34,23 @@ pub(super) fn statements(schema: &Schema) -> Vec<String> {
             ));
         }
     }
+    statements.extend(checks(schema, true));
     statements
+}
+
+/// Adds the valid checks of domains, which may name any type, or those that rows may violate.
+fn checks(schema: &Schema, not_valid: bool) -> impl Iterator<Item = String> {
+    let end = if not_valid { " NOT VALID" } else { "" };
+    schema.types.values().flat_map(move |user| {
+        let checks = user
+            .checks
+            .iter()
+            .filter(move |it| it.not_valid == not_valid);
+        checks.map(move |it| {
+            let (ty, name, condition) = (user.ty(), quote(&it.name), &it.expression);
+            format!("ALTER DOMAIN {ty} ADD CONSTRAINT {name} CHECK ({condition}){end}")
+        })
+    })
 }
 
 fn create(user: &UserType) -> String {
@@ -56,11 +73,6 @@ fn create(user: &UserType) -> String {
             let mut parts = vec![format!("CREATE DOMAIN {ty} AS {over}")];
             parts.extend(user.not_null.then(|| "NOT NULL".to_owned()));
             parts.extend(user.default.iter().map(|it| format!("DEFAULT ({it})")));
-            parts.extend(
-                user.checks
-                    .iter()
-                    .map(|it| format!("CONSTRAINT {} CHECK ({})", quote(&it.name), it.expression)),
-            );
             parts.join(" ")
         }
         Shape::Citext | Shape::Hstore => format!(

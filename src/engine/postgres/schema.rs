@@ -75,19 +75,35 @@ pub(super) fn add_primary_key(table: &Table) -> Option<String> {
     ))
 }
 
-/// A further statement that creates the index in which a key with citext is looked up.
-fn folded_key(table: &Table) -> Option<String> {
+/// The name of the index in which a primary key with citext is looked up.
+fn folded_key_name(table: &Table) -> Option<String> {
     let PrimaryKey::Declared { id, columns, .. } = &table.key else {
         return None;
     };
-    let columns = columns.iter().filter_map(|id| table.column(*id));
-    columns.clone().find(|it| it.ty.is_citext())?;
+    let mut columns = columns.iter().filter_map(|id| table.column(*id));
+    columns
+        .any(|it| it.ty.is_citext())
+        .then(|| format!("_pyql_folded_{id}"))
+}
+
+pub(super) fn drop_folded_key(table: &Table) -> Option<String> {
+    let name = table.namespace.qualify(&folded_key_name(table)?);
+    Some(format!("DROP INDEX IF EXISTS {name}"))
+}
+
+/// A further statement that creates the index of [`folded_key_name`].
+fn folded_key(table: &Table) -> Option<String> {
+    let name = folded_key_name(table)?;
+    let columns = table
+        .key_positions()
+        .into_iter()
+        .map(|at| &table.columns[at]);
     let (of, keys) = (
         table.qualified(),
         joined(columns.map(|it| stored::compared(&quote(&it.name), &it.ty))),
     );
     Some(format!(
-        "; CREATE INDEX IF NOT EXISTS _pyql_folded_{id} ON {of} ({keys})"
+        "; CREATE INDEX IF NOT EXISTS {name} ON {of} ({keys})"
     ))
 }
 

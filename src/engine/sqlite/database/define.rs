@@ -58,6 +58,7 @@ fn definition(column: &Column, key: &[ColumnId]) -> Result<String> {
         // SQLite numbers the rows of a key with the type INTEGER.
         ty if ty.is_integer() && is_key => "BIGINT",
         ty if ty.is_integer() => "INTEGER",
+        ty if ty.is_citext() => "TEXT COLLATE NOCASE",
         Type::Float4 | Type::Float8 => "REAL",
         Type::Numeric(_) => "NUMERIC",
         Type::Bool => "BOOLEAN",

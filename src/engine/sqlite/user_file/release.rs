@@ -110,6 +110,8 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
         table.indexes.retain(is_constraint);
         let key = key_columns(&old);
         for column in &mut table.columns {
+            // A table of SQLite needs a column.
+            column.hidden &= old.visible().next().is_some();
             let default = column.default.take();
             let is_key = key == [column.id] && column.ty.is_integer();
             let is_numbered = default.as_ref().is_some_and(|it| it.contains("nextval("));
@@ -122,7 +124,7 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 _ => None,
             };
             column.default = default.filter(|text| is_constant(text) && column.ty != Type::Bytea);
-            if matches!(column.ty, Type::Array(_) | Type::Defined(_))
+            if matches!(column.ty, Type::Array(_) | Type::Defined(_)) && !column.ty.is_citext()
                 || matches!(column.ty, Type::Numeric(_)) && !fits(connection, &old, column)?
             {
                 column.ty = Type::Text;
