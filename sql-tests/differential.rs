@@ -38,7 +38,14 @@ const SHOWN_MAX: usize = 100;
 
 /// Tables for cases that only read. The content of the tables in `WRITTEN`
 /// changes.
-const READ: [&str; 3] = ["items", "pairs", "empty"];
+const READ: [&str; 6] = [
+    "items",
+    "pairs",
+    "empty",
+    "other.lists",
+    "other.joined",
+    "totals",
+];
 
 /// Files with hand-written statements in sections.
 const STATEMENTS: [&str; 2] = [
@@ -199,7 +206,7 @@ async fn relations(server: &Address, names: &[&str]) -> Result<Vec<Relation>, St
     let mut relations = Vec::new();
     for name in names {
         let columns = format!(
-            "SELECT attname, typname FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid WHERE attrelid = '{name}'::regclass AND attnum > 0 ORDER BY attnum"
+            "SELECT attname, regexp_replace(typname, '^_(.*)', '\\1[]') FROM pg_attribute a JOIN pg_type t ON t.oid = atttypid WHERE attrelid = '{name}'::regclass AND attnum > 0 ORDER BY attnum"
         );
         let columns = session.run(&columns, Protocol::Simple, &[]).await?;
         let columns = columns.rows.into_iter().map(|row| {

@@ -12,6 +12,11 @@ CREATE TABLE pairs (id int4 PRIMARY KEY, n int4, s text, m numeric, w timestamp)
 INSERT INTO pairs VALUES (1, 1, 'a', 1.0, '2021-01-01 10:00'), (2, 10, 'bb', NULL, '2022-01-01'), (3, NULL, 'a', 2.50, NULL), (4, 3, NULL, -1, '2021-01-01 10:00'), (7, 2, 'Abc', 0.1, '2000-01-01');
 CREATE TABLE empty (id int4 PRIMARY KEY, n int4, s text);
 CREATE SEQUENCE counter;
+CREATE SCHEMA other;
+CREATE TABLE other.lists (id int4 PRIMARY KEY, ns int4[], ts text[], size int4 GENERATED ALWAYS AS (cardinality(ns)) STORED);
+INSERT INTO other.lists VALUES (1, '{1,2}', '{a,"b c"}'), (2, '{}', '{NULL}'), (3, NULL, '{}'), (4, '{10,NULL,-1}', NULL), (5, '{1,2}', '{Abc}');
+CREATE VIEW other.joined AS SELECT p.id, p.s, l.ns, coalesce(p.m, 0) AS m FROM pairs p LEFT JOIN other.lists l ON l.id = p.n;
+CREATE MATERIALIZED VIEW totals AS SELECT s, count(*) AS n, sum(m) AS m FROM pairs GROUP BY s;
 
 -- What statements write; `rows.sql` fills it before each case that does.
 CREATE TABLE work (id int4 PRIMARY KEY, n int4 DEFAULT 7, s text NOT NULL DEFAULT 'x', m numeric(6,2), v varchar(4), u int8 UNIQUE, d date, b bool DEFAULT true, j jsonb, CONSTRAINT small CHECK (n < 100));
