@@ -30,6 +30,6 @@ insert into marts.cities (select * from "cities__dbt_tmp");
 COMMIT;
 select * from marts.cities order by 1;
 select distinct r.ev_class::regclass, d.refobjid::regclass from pg_rewrite r join pg_depend d on d.objid = r.oid
-where r.ev_class = 'marts.payments'::regclass and d.refclassid = 'pg_class'::regclass and d.refobjid <> r.ev_class;
+where r.ev_class = 'marts.payments'::regclass and d.refclassid = 'pg_class'::regclass and d.refobjid in (select oid from pg_class where relkind = 'r');
 \d+ marts.payments
 \d raw.payments

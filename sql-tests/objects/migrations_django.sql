@@ -15,7 +15,7 @@ BEGIN;
 ALTER TABLE "shop_item" ADD COLUMN "tags" varchar(10)[] DEFAULT '{a,b}' NOT NULL;
 ALTER TABLE "shop_item" ALTER COLUMN "tags" DROP DEFAULT;
 ALTER TABLE "shop_item" ALTER COLUMN "tags" TYPE varchar(20)[] USING "tags"::varchar(20)[];
-ALTER TABLE "shop_order" ADD COLUMN "gross" numeric(8, 2) GENERATED ALWAYS AS (("price" * 1.19)) STORED;
+ALTER TABLE "shop_order" ADD COLUMN "gross" numeric GENERATED ALWAYS AS (("price" * 1.19)) STORED;
 SET CONSTRAINTS "shop_order_item_fk" IMMEDIATE;
 ALTER TABLE "shop_item" ALTER COLUMN "id" TYPE bigint USING "id"::bigint;
 ALTER SEQUENCE IF EXISTS "shop_item_id_seq" AS bigint;

@@ -50,6 +50,20 @@ SET LOCAL SCHEMA 'sales';
 SELECT v FROM t;
 ROLLBACK;
 
+-- A new table refers to itself, and constraints are found like tables.
+CREATE TABLE tree (id int PRIMARY KEY, up int REFERENCES sales.tree);
+CREATE TABLE tree (id int PRIMARY KEY, up int CONSTRAINT up REFERENCES tree);
+BEGIN;
+SET LOCAL search_path = sales, public;
+CREATE TABLE tree (id int PRIMARY KEY, up int CONSTRAINT up REFERENCES tree DEFERRABLE);
+SET CONSTRAINTS up DEFERRED;
+INSERT INTO tree VALUES (1, 2);
+INSERT INTO tree VALUES (2, 2);
+SET CONSTRAINTS sales.up IMMEDIATE;
+SET CONSTRAINTS public.up DEFERRED;
+ROLLBACK;
+DROP TABLE tree;
+
 -- Moving and renaming.
 ALTER TABLE sales.t SET SCHEMA public;
 ALTER SEQUENCE sales.t_id_seq SET SCHEMA public;

@@ -370,7 +370,8 @@ pub enum TransactionStatement {
     /// SET CONSTRAINTS for all or the named constraints; true stands for
     /// DEFERRED.
     Constraints {
-        names: Option<Vec<String>>,
+        /// Each name follows that of its schema, if it is given.
+        names: Option<Vec<(Option<String>, String)>>,
         deferred: bool,
     },
     /// LOCK TABLE, which claims whole tables.

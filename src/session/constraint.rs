@@ -2,21 +2,23 @@
 
 use super::Session;
 use super::reply::{Reply, done};
-use crate::catalog::schema::{PrimaryKey, Schema};
+use crate::catalog::schema::{PrimaryKey, Table};
 use crate::dispatch::evaluate::Evaluator;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::context::Context;
+use crate::plan::function::names::{searched, unknown_schema};
 use crate::types::id::ObjectId;
 
 impl Session {
     pub(super) async fn set_constraints(
         &mut self,
-        names: Option<&[String]>,
+        names: Option<&[(Option<String>, String)]>,
         deferred: bool,
     ) -> Result<Reply> {
         let schema = self.schema()?;
         let keys = match names {
             None => None,
-            Some(names) => Some(deferrable_keys(&schema, names, deferred)?),
+            Some(names) => Some(deferrable_keys(&self.context(&schema), names, deferred)?),
         };
         if !self.in_block() {
             let message = "SET CONSTRAINTS can only be used in transaction blocks";
@@ -35,12 +37,34 @@ impl Session {
 
 /// Returns the ids of the constraints with these names. Several constraints may
 /// have the same name.
-fn deferrable_keys(schema: &Schema, names: &[String], deferred: bool) -> Result<Vec<ObjectId>> {
+fn deferrable_keys(
+    context: &Context,
+    names: &[(Option<String>, String)],
+    deferred: bool,
+) -> Result<Vec<ObjectId>> {
     let mut found = Vec::new();
-    for name in names {
+    for (qualifier, name) in names {
+        let schema = &context.schema;
+        let searched = match qualifier {
+            Some(it) => vec![
+                schema
+                    .namespace_named(it)
+                    .ok_or_else(|| unknown_schema(it))?,
+            ],
+            None => searched(context),
+        };
+        let tables = |namespace| {
+            schema
+                .tables
+                .values()
+                .filter(move |it| it.namespace == namespace)
+        };
+        let home = searched
+            .into_iter()
+            .find(|it| tables(*it).any(|table| has_constraint(table, name)));
         let before = found.len();
         let mut fixed = false;
-        for table in schema.tables.values() {
+        for table in home.into_iter().flat_map(tables) {
             for key in table.foreign_keys.iter().filter(|key| key.name == *name) {
                 match key.deferrable {
                     true => found.push(key.id),
@@ -75,4 +99,14 @@ fn deferrable_keys(schema: &Schema, names: &[String], deferred: bool) -> Result<
         }
     }
     Ok(found)
+}
+
+fn has_constraint(table: &Table, name: &str) -> bool {
+    matches!(&table.key, PrimaryKey::Declared { name: key, .. } if key == name)
+        || table
+            .indexes
+            .iter()
+            .any(|it| it.constraint && it.name == name)
+        || table.foreign_keys.iter().any(|it| it.name == name)
+        || table.checks.iter().any(|it| it.name == name)
 }

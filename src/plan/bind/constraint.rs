@@ -260,20 +260,11 @@ impl Definer<'_> {
         given: Option<&Name>,
     ) -> Result<ForeignKey> {
         let parent = match self.heading(&reference.table)? {
-            // A temporary table hides others of its name while it is created.
-            _ if table.id.is_temporary()
-                && matches!(&reference.table[..], [it] if it.text == table.name) =>
-            {
-                Arc::clone(table)
-            }
+            _ if self.names_new_table(&reference.table, table)? => Arc::clone(table),
             Some(parent) if self.schema.views.contains_key(&parent.id) => {
                 return Err(not_referable(&parent));
             }
             Some(parent) => parent,
-            // A table that refers to itself is not in the schema yet.
-            None if reference.table.last().is_some_and(|n| n.text == table.name) => {
-                Arc::clone(table)
-            }
             None => return Err(self.unknown_relation(&reference.table)),
         };
         let columns = self.referencing(table, names)?;

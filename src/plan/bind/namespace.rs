@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use super::drop::has_dependents;
+use super::scope::Clause;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{CommentTarget, Namespace, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
@@ -70,6 +71,23 @@ impl Definer<'_> {
                 Ok(tag)
             }
         }
+    }
+
+    /// Whether a path names this table, which may not be in the schema yet.
+    pub(super) fn names_new_table(&self, path: &Path, table: &Table) -> Result<bool> {
+        let Some((_, qualifiers)) = path.split_last().filter(|(it, _)| it.text == table.name)
+        else {
+            return Ok(false);
+        };
+        // The namespace of the first temporary table is as new, and is searched first.
+        if table.id.is_temporary() && qualifiers.last().is_none_or(|it| it.text == "pg_temp") {
+            return Ok(true);
+        }
+        let searched = self.binder(None, Clause::Default, |binder| binder.searched(qualifiers))?;
+        let finds = |it: &Namespace| {
+            *it == table.namespace || self.schema.relation_named(*it, &table.name).is_some()
+        };
+        Ok(searched.into_iter().find(finds) == Some(table.namespace))
     }
 
     /// Finds a namespace that users may change.

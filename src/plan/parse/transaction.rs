@@ -153,8 +153,11 @@ impl Parser<'_> {
             None
         } else {
             let paths = self.paths()?;
-            let last = paths.into_iter().filter_map(|mut path| path.pop());
-            Some(last.map(|name| name.text).collect())
+            let named = paths.into_iter().filter_map(|mut path| {
+                let name = path.pop()?.text;
+                Some((path.pop().map(|schema| schema.text), name))
+            });
+            Some(named.collect())
         };
         let deferred = match self.take_one_of(&["deferred", "immediate"]) {
             Some(mode) => mode == "deferred",
