@@ -29,7 +29,10 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     let listed = directory.read_dir().expect("the scripts are there");
     let random = place.directory.path().join("random.sql");
     std::fs::write(&random, random::script(seed)).expect("it can be written");
-    for script in listed.map(|it| it.expect("it can be listed").path()).chain([random]) {
+    for script in listed
+        .map(|it| it.expect("it can be listed").path())
+        .chain([random])
+    {
         let name = script
             .file_stem()
             .and_then(|it| it.to_str())
@@ -47,7 +50,11 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
 async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String> {
     place.create(name, "").await;
     let runs = if name.contains("migrations") { 2 } else { 1 };
-    let printed = |port, database: &str, script| (0..runs).map(|_| psql(port, database, script)).collect::<String>();
+    let printed = |port, database: &str, script| {
+        (0..runs)
+            .map(|_| psql(port, database, script))
+            .collect::<String>()
+    };
     let (expected, node) = (printed(place.port(), name, script), place.node.pg);
     let (replica, alone, restored) = (
         format!("{name}_replica"),
@@ -87,18 +94,30 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     )
     .await;
     let output = psql(node, &restored, &path);
-    let errors: String = output.split_inclusive('\n').filter(|it| it.contains("ERROR")).collect();
+    let errors: String = output
+        .split_inclusive('\n')
+        .filter(|it| it.contains("ERROR"))
+        .collect();
     same(place, "restoring", "", &errors)?;
     same(place, "restored", &dumped, &dump(node, &restored))?;
     if runs == 1 {
         return Ok(());
     }
-    same(place, "on the dump", &psql(place.port(), name, script), &psql(node, &restored, script))
+    same(
+        place,
+        "on the dump",
+        &psql(place.port(), name, script),
+        &psql(node, &restored, script),
+    )
 }
 
 fn psql(port: u16, database: &str, script: &Path) -> String {
     let flags = "--no-psqlrc --echo-all --no-align --set VERBOSITY=terse";
-    let output = client(port, database, &format!("psql {flags} < '{}'", script.display()));
+    let output = client(
+        port,
+        database,
+        &format!("psql {flags} < '{}'", script.display()),
+    );
     match script.ends_with("random.sql") {
         true => random::without_states(&output),
         false => output,

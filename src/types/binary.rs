@@ -65,8 +65,10 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
         Type::Numeric(_) => Value::Numeric(receive_numeric(input)?),
         Type::Char(_) => Value::text(take_text(input)?.trim_end_matches(' ')),
         Type::InternalChar if **input == [0] => take::<1>(input).map(|_| Value::text(""))?,
-Type::Name if input.len() > text::MAXIMUM_NAME_BYTES => { return Err(Error::new(SqlState::NAME_TOO_LONG, "identifier too long")); }
-Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown => {
+        Type::Name if input.len() > text::MAXIMUM_NAME_BYTES => {
+            return Err(Error::new(SqlState::NAME_TOO_LONG, "identifier too long"));
+        }
+        Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown => {
             Value::text(take_text(input)?)
         }
         Type::Bytea => Value::Bytes(take_all(input).into()),
@@ -191,7 +193,7 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
         },
         Value::Numeric(number) => send_numeric(number, out),
         Value::Text(text) if text.is_empty() && *ty == Type::InternalChar => out.push(0),
-Value::Text(text) if ty.is_hstore() => send_hstore(text, out),
+        Value::Text(text) if ty.is_hstore() => send_hstore(text, out),
         Value::Text(text) => {
             out.extend_from_slice(text.as_bytes());
             if let Type::Char(Some(length)) = ty {

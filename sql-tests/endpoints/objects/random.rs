@@ -16,7 +16,11 @@ pub(super) fn script(seed: u64) -> String {
     let mut random = StdRng::seed_from_u64(seed);
     let mut script = "\\set VERBOSITY sqlstate\nSET client_min_messages = error;\n".to_owned();
     for number in 0..STATEMENTS {
-        let word = if number < STATEMENTS / 10 { "create" } else { "statement" };
+        let word = if number < STATEMENTS / 10 {
+            "create"
+        } else {
+            "statement"
+        };
         script += &format!("{};\n", expand(word, &mut random));
     }
     script
@@ -29,9 +33,14 @@ pub(super) fn without_states(output: &str) -> String {
 }
 
 fn expand(word: &str, random: &mut StdRng) -> String {
-    let lines = GRAMMAR.lines().filter_map(|line| line.strip_prefix(word)?.strip_prefix(": "));
+    let lines = GRAMMAR
+        .lines()
+        .filter_map(|line| line.strip_prefix(word)?.strip_prefix(": "));
     let texts: Vec<&str> = lines.flat_map(|line| line.split(" | ")).collect();
-    let (mut rest, mut text) = (*texts.choose(random).expect("the word is defined"), String::new());
+    let (mut rest, mut text) = (
+        *texts.choose(random).expect("the word is defined"),
+        String::new(),
+    );
     while let Some((before, after)) = rest.split_once('<') {
         let (word, after) = after.split_once('>').expect("the bracket is closed");
         text += &format!("{before}{}", expand(word, random));

@@ -114,7 +114,7 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
         let exact = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
         let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
         let text = |ty: &Type| ty.is_string() && *ty != Type::Name;
-let alike = own.same_base(referred)
+        let alike = own.same_base(referred)
             || (text(own) && text(referred))
             || (exact(own) && exact(referred))
             || (float(own) && float(referred));

@@ -26,7 +26,8 @@ impl Parser<'_> {
         if matches!(self.word(0), Some("create" | "grant")) {
             if if_not_exists {
                 let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_position(Some(self.position())));
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                    .with_position(Some(self.position())));
             }
             let mut inside = Vec::new();
             while !self.is_mark(";") && !self.at_end() {

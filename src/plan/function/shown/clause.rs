@@ -83,14 +83,14 @@ impl Printer<'_> {
                 self.enclosed(!is_bare, |it| it.expression(operand));
                 self.push("[");
                 let is_slice = steps.iter().any(|it| matches!(it, Step::Slice(..)));
-self.separated(steps, "][", |it, step| match step {
+                self.separated(steps, "][", |it, step| match step {
                     Step::Slice(lower, upper) => {
                         it.prefixed("", lower.as_deref());
                         it.push(":");
                         it.prefixed("", upper.as_deref());
                     }
                     Step::Index(index) if !is_slice => it.expression(index),
-Step::Index(upper) => it.prefixed("1:", Some(&**upper)),
+                    Step::Index(upper) => it.prefixed("1:", Some(&**upper)),
                     Step::Field(_) => it.failed = true,
                 });
                 self.push("]");
