@@ -60,8 +60,9 @@ const FILES: [File; 6] = [
                 | "numeric" | "json" | "jsonb") => format!("{ty}_send"),
                 ty => format!("{ty}send"),
             };
+            // Without its schema, `char` would be the keyword for `character`.
             format!(
-                "SELECT encode({function}({}::{}), 'hex')",
+                "SELECT encode({function}({}::pg_catalog.{}), 'hex')",
                 quote(&case[1]),
                 case[0]
             )
