@@ -1,7 +1,7 @@
 //! The interface of the node to its databases.
 //!
 //! An endpoint serves one database: a file of this process ([`embedded`]), a
-//! PostgreSQL server ([`postgres`]), or a database of another process, which is
+//! database server ([`server`]), or a database of another process, which is
 //! called over the network ([`remote`]). Callers use all in the same way.
 
 pub mod answer;
@@ -16,11 +16,11 @@ pub mod line;
 pub mod message;
 mod point_reads;
 mod portion;
-pub mod postgres;
 pub mod program;
 pub mod reads;
 pub mod remote;
 pub mod running;
+pub mod server;
 pub mod shared_index;
 pub mod user_database;
 

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::embedded::{Embedded, EmbeddedConfig};
-use super::postgres::Postgres;
 use super::reads::Reads;
+use super::server::InServer;
 use super::{Endpoint, Fault};
 use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::Existing;
 use crate::engine::postgres::session::Session;
 use crate::engine::postgres::{self, Config};
+use crate::engine::server::connection::Server;
 use crate::engine::sqlite::{StorageError, user_file};
 use crate::runtime::{FileLock, Runtime};
 use crate::types::Row;
@@ -61,6 +62,21 @@ pub struct Opened {
     pub reads: Arc<Reads>,
 }
 
+impl Opened {
+    fn in_server(
+        server: Arc<dyn Server>,
+        cluster: ClusterId,
+        copies: PathBuf,
+        runtime: &Runtime,
+    ) -> Opened {
+        let replica = InServer::new(server, cluster, copies, runtime);
+        Opened {
+            reads: replica.reads.clone(),
+            replica: Arc::new(replica),
+        }
+    }
+}
+
 /// The data cluster whose rows a database has, and its other tables.
 pub type Description = (Option<ClusterId>, Vec<String>);
 
@@ -100,11 +116,12 @@ impl UserDatabase for Config {
         copies: PathBuf,
         runtime: &Runtime,
     ) -> Result<Opened, Fault> {
-        let replica = Postgres::new(self.clone(), cluster, copies, runtime);
-        Ok(Opened {
-            reads: replica.reads.clone(),
-            replica: Arc::new(replica),
-        })
+        Ok(Opened::in_server(
+            Arc::new(self.clone()),
+            cluster,
+            copies,
+            runtime,
+        ))
     }
 
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {

@@ -4,4 +4,5 @@ pub mod database;
 pub mod existing;
 pub mod postgres;
 pub mod recent;
+pub mod server;
 pub mod sqlite;

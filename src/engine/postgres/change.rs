@@ -10,7 +10,7 @@ use super::edits;
 use super::failed;
 use super::privileges;
 use super::room::{has_dependents, make_room};
-use super::rows::{Pages, insert};
+use super::rows::{insert, next_page};
 use super::schema::{
     add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
     drop_folded_key, drop_namespace, key_name, literal, names, side_table,
@@ -20,40 +20,36 @@ use super::stored;
 use super::write::insert_entries;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
+use crate::engine::server::connection::{Schemas, table_of};
+use crate::engine::server::pages::Pages;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{Conversion, SideEntries};
 use crate::engine::sqlite::schema::{has_side_table, key_columns};
+use crate::types::Value;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::name::quote;
-use crate::types::{Row, Value};
 
 /// The temporary name of a table whose rows are being converted.
 const REBUILT: &str = "_pyql_rebuilt";
 
-/// Applies a list of changes in order, and returns the new schema.
 pub(super) async fn apply(
     session: &mut Session,
-    before: &Arc<Schema>,
-    changes: &[SchemaChange],
-) -> Result<Arc<Schema>, StorageError> {
-    if changes.iter().any(|it| it.table().is_some()) {
-        session.exclude_snapshots().await?;
+    change: &SchemaChange,
+    schemas: Schemas<'_>,
+) -> Result<(), StorageError> {
+    let Schemas {
+        first,
+        before,
+        after,
+    } = schemas;
+    Step {
+        session,
+        entry: first,
+        before,
+        after,
     }
-    let mut schema = Arc::clone(before);
-    for change in changes {
-        let step = std::slice::from_ref(change);
-        let after = Arc::new(schema.apply(step).map_err(failed)?);
-        let step = Step {
-            session,
-            entry: before,
-            before: &schema,
-            after: &after,
-        };
-        step.run(change).await?;
-        schema = after;
-    }
-    // All changes of an entry together increase the schema version by one.
-    before.apply(changes).map(Arc::new).map_err(failed)
+    .run(change)
+    .await
 }
 
 /// Creates a table with its indexes.
@@ -116,19 +112,13 @@ async fn create_entries(
     }
     session.run(&create_side_table(index.id)).await?;
     let entries = SideEntries::new(index, table, schema).map_err(failed)?;
-    let mut pages = Pages::new(table);
+    let mut pages = Pages::after(None);
     loop {
-        let rows = pages.next(session).await?;
+        let rows = next_page(session, table, &mut pages).await?;
         if rows.is_empty() {
             return Ok(());
         }
-        let mut found: Vec<Row> = Vec::new();
-        for row in &rows {
-            let entry = entries.of(row).map_err(failed)?;
-            found.extend(entry.map(|(entry, owner)| {
-                vec![Value::Bytes(entry.into()), Value::Bytes(owner.into())]
-            }));
-        }
+        let found = entries.of_all(&rows).map_err(failed)?;
         insert_entries(session, &side_table(index.id), &found).await?;
     }
 }
@@ -327,9 +317,9 @@ impl Step<'_> {
         }
         let rebuilt = new.namespace.qualify(REBUILT);
         self.session.run(&create_table(&filled, &rebuilt)).await?;
-        let mut pages = Pages::new(&old);
+        let mut pages = Pages::after(None);
         loop {
-            let mut rows = pages.next(self.session).await?;
+            let mut rows = next_page(self.session, &old, &mut pages).await?;
             if rows.is_empty() {
                 break;
             }
@@ -481,15 +471,10 @@ impl Step<'_> {
     }
 
     fn table_before(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
-        found(self.before, id)
+        table_of(self.before, id).cloned()
     }
 
     fn table_after(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
-        found(self.after, id)
+        table_of(self.after, id).cloned()
     }
-}
-
-fn found(schema: &Schema, id: TableId) -> Result<Arc<Table>, StorageError> {
-    let table = schema.table(id).cloned();
-    table.ok_or_else(|| StorageError::failed(format!("no table {id}")))
 }

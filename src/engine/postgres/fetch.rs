@@ -4,66 +4,56 @@
 //! one in an index.
 
 use super::edits;
-use super::rows::{FIRST_ROWS, fitting, portions};
 use super::schema::{all_names, array_type, joined, side_table};
 use super::session::Session;
 use super::stored;
 use super::values::{Parameter, receive, receive_row};
-use crate::catalog::schema::{Schema, Table};
+use crate::catalog::schema::Table;
+use crate::engine::server::connection::{LOOK_UP_ROWS_MAX, LookUp, Searched};
+use crate::engine::server::pages::{FIRST_ROWS, fitting};
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::apply::{Partial, Search};
-use crate::types::fetch::{Condition, Found, Wanted, Which};
+use crate::engine::sqlite::apply::Search;
+use crate::types::fetch::Condition;
 use crate::types::id::Index;
 use crate::types::name::quote;
 use crate::types::{Row, Type, Value};
 
-/// A search with this many rows is too large for [`look_up`].
-const LOOK_UP_ROWS_MAX: usize = 512;
-
-/// Loads the results of all open searches. All rows are loaded if further writes
-/// are expected later; otherwise only as many as can matter.
-pub(super) async fn load_missing(
+/// Returns the results of searches, which are sent together.
+pub(super) async fn search(
     session: &mut Session,
-    schema: &Schema,
-    partial: &mut Partial,
-    expects_more: bool,
-) -> Result<(), StorageError> {
-    let searches = partial.take_searches();
-    let mut sent = Vec::new();
-    for (search, values) in &searches {
-        let table = table_of(schema, search)?;
-        let (sql, types) = statement(search, table);
-        let limit = match expects_more {
-            true => i64::MAX as u64,
-            false => partial.search_limit(table.id)?,
-        };
-        for values in portions(values) {
-            let places = types.iter().enumerate();
-            let mut parameters = vec![Parameter::integer(limit)];
-            parameters.extend(places.map(|(place, ty)| Parameter::column(values, place, ty)));
-            session.queue(&sql, parameters).await?;
-            sent.push(search);
-        }
-    }
-    if sent.is_empty() {
-        return Ok(());
+    all: &[Searched<'_>],
+) -> Result<Vec<Vec<Row>>, StorageError> {
+    for searched in all {
+        let (sql, types) = statement(searched.search, searched.table);
+        session
+            .queue(&sql, lists(searched.limit, searched.values, &types))
+            .await?;
     }
     let mut results = session.send().await?;
     // Other statements may have been queued before the searches.
-    let results = results.split_off(results.len() - sent.len());
-    for (search, rows) in sent.into_iter().zip(results) {
-        let table = table_of(schema, search)?;
-        let rows = rows.iter().map(|row| match search {
-            Search::Rows { .. } => receive_row(row, table),
+    let results = results.split_off(results.len() - all.len());
+    let found = all.iter().zip(results).map(|(searched, rows)| {
+        let rows = rows.iter().map(|row| match searched.search {
+            Search::Rows { .. } => receive_row(row, searched.table),
             Search::Entries { .. } => {
                 let bytes = |place| receive(row, place, &Type::Bytea);
                 Ok(vec![bytes(0)?, bytes(1)?])
             }
         });
-        let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
-        partial.load(search, rows)?;
-    }
-    Ok(())
+        rows.collect()
+    });
+    found.collect()
+}
+
+/// The parameters of a [`statement`].
+fn lists(limit: u64, values: &[Row], types: &[Type]) -> Vec<Parameter> {
+    let lists = types
+        .iter()
+        .enumerate()
+        .map(|(place, ty)| Parameter::column(values, place, ty));
+    std::iter::once(Parameter::integer(limit))
+        .chain(lists)
+        .collect()
 }
 
 /// Returns the rows that have one of these lists of values in the columns at
@@ -93,10 +83,7 @@ fn search_rows(
         nulls: Vec::new(),
     };
     let (sql, types) = statement(&search, table);
-    let mut parameters = vec![Parameter::integer(limit)];
-    let places = types.iter().enumerate();
-    parameters.extend(places.map(|(place, ty)| Parameter::column(values, place, ty)));
-    (sql, parameters)
+    (sql, lists(limit, values, &types))
 }
 
 /// Like [`search_rows`] for one column, in a form for which the server has less to set up.
@@ -127,20 +114,15 @@ fn search_column(
 /// there are many rows.
 pub(super) async fn look_up(
     session: &mut Session,
-    schema: &Schema,
-    wanted: &[Wanted],
+    all: &[LookUp<'_>],
     applied: Index,
-) -> Result<Option<Vec<Found>>, StorageError> {
-    let mut tables = Vec::with_capacity(wanted.len());
-    for wanted in wanted {
-        let (table, places, values) = match (schema.table(wanted.table), &wanted.rows) {
-            (Some(table), Which::With { places, values })
-                if places.iter().all(|place| *place < table.columns.len()) =>
-            {
-                (table, places, values)
-            }
-            _ => return Err(StorageError::failed("no look-up in a known table")),
-        };
+) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
+    for &LookUp {
+        table,
+        places,
+        values,
+    } in all
+    {
         let limit = LOOK_UP_ROWS_MAX as u64;
         let (rows, parameters) = match places[..] {
             [place] if !stored::is_listed_as_text(&table.columns[place].ty) => {
@@ -154,10 +136,9 @@ pub(super) async fn look_up(
             edits::NONE
         );
         session.queue(&sql, parameters).await?;
-        tables.push(table);
     }
-    let mut found = Vec::with_capacity(tables.len());
-    for (table, rows) in tables.into_iter().zip(session.send().await?) {
+    let mut found = Vec::with_capacity(all.len());
+    for (LookUp { table, .. }, rows) in all.iter().zip(session.send().await?) {
         let position = rows
             .first()
             .map(|row| row.try_get::<_, i64>(table.columns.len()));
@@ -171,10 +152,7 @@ pub(super) async fn look_up(
         let mut rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
         // Without any match, the join returns NULLs. Real rows have a key.
         rows.retain(|row| !row.iter().all(Value::is_null));
-        found.push(Found {
-            table: table.id,
-            rows,
-        });
+        found.push(rows);
     }
     Ok(Some(found))
 }
@@ -252,12 +230,6 @@ impl RowsWhere {
         let close = format!("CLOSE {}", self.cursor);
         session.fetch(&close, Vec::new()).await.map(drop)
     }
-}
-
-fn table_of<'a>(schema: &'a Schema, search: &Search) -> Result<&'a Table, StorageError> {
-    let (Search::Rows { table, .. } | Search::Entries { table, .. }) = search;
-    let found = schema.table(*table).map(|table| &**table);
-    found.ok_or_else(|| StorageError::failed(format!("no table {table}")))
 }
 
 /// The statement of a search and the types of its values. The first parameter

@@ -14,14 +14,8 @@ JOIN pg_trigger AS t ON t.tgrelid = l.relation AND t.tgname = '_pyql_edit'
 WHERE l.granted AND a.pid <> pg_backend_pid()
 GROUP BY a.pid, a.usename, a.state, a.xact_start ORDER BY a.xact_start LIMIT 3";
 
-/// Adds the holders of locks to an error that a lock has caused. The session must have
-/// ended its failed transaction.
-pub(super) async fn name_holders(session: &mut Session, error: &mut StorageError) {
-    if let StorageError::Locked { message, .. } = error
-        && let Ok(rows) = session.fetch(HOLDERS, Vec::new()).await
-        && !rows.is_empty()
-    {
-        let holders: Vec<&str> = rows.iter().filter_map(|row| row.try_get(0).ok()).collect();
-        *message = format!("other sessions hold locks: {}", holders.join("; "));
-    }
+/// The session must have ended its failed transaction.
+pub(super) async fn holders(session: &mut Session) -> Result<Vec<String>, StorageError> {
+    let rows = session.fetch(HOLDERS, Vec::new()).await?;
+    rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
 }

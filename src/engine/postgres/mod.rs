@@ -3,11 +3,7 @@
 //! The tables are in schemas of the same names, with native types, and can be read
 //! by other programs. pyql's own data are in the schema `pyql`.
 //!
-//! No rule of the server decides an outcome. The rows that entries may touch
-//! are fetched into a [`Partial`](crate::engine::sqlite::apply::Partial)
-//! database, on which the code of the embedded replicas applies them. The
-//! changes are then written in one transaction with the position, see
-//! [`writer`].
+//! Entries are applied as on all [servers](super::server).
 //!
 //! Tables of other programs are left alone unless they have the name of one of
 //! pyql's; see [`room`].
@@ -17,16 +13,15 @@
 mod bulk;
 mod change;
 mod connection;
-pub mod copy;
+mod copy;
 pub mod database;
 mod edits;
 pub mod existing;
 mod fetch;
-mod groups;
-pub mod hash;
 mod locks;
 mod position;
 mod privileges;
+mod reading;
 mod release;
 mod release_types;
 pub mod room;
@@ -34,21 +29,55 @@ mod rows;
 mod schema;
 pub mod seed;
 pub mod session;
-pub mod snapshot;
 mod stored;
 #[cfg(test)]
-mod testing;
+pub(super) mod testing;
 #[cfg(test)]
 mod tests;
 mod values;
 mod write;
-pub mod writer;
+mod writing;
 
 pub use room::describe;
 pub use tokio_postgres::Config;
 
+use crate::catalog::EngineKind;
+use crate::engine::server::connection::{Reading, Result, Server, Writing, failed};
 use crate::engine::sqlite::StorageError;
-use crate::error::Error;
+use crate::runtime::Runtime;
+use crate::types::id::Index;
+use session::Session;
+
+#[async_trait::async_trait]
+impl Server for Config {
+    fn engine(&self) -> EngineKind {
+        EngineKind::Postgres
+    }
+
+    fn place(&self) -> String {
+        let hosts: Vec<String> = self
+            .get_hosts()
+            .iter()
+            .map(|host| format!("{host:?}"))
+            .collect();
+        let database = self.get_dbname().unwrap_or_default();
+        format!("PostgreSQL database {database} at {}", hosts.join(", "))
+    }
+
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>> {
+        let session = Session::connect(self, runtime).await?;
+        Ok(Box::new(reading::Reader {
+            session,
+            cursor: None,
+        }))
+    }
+
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>> {
+        let mut session = Session::connect_writer(self, runtime).await?;
+        position::prepare(&mut session, born).await?;
+        Ok(Box::new(session))
+    }
+}
 
 /// The server's message and SQLSTATE, for operators and logs.
 impl From<tokio_postgres::Error> for StorageError {
@@ -75,8 +104,4 @@ impl From<tokio_postgres::Error> for StorageError {
             _ => StorageError::Failed(message),
         }
     }
-}
-
-fn failed(error: Error) -> StorageError {
-    StorageError::failed(error.to_string())
 }

@@ -1,7 +1,6 @@
 //! Stores the replication state of a replica in the schema `pyql` of its
 //! database, with the same contents as in the file of an embedded replica.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::edits;
@@ -9,10 +8,10 @@ use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
 use crate::catalog::schema::Schema;
+use crate::engine::server::connection::{Outcomes, unless_damaged};
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::position::{LogPosition, OUTCOME_WINDOW, oldest_outcomes, pack, unpack};
+use crate::engine::sqlite::position::{LogPosition, pack, unpack};
 use crate::types::id::{ClusterId, Index, SchemaVersion, Term};
-use crate::types::write::Outcome;
 
 /// The version of these tables' layout.
 const LAYOUT: i64 = 1;
@@ -141,15 +140,6 @@ pub(super) async fn load_intact(
     Ok(unless_damaged(both.await)?.filter(|(standing, schema)| standing.schema == schema.version))
 }
 
-pub(super) fn unless_damaged<T>(
-    loaded: Result<T, StorageError>,
-) -> Result<Option<T>, StorageError> {
-    match loaded {
-        Err(StorageError::Unreadable(_)) => Ok(None),
-        loaded => loaded.map(Some),
-    }
-}
-
 pub(super) async fn store_schema(
     session: &mut Session,
     schema: &Schema,
@@ -162,61 +152,16 @@ pub(super) async fn store_schema(
 /// Stores the outcomes of each entry.
 pub(super) async fn store_outcomes(
     session: &mut Session,
-    outcomes: &BTreeMap<Index, Vec<Outcome>>,
+    outcomes: Outcomes,
 ) -> Result<(), StorageError> {
     let sql = "INSERT INTO pyql.outcomes VALUES ($1, $2) \
                ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
     for (index, outcomes) in outcomes {
-        let content = Parameter::bytes(pack(outcomes)?);
+        let content = Parameter::bytes(outcomes);
         let parameters = vec![Parameter::integer(index.0), content];
         session.queue(sql, parameters).await?;
     }
     Ok(())
-}
-
-/// Deletes outcomes that are no longer needed, at intervals.
-pub(super) async fn forget_outcomes(
-    session: &mut Session,
-    before: Index,
-    upto: Index,
-) -> Result<(), StorageError> {
-    let Some(oldest) = oldest_outcomes(before, upto) else {
-        return Ok(());
-    };
-    let sql = "DELETE FROM pyql.outcomes WHERE log_index < $1";
-    session.queue(sql, vec![Parameter::integer(oldest.0)]).await
-}
-
-/// The outcomes of one entry, if they are still stored.
-pub(super) async fn load_outcomes(
-    session: &mut Session,
-    index: Index,
-) -> Result<Option<Vec<Outcome>>, StorageError> {
-    let sql = "SELECT outcomes FROM pyql.outcomes WHERE log_index = $1";
-    let rows = session
-        .fetch(sql, vec![Parameter::integer(index.0)])
-        .await?;
-    match rows.first() {
-        Some(row) => unpack(row.try_get(0)?).map(Some),
-        None => Ok(None),
-    }
-}
-
-/// The last entry that may have changed rows, in a database with this applied
-/// index.
-pub(super) async fn last_change(
-    session: &mut Session,
-    applied: Index,
-) -> Result<Index, StorageError> {
-    let sql = "SELECT max(log_index) FROM pyql.outcomes";
-    let rows = session.fetch(sql, Vec::new()).await?;
-    let last = rows.first().map(|row| row.try_get::<_, Option<i64>>(0));
-    // Without outcomes, the last change is so old that they were deleted.
-    let old = || Index(applied.0.saturating_sub(OUTCOME_WINDOW));
-    Ok(last
-        .transpose()?
-        .flatten()
-        .map_or_else(old, |last| Index(last as u64)))
 }
 
 fn missing(what: &str) -> StorageError {

@@ -13,6 +13,7 @@ use super::privileges;
 use super::session::Session;
 use super::values::Parameter;
 use crate::catalog::schema::{Namespace, Schema};
+use crate::engine::server::connection::unless_damaged;
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
 use crate::types::id::ClusterId;
@@ -139,7 +140,7 @@ pub async fn replica(
     match position::load_cluster(session).await? {
         Some(cluster) => {
             // The program must start, so that a damaged replica can be repaired.
-            let schema = position::unless_damaged(position::load_schema(session).await)?;
+            let schema = unless_damaged(position::load_schema(session).await)?;
             Ok(Some((cluster, schema.unwrap_or_default())))
         }
         None => Ok(None),

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_postgres::{Config, NoTls};
 
+use crate::engine::server::tests::Running;
 use crate::runtime::Runtime;
 
 /// The directory of the server in Debian's packages; `PG_BIN` selects another
@@ -28,7 +29,7 @@ static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
 
 /// A running server. It is stopped when the last test that uses it ends, also if
 /// that fails.
-pub(super) struct Server {
+pub(crate) struct Server {
     child: Child,
     port: u16,
     databases: AtomicU32,
@@ -36,15 +37,6 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn get() -> Arc<Server> {
-        let mut running = RUNNING.lock();
-        running.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(Server::start());
-            *running = Arc::downgrade(&server);
-            server
-        })
-    }
-
     fn start() -> Server {
         let programs = PathBuf::from(std::env::var("PG_BIN").unwrap_or(PROGRAMS.to_owned()));
         let directory = tempfile::Builder::new()
@@ -91,9 +83,21 @@ impl Server {
         config.dbname(database);
         config
     }
+}
 
-    /// Runs statements in a database, in a session of their own.
-    pub(super) async fn run(&self, config: &Config, sql: &str) {
+impl Running for Server {
+    type Config = Config;
+
+    fn get() -> Arc<Server> {
+        let mut running = RUNNING.lock();
+        running.upgrade().unwrap_or_else(|| {
+            let server = Arc::new(Server::start());
+            *running = Arc::downgrade(&server);
+            server
+        })
+    }
+
+    async fn run(&self, config: &Config, sql: &str) {
         let started = Instant::now();
         let (client, connection) = loop {
             match config.connect(NoTls).await {
@@ -110,8 +114,7 @@ impl Server {
         client.batch_execute(sql).await.unwrap();
     }
 
-    /// Creates an empty database.
-    pub(super) async fn database(&self) -> Config {
+    async fn database(&self) -> Config {
         let number = self.databases.fetch_add(1, Ordering::Relaxed);
         let name = format!("test_{number}");
         let create = format!("CREATE DATABASE {name}");

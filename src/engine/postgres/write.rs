@@ -4,12 +4,13 @@
 //! unique values.
 
 use super::bulk::Bulk;
-use super::rows::{insert, portions};
+use super::rows::insert;
 use super::schema::{array_type, joined, names, side_table};
 use super::session::Session;
 use super::stored;
 use super::values::Parameter;
 use crate::catalog::schema::Table;
+use crate::engine::server::pages::portions;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{EntryChanges, TableChanges};
 use crate::engine::sqlite::schema::key_columns;

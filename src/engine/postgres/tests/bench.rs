@@ -74,8 +74,8 @@ async fn transactions_per_second() {
             let numbers = entry * BATCH..(entry + 1) * BATCH;
             let transactions: Vec<_> = numbers.map(|n| pair.transaction(vec![write(n)])).collect();
             let contents = [pair.batch(&transactions)];
-            let next = portion(pair.postgres.standing().applied, &contents);
-            let outcomes = pair.postgres.apply(&next, &mut |_| {}).await.unwrap();
+            let next = portion(pair.writer.standing().applied, &contents);
+            let outcomes = pair.writer.apply(&next, &mut |_| {}).await.unwrap();
             assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()));
         }
         report(what, started);

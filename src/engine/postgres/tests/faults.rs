@@ -17,7 +17,7 @@ async fn a_lost_connection_loses_a_whole_delivery() {
         pair.transaction(vec![insert(&table, &["3", "one"])]),
     ];
     let contents = [pair.batch(&second)];
-    let before = pair.postgres.standing();
+    let before = pair.writer.standing();
     let portion = portion(before.applied, &contents);
     let server = pair.server.clone();
     let config = pair.config.clone();
@@ -35,41 +35,16 @@ async fn a_lost_connection_loses_a_whole_delivery() {
             });
         });
     };
-    let failed = pair.postgres.apply(&portion, &mut end_session).await;
+    let failed = pair.writer.apply(&portion, &mut end_session).await;
     assert!(failed.is_err(), "{failed:?}");
     assert_eq!(ended, 1);
-    assert!(pair.postgres.is_closed());
+    assert!(pair.writer.is_closed());
     let mut pair = pair.reopen().await;
-    assert_eq!(pair.postgres.standing(), before);
+    assert_eq!(pair.writer.standing(), before);
     pair.compare("the failure").await;
     let outcomes = pair.apply(&second).await;
     assert!(outcomes[0].result.is_ok() && outcomes[1].result.is_err());
     assert_eq!(pair.compare("the repetition").await, 2);
-}
-
-/// If the answer to a delivery was lost, the repetition returns the same
-/// outcomes and changes nothing.
-#[tokio::test]
-async fn a_repeated_delivery_changes_nothing() {
-    let mut pair = Pair::new(TABLES).await;
-    let table = pair.table("t");
-    let transactions = [
-        pair.transaction(vec![insert(&table, &["1", "one"])]),
-        pair.transaction(vec![insert(&table, &["2", "one"])]),
-    ];
-    let before = pair.postgres.standing().applied;
-    let first = pair.apply(&transactions).await;
-    let standing = pair.postgres.standing();
-    let mut pair = pair.reopen().await;
-    let contents = [pair.batch(&transactions)];
-    let repeated = portion(before, &contents);
-    let again = pair.postgres.apply(&repeated, &mut |_| {}).await;
-    assert_eq!(again.unwrap(), first);
-    assert_eq!(pair.postgres.standing(), standing);
-    assert_eq!(pair.compare("the repetition").await, 1);
-    let gap = portion(Index(standing.applied.0 + 1), &contents);
-    let refused = pair.postgres.apply(&gap, &mut |_| {}).await;
-    assert_eq!(refused, Err(StorageError::WrongPosition));
 }
 
 /// A caller may stop waiting at any time. The next delivery first finds out what
@@ -85,7 +60,7 @@ async fn an_abandoned_delivery_is_settled() {
         let new = portion(pair.embedded.standing().applied, &contents);
         {
             let mut ignored = |_: &crate::engine::sqlite::writer::Change<'_>| {};
-            let mut applying = std::pin::pin!(pair.postgres.apply(&new, &mut ignored));
+            let mut applying = std::pin::pin!(pair.writer.apply(&new, &mut ignored));
             for _ in 0..polls {
                 if futures::poll!(applying.as_mut()).is_ready() {
                     break;
@@ -121,12 +96,12 @@ async fn an_ordinary_user_is_enough() {
     pair.server.run(&pair.config, &sql).await;
     let mut config = pair.config.clone();
     config.user("plain");
-    let postgres = {
-        drop(pair.postgres);
+    let writer = {
+        drop(pair.writer);
         open(&config).await
     };
     let mut pair = Pair {
-        postgres,
+        writer,
         config,
         ..pair
     };
@@ -149,27 +124,9 @@ async fn an_ordinary_user_is_enough() {
 #[tokio::test]
 async fn a_moved_position_is_found() {
     let mut pair = Pair::new(TABLES).await;
-    assert_eq!(pair.postgres.check().await, Ok(()));
+    assert_eq!(pair.writer.check().await, Ok(()));
     let moved = "UPDATE pyql.position SET applied = applied - 1";
     pair.server.run(&pair.config, moved).await;
-    let found = pair.postgres.check().await;
+    let found = pair.writer.check().await;
     assert!(matches!(found, Err(StorageError::Tampered(_))), "{found:?}");
-}
-
-/// The data become durable within a moment, although commits do not wait for
-/// it.
-#[tokio::test]
-async fn commits_become_durable() {
-    let mut pair = Pair::new(TABLES).await;
-    let table = pair.table("t");
-    let first = [pair.transaction(vec![insert(&table, &["1", "one"])])];
-    pair.apply(&first).await;
-    let applied = pair.postgres.standing().applied;
-    for _ in 0..500 {
-        if pair.postgres.durable().await.unwrap() == applied {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    panic!("still not durable");
 }

@@ -90,6 +90,15 @@ impl SideEntries {
             (encode_key(&values), encode_key(&owner))
         }))
     }
+
+    /// The entries of rows with their owners, as rows of the side table.
+    pub fn of_all(&self, rows: &[Vec<Value>]) -> Result<Vec<Vec<Value>>> {
+        let found = rows.iter().filter_map(|row| self.of(row).transpose());
+        let bytes = |bytes: Vec<u8>| Value::Bytes(bytes.into());
+        found
+            .map(|it| it.map(|(entry, owner)| vec![bytes(entry), bytes(owner)]))
+            .collect()
+    }
 }
 
 /// Fills a side table with the entries of all existing rows.

@@ -2,7 +2,7 @@
 //! select.
 
 use super::*;
-use crate::engine::postgres::snapshot::Waiting;
+use crate::engine::server::snapshot::Waiting;
 use crate::engine::sqlite::fetch;
 use crate::plan::evaluate;
 use crate::plan::function::resolve;
@@ -102,12 +102,11 @@ const COMPARISONS: [Comparison; 5] = [
     Comparison::GreaterOrEqual,
 ];
 
-#[tokio::test]
-async fn conditions_select_the_same_rows_everywhere() {
+async fn conditions_select_the_same_rows_everywhere<R: Running>() {
     let tables = VALUES.iter().map(|(ty, _)| {
         format!("CREATE TABLE of_{ty} (id int PRIMARY KEY, it {ty}); CREATE INDEX ON of_{ty} (it);")
     });
-    let mut pair = Pair::new(&tables.collect::<String>()).await;
+    let mut pair = Pair::<R>::new(&tables.collect::<String>()).await;
     let mut writes = Vec::new();
     for (ty, values) in VALUES {
         let table = pair.table(&format!("of_{ty}"));
@@ -177,9 +176,8 @@ async fn conditions_select_the_same_rows_everywhere() {
 }
 
 /// More rows than are looked up by a list of values, and than are returned at once.
-#[tokio::test]
-async fn many_rows_are_read_in_parts() {
-    let mut pair = Pair::new(
+async fn many_rows_are_read_in_parts<R: Running>() {
+    let mut pair = Pair::<R>::new(
         "CREATE TABLE t (id int PRIMARY KEY, kind int, text text); CREATE INDEX ON t (kind)",
     )
     .await;
@@ -223,3 +221,8 @@ async fn many_rows_are_read_in_parts() {
         assert!(calls > 1);
     }
 }
+
+on_each_engine!(
+    conditions_select_the_same_rows_everywhere,
+    many_rows_are_read_in_parts
+);

@@ -1,4 +1,4 @@
-//! An endpoint for a replica in a PostgreSQL database.
+//! An endpoint for a replica in a database server.
 //!
 //! One request at a time uses the connection that writes. It is opened again
 //! after it was lost. If the database then has an earlier position than before,
@@ -26,10 +26,9 @@ use super::{
     Subject, TableHash,
 };
 use crate::catalog::{Counters, EngineKind};
-use crate::engine::postgres::Config;
-use crate::engine::postgres::session::Session;
-use crate::engine::postgres::snapshot::{Snapshot, Waiting};
-use crate::engine::postgres::writer::Writer;
+use crate::engine::server::connection::Server;
+use crate::engine::server::snapshot::{Snapshot, Waiting};
+use crate::engine::server::writer::Writer;
 use crate::engine::sqlite::hash::Piece;
 use crate::engine::sqlite::position::LogPosition;
 use crate::engine::sqlite::writer::Portion;
@@ -38,7 +37,7 @@ use crate::runtime::{Instant, Runtime};
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{ClusterId, Index, Term};
 use crate::types::write::Outcome;
-use source::Server;
+use source::Readers;
 
 /// The interval at which the server is asked how much of its log is on disk.
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
@@ -53,21 +52,21 @@ const BUSY_MAX: Duration = Duration::from_secs(2);
 /// two seconds.
 const RELEASE_TRIES: u32 = 15;
 
-/// An endpoint for a replica in a PostgreSQL database.
-pub struct Postgres {
+/// An endpoint for a replica in a database server.
+pub struct InServer {
     runtime: Runtime,
-    server: Config,
+    server: Arc<dyn Server>,
     cluster: ClusterId,
     gate: Arc<Gate>,
     pub reads: Arc<Reads>,
-    readers: Server,
+    readers: Readers,
     /// The files of copies are named after this one.
     copies: PathBuf,
     kept: Arc<Kept>,
     state: Mutex<State>,
     /// The connection that shows that the server responds while the other one is
     /// busy.
-    pulse: Mutex<Option<Session>>,
+    pulse: Mutex<Option<Waiting>>,
 }
 
 struct State {
@@ -92,17 +91,22 @@ struct Pin {
     reply: oneshot::Sender<Result<Snapshot, Fault>>,
 }
 
-impl Postgres {
+impl InServer {
     /// The files of copies are named after `copies`.
-    pub fn new(server: Config, cluster: ClusterId, copies: PathBuf, runtime: &Runtime) -> Postgres {
+    pub fn new(
+        server: Arc<dyn Server>,
+        cluster: ClusterId,
+        copies: PathBuf,
+        runtime: &Runtime,
+    ) -> InServer {
         let gate = Arc::new(Gate::new(runtime.clone(), Index(0)));
-        let readers = Server {
+        let readers = Readers {
             runtime: runtime.clone(),
-            config: Arc::new(server.clone()),
+            server: server.clone(),
             recent: Arc::default(),
             idle: Arc::default(),
         };
-        Postgres {
+        InServer {
             reads: Arc::new(Reads::new(Box::new(readers.clone()), &gate, runtime)),
             readers,
             gate,
@@ -151,7 +155,7 @@ impl Postgres {
         let open = match state.writer.take() {
             Some(open) => open,
             None => {
-                let opened = Writer::open(&self.server, &self.runtime, Index(0)).await;
+                let opened = Writer::open(&*self.server, &self.runtime, Index(0)).await;
                 opened.map_err(|error| Fault::Unreachable(error.to_string()))?
             }
         };
@@ -318,7 +322,7 @@ async fn take_pins(pins: &mut Vec<Pin>, at: Index) {
 }
 
 #[async_trait]
-impl Endpoint for Postgres {
+impl Endpoint for InServer {
     async fn position(&self) -> Result<Position, Fault> {
         let mut state = self.lock_soon(&self.state).await?;
         self.check_in(&mut state).await?;
@@ -327,15 +331,18 @@ impl Endpoint for Postgres {
 
     async fn alive(&self) -> Result<(), Fault> {
         let mut pulse = self.lock_soon(&self.pulse).await?;
-        let mut session = match pulse.take().filter(|session| !session.is_closed()) {
-            Some(session) => session,
-            None => {
-                let connected = Session::connect(&self.server, &self.runtime).await;
-                connected.map_err(failed)?
-            }
-        };
-        session.ping().await.map_err(failed)?;
-        *pulse = Some(session);
+        // The server may have closed the connection because it was idle.
+        if let Some(mut known) = pulse.take()
+            && known.responds().await
+        {
+            *pulse = Some(known);
+        } else {
+            *pulse = Some(
+                Waiting::connect(&*self.server, &self.runtime)
+                    .await
+                    .map_err(failed)?,
+            );
+        }
         Ok(())
     }
 
@@ -378,7 +385,7 @@ impl Endpoint for Postgres {
 
     async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
         let path = copy::copy_path(&self.copies, self.runtime.random_u64());
-        let waiting = Waiting::connect(&self.server, &self.runtime).await;
+        let waiting = Waiting::connect(&*self.server, &self.runtime).await;
         let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
         let tell = |rows, of_rows| told.set(rows, of_rows);
         if let Err(error) = snapshot.copy_out(&path, &self.runtime, &tell).await {
@@ -417,10 +424,7 @@ impl Endpoint for Postgres {
     }
 
     fn place(&self) -> String {
-        let hosts = self.server.get_hosts().iter();
-        let hosts: Vec<String> = hosts.map(|host| format!("{host:?}")).collect();
-        let database = self.server.get_dbname().unwrap_or_default();
-        format!("PostgreSQL database {database} at {}", hosts.join(", "))
+        self.server.place()
     }
 
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
@@ -452,7 +456,7 @@ impl Endpoint for Postgres {
     }
 
     fn engine(&self) -> EngineKind {
-        EngineKind::Postgres
+        self.server.engine()
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {

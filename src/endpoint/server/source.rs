@@ -1,4 +1,4 @@
-//! Opens snapshots of a PostgreSQL database, from which the leader reads rows.
+//! Opens snapshots of a database in a server, from which the leader reads rows.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use crate::catalog::schema::Schema;
 use crate::endpoint::Fault;
 use crate::endpoint::portion::failed;
 use crate::endpoint::reads::{Snapshot, Source};
-use crate::engine::postgres::Config;
-use crate::engine::postgres::snapshot::{self, Waiting};
 use crate::engine::recent::Recent;
+use crate::engine::server::connection::Server;
+use crate::engine::server::snapshot::{self, Waiting};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::connections::Snapshot as Reached;
 use crate::runtime::Runtime;
@@ -23,9 +23,9 @@ const IDLE_MAX: usize = 4;
 
 /// The connections for reading.
 #[derive(Clone)]
-pub(super) struct Server {
+pub(super) struct Readers {
     pub(super) runtime: Runtime,
-    pub(super) config: Arc<Config>,
+    pub(super) server: Arc<dyn Server>,
     /// The changes since the database was opened; `None` until then.
     pub(super) recent: Arc<Mutex<Option<Arc<Recent>>>>,
     pub(super) idle: Arc<Mutex<Vec<Waiting>>>,
@@ -33,10 +33,10 @@ pub(super) struct Server {
 
 struct Open {
     snapshot: snapshot::Snapshot,
-    server: Server,
+    readers: Readers,
 }
 
-impl Server {
+impl Readers {
     /// Returns a connection that responds.
     pub(super) async fn connection(&self) -> Result<Waiting, Fault> {
         let idle = self.idle.lock().pop();
@@ -45,7 +45,7 @@ impl Server {
         {
             return Ok(idle);
         }
-        Waiting::connect(&self.config, &self.runtime)
+        Waiting::connect(&*self.server, &self.runtime)
             .await
             .map_err(failed)
     }
@@ -75,13 +75,13 @@ impl Server {
                 return Ok(snapshot);
             }
         }
-        let waiting = Waiting::connect(&self.config, &self.runtime).await;
+        let waiting = Waiting::connect(&*self.server, &self.runtime).await;
         waiting.map_err(failed)?.pin().await.map_err(failed)
     }
 }
 
 #[async_trait]
-impl Source for Server {
+impl Source for Readers {
     fn recent(&self) -> Result<Arc<Recent>, Fault> {
         let recent = self.recent.lock().clone();
         recent.ok_or_else(|| Fault::Failed("the database is not open".to_owned()))
@@ -89,8 +89,8 @@ impl Source for Server {
 
     async fn open(&self) -> Result<Box<dyn Snapshot>, Fault> {
         let snapshot = self.snapshot().await?;
-        let server = self.clone();
-        Ok(Box::new(Open { snapshot, server }))
+        let readers = self.clone();
+        Ok(Box::new(Open { snapshot, readers }))
     }
 
     fn schema(&self) -> Option<Arc<Schema>> {
@@ -132,6 +132,6 @@ impl Snapshot for Open {
     }
 
     async fn end(self: Box<Self>) {
-        self.server.end(self.snapshot).await;
+        self.readers.end(self.snapshot).await;
     }
 }

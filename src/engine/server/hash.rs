@@ -3,16 +3,11 @@
 //!
 //! Not handled: damaged indexes, which the server itself must find.
 
-use std::pin::pin;
+use futures::TryStreamExt;
+use futures::stream::BoxStream;
 
-use futures::StreamExt;
-use tokio_postgres::RowStream;
-
-use super::fetch::count;
-use super::rows::{FIRST_ROWS, key_of, select};
-use super::schema::side_table;
+use super::pages::{FIRST_ROWS, key_of};
 use super::snapshot::Snapshot;
-use super::values::{Parameter, receive_row};
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::hash::{Adder, Piece, Sum, outcomes};
@@ -29,12 +24,8 @@ impl Snapshot {
         let mut adder = Adder::new(table, piece.limit, self.standing.applied);
         let (mut after, mut limit) = (piece.after.clone(), FIRST_ROWS as u64);
         loop {
-            let (sql, parameters) = select(table, after.as_ref(), limit);
-            let rows = self.session.stream(&sql, parameters).await?;
-            after = self
-                .session
-                .wait(add(rows, limit, table, &mut adder))
-                .await??;
+            let pages = self.session.scan(table, after, limit).await?;
+            after = add(pages, limit, table, &mut adder).await?;
             if after.is_none() {
                 break;
             }
@@ -44,7 +35,7 @@ impl Snapshot {
         if adder.needs_entries() {
             let found = entries.insert(Vec::new());
             for index in table.indexes.iter().filter(|index| has_side_table(index)) {
-                let rows = count(&mut self.session, &side_table(index.id)).await?;
+                let rows = self.session.count_entries(index.id).await?;
                 found.push(rows as i64);
             }
         }
@@ -59,13 +50,10 @@ impl Snapshot {
         limit: u64,
     ) -> Result<Sum, StorageError> {
         let (after, limit) = outcomes::range(at, after, limit);
-        let sql = "SELECT log_index, outcomes FROM pyql.outcomes \
-                   WHERE log_index > $1 ORDER BY log_index LIMIT $2::int8";
-        let range = [after as u64, limit].map(Parameter::integer);
-        let rows = self.session.fetch(sql, range.into()).await?;
-        let stored = rows
-            .iter()
-            .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        let stored = self.session.outcomes(after, limit).await?;
+        let stored = stored
+            .into_iter()
+            .map(|(index, outcomes)| Ok((index.0 as i64, outcomes)));
         outcomes::add_up(self.standing.applied, limit, stored)
     }
 }
@@ -73,20 +61,19 @@ impl Snapshot {
 /// Adds the rows of a query with this limit. Returns the last key if the piece needs more
 /// rows and the table may have some.
 async fn add(
-    rows: RowStream,
+    mut pages: BoxStream<'_, Result<Vec<Row>, StorageError>>,
     limit: u64,
     table: &Table,
     adder: &mut Adder<'_>,
 ) -> Result<Option<Row>, StorageError> {
-    let (mut rows, mut count) = (pin!(rows), 0);
-    while let Some(row) = rows.next().await {
-        let row = receive_row(&row?, table)?;
-        count += 1;
-        if adder.add(&row) {
+    let mut count = 0;
+    while let Some(rows) = pages.try_next().await? {
+        if rows.iter().any(|row| adder.add(row)) {
             break;
         }
+        count += rows.len() as u64;
         if count == limit {
-            return Ok(Some(key_of(table, &row)));
+            return Ok(rows.last().map(|row| key_of(table, row)));
         }
     }
     Ok(None)

@@ -4,9 +4,8 @@ use super::*;
 
 /// The same statements change both replicas, and each is followed by a
 /// comparison of all rows.
-#[tokio::test]
-async fn tables_change_in_the_same_way() {
-    let mut pair = Pair::new(
+async fn tables_change_in_the_same_way<R: Running>() {
+    let mut pair = Pair::<R>::new(
         "CREATE TABLE t (id int PRIMARY KEY, name varchar(20), amount numeric, at timestamptz);
          CREATE UNIQUE INDEX t_lower ON t (lower(name));
          CREATE INDEX t_amount ON t (amount DESC);
@@ -74,6 +73,8 @@ async fn tables_change_in_the_same_way() {
     assert_eq!(pair.compare("all was dropped").await, 0);
 }
 
-fn loose_with_more(pair: &Pair) -> Arc<Table> {
+fn loose_with_more(pair: &Pair<impl Running>) -> Arc<Table> {
     pair.table("loose")
 }
+
+on_each_engine!(tables_change_in_the_same_way);

@@ -2,14 +2,8 @@
 
 use std::sync::Arc;
 
-use tokio_postgres::Config;
-
-use super::edits;
-use super::fetch::{RowsWhere, look_up, rows_with};
-use super::position;
-use super::rows::Pages;
-use super::session::Session;
-use super::values::Parameter;
+use super::connection::{LookUp, Reading, Server, table_of};
+use super::pages::Pages;
 use crate::catalog::schema::{Schema, Table};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::position::LogPosition;
@@ -26,33 +20,28 @@ const FOUND_BYTES: usize = 8 << 20;
 /// The number of lists of values that are looked up at once.
 const LOOKUPS: usize = 256;
 
-/// A table of this size on the server's disk is small, in bytes.
-const SMALL_BYTES: i64 = 1 << 20;
-
 /// The maximum number of rows for one list of values. If there are more, they are read
-/// with a cursor.
+/// in pages.
 const ROWS_OF_VALUES_MAX: usize = 4096;
 
 /// A connection that is ready to open a snapshot.
 pub struct Waiting {
-    session: Session,
+    session: Box<dyn Reading>,
     /// The schema of its last snapshot.
     schema: Option<Arc<Schema>>,
 }
 
-/// A connection with an open snapshot. A schema change or TRUNCATE ends it, so
+/// A connection with an open snapshot. A schema change or TRUNCATE may end it, so
 /// that its next request fails.
 pub struct Snapshot {
-    pub(super) session: Session,
+    pub(super) session: Box<dyn Reading>,
     pub standing: LogPosition,
     pub schema: Arc<Schema>,
-    /// The open cursor, if some of the rows that satisfy conditions were read.
-    reading: Option<RowsWhere>,
 }
 
 impl Waiting {
-    pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Waiting, StorageError> {
-        let session = Session::connect(config, runtime).await?;
+    pub async fn connect(server: &dyn Server, runtime: &Runtime) -> Result<Waiting, StorageError> {
+        let session = server.reading(runtime).await?;
         let schema = None;
         Ok(Waiting { session, schema })
     }
@@ -72,17 +61,29 @@ impl Waiting {
         self.schema.as_ref()
     }
 
-    /// Looks up rows without a snapshot, see [`look_up`]. The tables must still be
+    /// Looks up rows without a snapshot, see [`Reading::look_up`]. The tables must still be
     /// those of [`Waiting::schema`].
     pub async fn look_up(
         &mut self,
         wanted: &[Wanted],
         applied: Index,
     ) -> Result<Option<Vec<Found>>, StorageError> {
-        match &self.schema {
-            Some(schema) => look_up(&mut self.session, schema, wanted, applied).await,
-            None => Ok(None),
-        }
+        let Some(schema) = &self.schema else {
+            return Ok(None);
+        };
+        let all = wanted.iter().map(|wanted| match &wanted.rows {
+            Which::With { places, values } => {
+                look_up(table_of(schema, wanted.table)?, places, values)
+            }
+            _ => Err(StorageError::failed("these rows need a snapshot")),
+        });
+        let all: Vec<LookUp<'_>> = all.collect::<Result<_, _>>()?;
+        let found = self.session.look_up(&all, applied).await?;
+        let with_table = |(rows, wanted): (_, &Wanted)| Found {
+            table: wanted.table,
+            rows,
+        };
+        Ok(found.map(|found| found.into_iter().zip(wanted).map(with_table).collect()))
     }
 
     /// Opens the snapshot. If the writer waits for it, it has exactly the
@@ -92,21 +93,15 @@ impl Waiting {
             mut session,
             schema,
         } = self;
-        session.open_snapshot().await?;
-        edits::expect_none(&mut session, Index(0)).await?;
-        let standing = position::load(&mut session).await?;
+        let standing = session.open_snapshot().await?;
         let schema = match schema.filter(|known| known.version == standing.schema) {
             Some(known) => known,
-            None => {
-                session.forget_statements();
-                position::load_schema(&mut session).await?
-            }
+            None => session.load_schema().await?,
         };
         Ok(Snapshot {
             session,
             standing,
             schema,
-            reading: None,
         })
     }
 }
@@ -147,16 +142,11 @@ impl Snapshot {
     /// tables. One request for all is faster than many for some.
     pub async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError> {
         let mut asked: Vec<&mut Wanted> = wanted.iter_mut().filter(|it| it.or_all).collect();
-        let sql = "SELECT pg_relation_size($1::text::regclass)";
-        for wanted in &asked {
-            let name = self.table(wanted.table)?.qualified().into_bytes();
-            let name = vec![Parameter::bytes(name)];
-            self.session.queue(sql, name).await?;
-        }
-        let (sizes, mut widened) = (self.session.send().await?, Vec::new());
-        for (wanted, size) in asked.iter_mut().zip(sizes) {
-            let size = size.first().map(|row| row.try_get::<_, i64>(0));
-            if size.transpose()?.is_some_and(|size| size <= SMALL_BYTES) {
+        let tables = asked.iter().map(|it| self.table(it.table));
+        let tables: Vec<Arc<Table>> = tables.collect::<Result<_, _>>()?;
+        let mut widened = Vec::new();
+        for (wanted, is_small) in asked.iter_mut().zip(self.session.are_small(&tables).await?) {
+            if is_small {
                 wanted.rows = Which::All { after: None };
                 widened.push(wanted.table);
             }
@@ -169,28 +159,28 @@ impl Snapshot {
         let table = self.table(wanted.table)?;
         match wanted.rows {
             Which::All { after } => {
-                let mut pages = Pages::after(&table, after);
+                let mut pages = Pages::after(after);
                 let (mut rows, mut bytes) = (Vec::new(), 0);
-                while bytes < FOUND_BYTES {
-                    let page = pages.next(&mut self.session).await?;
-                    if page.is_empty() {
-                        return Ok((rows, Vec::new()));
+                while let Some((after, limit)) = pages.wanted() {
+                    if bytes >= FOUND_BYTES {
+                        let after = after.cloned();
+                        return Ok((rows, vec![Which::All { after }]));
                     }
+                    let page = self.session.page(&table, after, limit).await?;
+                    pages.advance(&table, &page);
                     bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
                     rows.extend(page);
                 }
-                let after = pages.into_last();
-                Ok((rows, vec![Which::All { after }]))
+                Ok((rows, Vec::new()))
             }
             Which::With { values, .. } if values.is_empty() => Ok((Vec::new(), Vec::new())),
             Which::With { places, mut values } => {
-                if places.iter().any(|place| *place >= table.columns.len()) {
-                    return Err(StorageError::failed("a table without this column"));
-                }
                 let rest = values.split_off(values.len().min(LOOKUPS));
-                let session = &mut self.session;
-                let limit = ROWS_OF_VALUES_MAX as u64;
-                let rows = rows_with(session, &table, &places, &values, limit).await?;
+                let look_up = look_up(&table, &places, &values)?;
+                let rows = self
+                    .session
+                    .rows_with(look_up, ROWS_OF_VALUES_MAX as u64)
+                    .await?;
                 let mut left = incomplete(&places, &values, &rows);
                 left.extend((!rest.is_empty()).then_some(Which::With {
                     places,
@@ -199,31 +189,46 @@ impl Snapshot {
                 Ok((rows, left))
             }
             Which::Where(conditions) => {
-                let session = &mut self.session;
-                let mut reading = match self.reading.take() {
-                    Some(reading) => reading,
-                    None => RowsWhere::open(session, &table, &conditions).await?,
-                };
+                if conditions.iter().any(|it| it.place >= table.columns.len()) {
+                    return Err(no_such_column());
+                }
                 let (mut rows, mut bytes) = (Vec::new(), 0);
                 while bytes < FOUND_BYTES {
-                    let page = reading.next(session, &table).await?;
-                    if page.is_empty() {
-                        reading.close(session).await?;
+                    let Some(page) = self.session.rows_where(&table, &conditions).await? else {
                         return Ok((rows, Vec::new()));
-                    }
+                    };
                     bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
                     rows.extend(page);
                 }
-                self.reading = Some(reading);
                 Ok((rows, vec![Which::Where(conditions)]))
             }
         }
     }
 
     fn table(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
-        let table = self.schema.table(id).cloned();
-        table.ok_or_else(|| StorageError::failed(format!("no table {id}")))
+        table_of(&self.schema, id).cloned()
     }
+}
+
+/// Checks a look-up that came over the network.
+fn look_up<'a>(
+    table: &'a Arc<Table>,
+    places: &'a [usize],
+    values: &'a [Row],
+) -> Result<LookUp<'a>, StorageError> {
+    let is_valid = places.iter().all(|place| *place < table.columns.len())
+        && values.iter().all(|it| it.len() == places.len());
+    is_valid
+        .then_some(LookUp {
+            table,
+            places,
+            values,
+        })
+        .ok_or_else(no_such_column)
+}
+
+fn no_such_column() -> StorageError {
+    StorageError::failed("a table without this column")
 }
 
 /// Returns the searches for lists of values that may have more rows than were found.

@@ -32,9 +32,8 @@ fn many(table: &Table, numbers: std::ops::Range<i64>, second: impl Fn(i64) -> Va
     }
 }
 
-#[tokio::test]
-async fn pieces_are_one_transaction() {
-    let mut pair = Pair::new(TABLES).await;
+async fn pieces_are_one_transaction<R: Running>() {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let (parent, child) = (pair.table("p"), pair.table("c"));
     let name = |n: i64| Value::text(format!("n{n}"));
     let first = [pair.transaction(vec![many(&parent, 0..10, name)])];
@@ -75,9 +74,8 @@ async fn pieces_are_one_transaction() {
 
 /// The rows for the first piece are loaded before it is known which rows the
 /// second one writes.
-#[tokio::test]
-async fn a_later_piece_leaves_a_child_without_parent() {
-    let mut pair = Pair::new(TABLES).await;
+async fn a_later_piece_leaves_a_child_without_parent<R: Running>() {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let (parent, child) = (pair.table("p"), pair.table("c"));
     let name = |n: i64| Value::text(format!("n{n}"));
     let family = vec![
@@ -108,9 +106,8 @@ async fn a_later_piece_leaves_a_child_without_parent() {
 
 /// Rows that are written between schema changes have the columns of that
 /// moment. A reverted change only moves the version.
-#[tokio::test]
-async fn schema_changes_write_rows() {
-    let mut pair = Pair::new(TABLES).await;
+async fn schema_changes_write_rows<R: Running>() {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let first = [pair.transaction(vec![
         insert(&parent, &["1", "one"]),
@@ -158,7 +155,7 @@ async fn schema_changes_write_rows() {
     }];
     let pieces = Listed(vec![vec![rows(vec![fill(&wider, 9)])]]);
     let changes = [added(3, "first")];
-    let schema = |pair: &mut Pair, reverted| Content::Schema {
+    let schema = |pair: &mut Pair<R>, reverted| Content::Schema {
         id: pair.id(),
         before: pair.schema_version(),
         changes: &changes,
@@ -176,9 +173,8 @@ async fn schema_changes_write_rows() {
     assert_eq!(pair.rows(&pair.table("p"))[0][2..], numbers);
 }
 
-#[tokio::test]
-async fn skipped_transactions_leave_no_trace() {
-    let mut pair = Pair::new(TABLES).await;
+async fn skipped_transactions_leave_no_trace<R: Running>() {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let parent = pair.table("p");
     let transactions = [
         pair.transaction(vec![insert(&parent, &["1", "one"])]),
@@ -190,17 +186,16 @@ async fn skipped_transactions_leave_no_trace() {
     let mut next = portion(pair.embedded.standing().applied, &contents);
     next.entries[0].skip = &skip;
     let expected = pair.embedded.apply(&next, &mut |_| {}).unwrap();
-    let found = pair.postgres.apply(&next, &mut |_| {}).await.unwrap();
+    let found = pair.writer.apply(&next, &mut |_| {}).await.unwrap();
     assert_eq!(found, expected);
-    assert_eq!(pair.postgres.standing(), pair.embedded.standing());
+    assert_eq!(pair.writer.standing(), pair.embedded.standing());
     assert_eq!(pair.compare("two transactions").await, 2);
 }
 
 /// Deleting a row resolves a violation of one of its foreign keys, but not that
 /// of another row, although the parent for its other key is not written.
-#[tokio::test]
-async fn rows_may_have_several_parents() {
-    let mut pair = Pair::new(
+async fn rows_may_have_several_parents<R: Running>() {
+    let mut pair = Pair::<R>::new(
         "CREATE TABLE p (id int PRIMARY KEY);
          CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p, q int REFERENCES p)",
     )
@@ -232,3 +227,11 @@ async fn rows_may_have_several_parents() {
     assert!(pair.apply(&complete).await[0].result.is_ok());
     assert_eq!(pair.compare("a family").await, 2);
 }
+
+on_each_engine!(
+    pieces_are_one_transaction,
+    a_later_piece_leaves_a_child_without_parent,
+    schema_changes_write_rows,
+    skipped_transactions_leave_no_trace,
+    rows_may_have_several_parents
+);

@@ -313,8 +313,8 @@ impl Generator {
 
 /// Delivers random entries, divided in different ways, and compares everything
 /// after each delivery. Counts the outcomes by SQLSTATE.
-async fn history(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
-    let mut pair = Pair::new(TABLES).await;
+async fn history<R: Running>(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let mut generator = Generator {
         random: RandomState(seed),
         hidden: 0,
@@ -366,10 +366,10 @@ async fn history(seed: u64, outcomes: &mut BTreeMap<SqlState, usize>) {
 }
 
 /// Runs histories that together have outcomes of every kind.
-async fn histories(seeds: std::ops::Range<u64>) {
+async fn histories<R: Running>(seeds: std::ops::Range<u64>) {
     let mut outcomes = BTreeMap::new();
     for seed in seeds {
-        history(seed, &mut outcomes).await;
+        history::<R>(seed, &mut outcomes).await;
     }
     for state in [
         b"00000", b"22003", b"23502", b"23503", b"23505", b"23514", b"40001",
@@ -378,14 +378,17 @@ async fn histories(seeds: std::ops::Range<u64>) {
     }
 }
 
-#[tokio::test]
-async fn random_histories_have_the_same_results() {
-    histories(1..5).await;
+async fn random_histories_have_the_same_results<R: Running>() {
+    histories::<R>(1..5).await;
 }
 
 /// Run by hand after changes of what is searched for.
-#[tokio::test]
-#[ignore = "takes minutes"]
-async fn many_random_histories_have_the_same_results() {
-    histories(100..200).await;
+async fn many_random_histories_have_the_same_results<R: Running>() {
+    histories::<R>(100..200).await;
 }
+
+on_each_engine!(
+    random_histories_have_the_same_results,
+    #[ignore = "takes minutes"]
+    many_random_histories_have_the_same_results
+);

@@ -1,7 +1,7 @@
 //! Hashes, and copies in both directions.
 
 use super::*;
-use crate::engine::postgres::snapshot::{Snapshot, Waiting};
+use crate::engine::server::snapshot::{Snapshot, Waiting};
 use crate::engine::sqlite::hash::{self, Piece, outcomes};
 
 const TABLES: &str = "
@@ -10,8 +10,8 @@ CREATE INDEX ON t (f);
 CREATE TABLE loose (b jsonb);
 CREATE TABLE refers (a numeric REFERENCES t, b bytea UNIQUE)";
 
-async fn filled() -> Pair {
-    let mut pair = Pair::new(TABLES).await;
+async fn filled<R: Running>() -> Pair<R> {
+    let mut pair = Pair::<R>::new(TABLES).await;
     let (table, loose, refers) = (pair.table("t"), pair.table("loose"), pair.table("refers"));
     let mut writes = Vec::new();
     for number in 0..500 {
@@ -31,14 +31,13 @@ async fn filled() -> Pair {
     pair
 }
 
-async fn snapshot(pair: &Pair) -> Snapshot {
+async fn snapshot(pair: &Pair<impl Running>) -> Snapshot {
     let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
     waiting.unwrap().pin().await.unwrap()
 }
 
-#[tokio::test]
-async fn hashes_are_those_of_an_embedded_replica() {
-    let pair = filled().await;
+async fn hashes_are_those_of_an_embedded_replica<R: Running>() {
+    let pair = filled::<R>().await;
     let mut found = snapshot(&pair).await;
     let pinned = hash::Waiting::open(pair.embedded.path()).and_then(hash::Waiting::pin);
     let pinned = pinned.unwrap();
@@ -59,7 +58,7 @@ async fn hashes_are_those_of_an_embedded_replica() {
             }
         }
     }
-    let at = pair.postgres.standing().applied;
+    let at = pair.writer.standing().applied;
     for (after, limit) in [(None, 3), (Some(vec![Value::Int(2)]), 100)] {
         let sum = found.outcomes_sum(at, after.as_deref(), limit).await;
         let expected = outcomes::sum(&pinned, at, after.as_deref(), limit);
@@ -67,11 +66,10 @@ async fn hashes_are_those_of_an_embedded_replica() {
     }
 }
 
-/// A copy of the PostgreSQL replica is an embedded replica, and the other way
+/// A copy of the replica in a server is an embedded replica, and the other way
 /// round.
-#[tokio::test]
-async fn replicas_are_copied_in_both_directions() {
-    let mut pair = filled().await;
+async fn replicas_are_copied_in_both_directions<R: Running>() {
+    let mut pair = filled::<R>().await;
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("copy.db");
     let told = std::sync::Mutex::new((0, 0));
@@ -113,17 +111,16 @@ async fn replicas_are_copied_in_both_directions() {
     let created = portion(Index(0), &[created]);
     writer.apply(&created, &mut |_| {}).await.unwrap();
     writer.copy_in(pair.embedded.path(), &|_| {}).await.unwrap();
-    (pair.postgres, pair.config) = (writer, other);
-    assert_eq!(pair.postgres.standing(), pair.embedded.standing());
+    (pair.writer, pair.config) = (writer, other);
+    assert_eq!(pair.writer.standing(), pair.embedded.standing());
     assert_eq!(pair.compare("the copy in").await, 1002);
     let again = [pair.transaction(vec![insert(&table, &["1001", "new", "0"])])];
     assert!(pair.apply(&again).await[0].result.is_err());
 }
 
 /// A schema change does not wait for a snapshot, but ends it.
-#[tokio::test]
-async fn schema_changes_end_snapshots() {
-    let mut pair = filled().await;
+async fn schema_changes_end_snapshots<R: Running>() {
+    let mut pair = filled::<R>().await;
     let mut held = snapshot(&pair).await;
     let table = pair.table("t").id;
     let piece = Piece {
@@ -132,11 +129,21 @@ async fn schema_changes_end_snapshots() {
         limit: 10,
     };
     assert!(held.sum(&piece).await.unwrap().is_some());
-    let loose = pair.table("loose").id;
-    let emptied = [pair.transaction(vec![Write::Truncate {
-        tables: vec![loose],
-    }])];
-    let outcomes = pair.apply(&emptied).await;
-    assert!(outcomes[0].result.is_ok());
+    pair.define("ALTER TABLE t DROP COLUMN f").await;
     assert!(held.sum(&piece).await.is_err());
+    // After TRUNCATE it has ended, too, or still has the rows.
+    let (mut held, table) = (snapshot(&pair).await, pair.table("loose").id);
+    let emptied = [pair.transaction(vec![Write::Truncate {
+        tables: vec![table],
+    }])];
+    assert!(pair.apply(&emptied).await[0].result.is_ok());
+    if let Ok(sum) = held.sum(&Piece { table, ..piece }).await {
+        assert_eq!(sum.unwrap().rows, 10);
+    }
 }
+
+on_each_engine!(
+    hashes_are_those_of_an_embedded_replica,
+    replicas_are_copied_in_both_directions,
+    schema_changes_end_snapshots
+);

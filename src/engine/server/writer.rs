@@ -1,36 +1,35 @@
 //! The only connection that writes to a replica's database.
 //!
-//! The entries of a delivery are applied in one transaction, which also updates
-//! the position. If the connection fails, the caller opens another writer and
-//! reads the position: the last delivery was applied as a whole or not at all.
+//! The entries of a delivery are applied in one transaction, which also updates the
+//! position; a schema entry has one of its own. If the connection fails, the caller opens
+//! another writer and reads the position: each entry was applied as a whole or not at all.
 //!
 //! Applying entries uses the processor on the thread that polls the future, for
 //! some microseconds for each row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
-use tokio_postgres::Config;
-
-use super::change;
-use super::edits;
-use super::fetch::{count, load_missing};
+use super::connection::{
+    Commit, Schemas, Searched, Server, Writing, failed, table_of, unless_damaged,
+};
 use super::groups::{CHANGES_TOGETHER, groups};
-use super::locks::name_holders;
-use super::position;
-use super::release;
-use super::session::Session;
-use super::write::write;
+use super::pages::portions;
 use crate::catalog::Counters;
+use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Schema;
 use crate::engine::recent::{Recent, Touched};
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::apply::{Content, Entry, Partial, SchemaWork, StepRows, chain_after};
-use crate::engine::sqlite::position::LogPosition;
+use crate::engine::sqlite::apply::{
+    Content, Entry, Partial, SchemaWork, Search, StepRows, chain_after,
+};
+use crate::engine::sqlite::position::{LogPosition, OUTCOME_WINDOW, oldest_outcomes, pack, unpack};
+use crate::engine::sqlite::transfer::Source;
 use crate::engine::sqlite::writer::{Change, Portion};
 use crate::runtime::Runtime;
-use crate::types::id::{ClusterId, Index, SchemaVersion, TableId};
+use crate::types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use crate::types::piece::{Pieces, changes};
 use crate::types::write::{Applied, Outcome, Write};
 
@@ -39,7 +38,7 @@ pub type Announce<'a> = &'a mut (dyn FnMut(&Change<'_>) + Send);
 
 /// A replica's database, opened for writing.
 pub struct Writer {
-    pub(super) session: Session,
+    session: Box<dyn Writing>,
     standing: LogPosition,
     schema: Arc<Schema>,
     partial: Partial,
@@ -50,7 +49,7 @@ pub struct Writer {
     /// Whether a transaction may be open that a call has left behind.
     unsettled: bool,
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
-    pub(super) is_damaged: bool,
+    is_damaged: bool,
     cluster: Option<ClusterId>,
     recent: Arc<Recent>,
 }
@@ -75,19 +74,18 @@ impl Writer {
     /// Opens the database. If it is no replica yet, makes it one with `born` as
     /// its applied index.
     pub async fn open(
-        config: &Config,
+        server: &dyn Server,
         runtime: &Runtime,
         born: Index,
     ) -> Result<Writer, StorageError> {
-        let mut session = Session::connect_writer(config, runtime).await?;
-        position::prepare(&mut session, born).await?;
-        let found = position::load_intact(&mut session).await?;
+        let mut session = server.writing(runtime, born).await?;
+        let found = session.recover().await?;
         let is_damaged = found.is_none();
         let (standing, schema) = found.unwrap_or_default();
-        let last = position::last_change(&mut session, standing.applied).await?;
+        let last = last_change(&mut *session, standing.applied).await?;
         let mut writer = Writer {
             recent: Arc::new(Recent::new(&standing, last)),
-            cluster: position::load_cluster(&mut session).await?,
+            cluster: session.load_cluster().await?,
             session,
             standing,
             partial: Partial::new(Arc::clone(&schema))?,
@@ -121,8 +119,7 @@ impl Writer {
 
     /// Records the data cluster whose rows the database has.
     pub async fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
-        position::store_cluster(&mut self.session, cluster).await?;
-        self.session.send().await?;
+        self.session.store_cluster(cluster).await?;
         self.cluster = Some(cluster);
         Ok(())
     }
@@ -130,10 +127,30 @@ impl Writer {
     /// Ends the replica. Its tables stay, and are those of other programs now.
     pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
         let schema = Arc::clone(&self.schema);
-        let mut done = release::release(self.session_to_replace(), &schema, counters).await;
+        let mut done = self.session_to_replace().release(&schema, counters).await;
         if let Err(error) = &mut done {
             self.settle().await?;
-            name_holders(&mut self.session, error).await;
+            self.name_holders(error).await;
+        }
+        done
+    }
+
+    /// Replaces all tables and the position by those of a file. `tell` is called
+    /// with the number of rows copied so far.
+    pub async fn copy_in(
+        &mut self,
+        path: &Path,
+        tell: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), StorageError> {
+        let mut source = Source::open(path)?;
+        let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
+        let mut done = self
+            .session_to_replace()
+            .replace(old.as_deref(), &mut source, tell)
+            .await;
+        self.settle().await?;
+        if let Err(error) = &mut done {
+            self.name_holders(error).await;
         }
         done
     }
@@ -150,8 +167,7 @@ impl Writer {
             return self.settle().await.and(self.expect_intact());
         }
         self.expect_intact()?;
-        edits::expect_none(&mut self.session, self.standing.applied).await?;
-        let found = position::unless_damaged(position::load(&mut self.session).await)?;
+        let found = unless_damaged(self.session.check(self.standing.applied).await)?;
         if found != Some(self.standing) {
             let what = "the position in the database moved";
             return Err(StorageError::Tampered(what.to_owned()));
@@ -162,7 +178,7 @@ impl Writer {
     fn expect_intact(&self) -> Result<(), StorageError> {
         match self.is_damaged {
             true => Err(StorageError::Tampered(
-                "pyql.position or pyql.schema is damaged".to_owned(),
+                "the stored position or schema is damaged".to_owned(),
             )),
             false => Ok(()),
         }
@@ -170,21 +186,14 @@ impl Writer {
 
     /// Accepts the rows as other programs have left them.
     pub async fn forget_edits(&mut self) -> Result<(), StorageError> {
-        self.session.clear_queue();
-        self.session.run(edits::FORGET).await
+        self.session.forget_edits().await
     }
 
     /// The index up to which the data survive a power loss of the server. It
     /// reaches the applied index within a few calls.
     pub async fn durable(&mut self) -> Result<Index, StorageError> {
-        let sql = "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::int8, \
-                   pg_wal_lsn_diff(pg_current_wal_flush_lsn(), '0/0')::int8";
-        let rows = self.session.fetch(sql, Vec::new()).await?;
-        let row = rows.first();
-        let row = row.ok_or_else(|| StorageError::failed("the server's log has no end"))?;
-        let (written, flushed): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
+        let (written, flushed) = self.session.log_ends().await?;
         let applied = self.standing.applied;
-        let written = end_of_records(written);
         let (index, end) = *self.unflushed.get_or_insert((applied, written));
         if flushed >= end {
             self.durable = index;
@@ -213,7 +222,7 @@ impl Writer {
                 if let Err(error) = self.settle().await {
                     tracing::warn!(%error, "the position after a failed delivery");
                 }
-                name_holders(&mut self.session, failure).await;
+                self.name_holders(failure).await;
             }
         }
         done
@@ -236,11 +245,22 @@ impl Writer {
         let (repeated, new) = entries.split_at(known);
         let mut outcomes = Vec::new();
         for entry in repeated {
-            let stored = position::load_outcomes(&mut self.session, entry.index).await?;
-            outcomes.extend(stored.ok_or(StorageError::WrongPosition)?);
+            let stored = self.session.load_outcomes(entry.index).await?;
+            outcomes.extend(unpack::<Vec<Outcome>>(
+                &stored.ok_or(StorageError::WrongPosition)?,
+            )?);
+        }
+        let mut parts = new.chunk_by(|one, next| !one.is_schema() && !next.is_schema());
+        let last = parts.next_back().unwrap_or_default();
+        for part in parts.collect::<Vec<_>>() {
+            let upto = part.last().map_or(applied, |entry| entry.index);
+            outcomes.extend(self.deliver((portion.term, upto), part, announce).await?);
         }
         if portion.upto > applied {
-            outcomes.extend(self.deliver(portion, new, announce).await?);
+            outcomes.extend(
+                self.deliver((portion.term, portion.upto), last, announce)
+                    .await?,
+            );
         }
         Ok(outcomes)
     }
@@ -248,13 +268,11 @@ impl Writer {
     /// Applies new entries in one transaction.
     async fn deliver(
         &mut self,
-        portion: &Portion<'_>,
+        (term, upto): (Term, Index),
         entries: &[Entry<'_>],
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ";
-        self.session.queue(begin, Vec::new()).await?;
-        edits::expect_none(&mut self.session, self.standing.applied).await?;
+        self.session.begin(self.standing.applied).await?;
         let mut run = Run {
             schema: Arc::clone(&self.schema),
             outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),
@@ -271,8 +289,8 @@ impl Writer {
             entry.note_tables(&mut run.changed);
         }
         let mut after = LogPosition {
-            applied: portion.upto,
-            term: portion.term.max(self.standing.term),
+            applied: upto,
+            term: term.max(self.standing.term),
             chain: self.standing.chain,
             schema: run.schema.version,
         };
@@ -280,14 +298,16 @@ impl Writer {
             after.chain = chain_after(after.chain, outcomes);
         }
         let alters = run.schema.version != self.schema.version;
-        let session = &mut self.session;
-        if alters {
-            position::store_schema(session, &run.schema).await?;
-        }
-        position::store_outcomes(session, &run.outcomes).await?;
-        position::forget_outcomes(session, self.standing.applied, portion.upto).await?;
-        position::store(session, &after).await?;
-        session.queue("COMMIT", Vec::new()).await?;
+        let packed = run
+            .outcomes
+            .iter()
+            .map(|(index, it)| pack(it).map(|it| (*index, it)));
+        let commit = Commit {
+            position: after,
+            schema: alters.then_some(&*run.schema),
+            outcomes: packed.collect::<Result<_, _>>()?,
+            oldest_outcomes: oldest_outcomes(self.standing.applied, upto),
+        };
         let schema = alters.then_some(after.applied);
         announce(&Change {
             tables: &run.changed,
@@ -302,7 +322,7 @@ impl Writer {
         } else {
             self.recent.note(&run.changed, run.touched, &[]);
         }
-        session.send().await?;
+        self.session.commit(commit).await?;
         self.standing = after;
         self.recent.committed(&after);
         self.schema = run.schema;
@@ -340,7 +360,7 @@ impl Writer {
             }
         }
         let outcomes = loop {
-            load_missing(&mut self.session, &run.schema, &mut self.partial, false).await?;
+            self.load_missing(&run.schema, false).await?;
             if let Some(outcomes) = self.partial.decide(entries, &mut run.changed)? {
                 break outcomes;
             }
@@ -410,8 +430,10 @@ impl Writer {
     ) -> Result<Applied, StorageError> {
         let version = SchemaVersion(run.schema.version.0 + 1);
         let mut written = StepRows::default();
-        for step in work.steps() {
-            run.schema = change::apply(&mut self.session, &run.schema, step.changes).await?;
+        let steps = work.steps();
+        self.session.begin_steps(&run.schema, &steps).await?;
+        for step in steps {
+            run.schema = self.apply_changes(&run.schema, step.changes).await?;
             self.partial = Partial::new(Arc::clone(&run.schema))?;
             let mut tables = BTreeSet::new();
             let writes = Writes {
@@ -421,7 +443,7 @@ impl Writer {
             };
             self.expect(writes, &run.schema, &mut tables).await?;
             written = loop {
-                load_missing(&mut self.session, &run.schema, &mut self.partial, false).await?;
+                self.load_missing(&run.schema, false).await?;
                 if let Some(written) = self.partial.decide_step(&step, &written)? {
                     break written;
                 }
@@ -430,7 +452,74 @@ impl Writer {
         }
         // All steps together increase the schema version by one.
         Arc::make_mut(&mut run.schema).version = version;
+        self.session.end_steps(&run.schema).await?;
         Ok(written.applied())
+    }
+
+    /// Applies a list of changes in order, and returns the new schema.
+    async fn apply_changes(
+        &mut self,
+        first: &Arc<Schema>,
+        changes: &[SchemaChange],
+    ) -> Result<Arc<Schema>, StorageError> {
+        let mut before = Arc::clone(first);
+        for change in changes {
+            let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
+            self.session
+                .change(
+                    change,
+                    Schemas {
+                        first,
+                        before: &before,
+                        after: &after,
+                    },
+                )
+                .await?;
+            before = after;
+        }
+        // All changes together increase the schema version by one.
+        first.apply(changes).map(Arc::new).map_err(failed)
+    }
+
+    /// Loads the results of all open searches. All rows are loaded if further writes
+    /// are expected later; otherwise only as many as can matter.
+    async fn load_missing(
+        &mut self,
+        schema: &Schema,
+        expects_more: bool,
+    ) -> Result<(), StorageError> {
+        let (searches, mut all) = (self.partial.take_searches(), Vec::new());
+        for (search, values) in &searches {
+            let (Search::Rows { table, .. } | Search::Entries { table, .. }) = search;
+            let table = table_of(schema, *table)?;
+            let limit = match expects_more {
+                true => i64::MAX as u64,
+                false => self.partial.search_limit(table.id)?,
+            };
+            all.extend(portions(values).into_iter().map(|values| Searched {
+                search,
+                table,
+                values,
+                limit,
+            }));
+        }
+        if all.is_empty() {
+            return Ok(());
+        }
+        let found = self.session.search(&all).await?;
+        all.iter()
+            .zip(found)
+            .try_for_each(|(it, rows)| self.partial.load(it.search, rows))
+    }
+
+    /// Adds the holders of locks to an error that a lock has caused.
+    async fn name_holders(&mut self, error: &mut StorageError) {
+        if let StorageError::Locked { message, .. } = error
+            && let Ok(holders) = self.session.lock_holders().await
+            && !holders.is_empty()
+        {
+            *message = format!("other sessions hold locks: {}", holders.join("; "));
+        }
     }
 
     /// Prepares for writes that will be decided: adds what they search for,
@@ -464,12 +553,12 @@ impl Writer {
                 continue;
             };
             for table in tables.iter().filter_map(|id| schema.table(*id)) {
-                let rows = count(&mut self.session, &table.qualified()).await?;
+                let rows = self.session.count(table).await?;
                 self.partial.set_count(table.id, rows);
             }
         }
         if changes(writes) >= CHANGES_TOGETHER {
-            load_missing(&mut self.session, schema, &mut self.partial, true).await?;
+            self.load_missing(schema, true).await?;
         }
         Ok(())
     }
@@ -484,30 +573,28 @@ impl Writer {
         for table in tables {
             let changes = self.partial.changes(table)?;
             run.touched.entry(table).or_default().add(&changes);
-            write(&mut self.session, &changes).await?;
+            self.session.write(&changes).await?;
         }
         self.partial.clear()
     }
 
     /// The session, for replacing all data. Afterwards [`Self::settle`] must be
     /// called.
-    pub(super) fn session_to_replace(&mut self) -> &mut Session {
+    fn session_to_replace(&mut self) -> &mut dyn Writing {
         self.unsettled = true;
         self.unflushed = None;
         self.durable = Index(0);
-        &mut self.session
+        &mut *self.session
     }
 
     /// Ends the transaction that a failed or abandoned call has left, and reads
     /// the position, since a failed commit may have succeeded after all.
-    pub(super) async fn settle(&mut self) -> Result<(), StorageError> {
-        self.session.clear_queue();
-        self.session.run("ROLLBACK").await?;
-        let found = position::load_intact(&mut self.session).await?;
+    async fn settle(&mut self) -> Result<(), StorageError> {
+        let found = self.session.recover().await?;
         self.is_damaged = found.is_none();
         (self.standing, self.schema) = found.unwrap_or_default();
         self.partial = Partial::new(Arc::clone(&self.schema))?;
-        let last = position::last_change(&mut self.session, self.standing.applied).await?;
+        let last = last_change(&mut *self.session, self.standing.applied).await?;
         self.recent.reset(&self.standing, last);
         self.unsettled = false;
         Ok(())
@@ -521,15 +608,11 @@ fn altered(before: &Schema, after: &Schema) -> Vec<TableId> {
     all.filter(differs).copied().collect()
 }
 
-/// The end of the last record before a position in the server's log. A position
-/// in the header of a page is reported when the record before it fills its page.
-fn end_of_records(position: i64) -> i64 {
-    const PAGE_BYTES: i64 = 8192;
-    const HEADER_BYTES_MAX: i64 = 40;
-    match position % PAGE_BYTES {
-        header @ 0..=HEADER_BYTES_MAX => position - header,
-        _ => position,
-    }
+/// The last entry that may have changed rows, in a database with this applied index.
+async fn last_change(session: &mut dyn Writing, applied: Index) -> Result<Index, StorageError> {
+    // Without outcomes, the last change is so old that they were deleted.
+    let old = Index(applied.0.saturating_sub(OUTCOME_WINDOW));
+    Ok(session.last_outcomes().await?.unwrap_or(old))
 }
 
 fn expect_version(version: SchemaVersion, schema: &Schema) -> Result<(), StorageError> {
