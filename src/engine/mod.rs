@@ -2,6 +2,7 @@
 
 pub mod database;
 pub mod existing;
+pub mod mysql;
 pub mod postgres;
 pub mod recent;
 pub mod server;

@@ -21,6 +21,7 @@ pub mod json;
 pub mod label;
 pub mod name;
 pub mod numeric;
+pub mod ordered;
 pub mod overlay;
 pub mod piece;
 mod record;

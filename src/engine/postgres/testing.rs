@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_postgres::{Config, NoTls};
 
-use crate::engine::server::tests::Running;
+use crate::engine::server::tests::{Running, shared};
 use crate::runtime::Runtime;
 
 /// The directory of the server in Debian's packages; `PG_BIN` selects another
@@ -89,12 +89,7 @@ impl Running for Server {
     type Config = Config;
 
     fn get() -> Arc<Server> {
-        let mut running = RUNNING.lock();
-        running.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(Server::start());
-            *running = Arc::downgrade(&server);
-            server
-        })
+        shared(&RUNNING, Server::start)
     }
 
     async fn run(&self, config: &Config, sql: &str) {

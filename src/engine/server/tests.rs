@@ -10,6 +10,12 @@ macro_rules! on_each_engine {
             async fn on_postgres() {
                 super::$test::<crate::engine::postgres::testing::Server>().await;
             }
+
+            #[tokio::test]
+            $(#[$attribute])*
+            async fn on_mysql() {
+                super::$test::<crate::engine::mysql::testing::Server>().await;
+            }
         }
     )*};
 }
@@ -22,9 +28,10 @@ mod random;
 mod schema;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures::TryStreamExt;
+use parking_lot::Mutex;
 
 use super::connection::Server;
 use super::pages::key_of;
@@ -57,6 +64,14 @@ pub(crate) trait Running {
 
     /// Runs statements in a database, in a session of their own.
     async fn run(&self, config: &Self::Config, sql: &str);
+}
+
+/// Returns the server that other tests are using, or starts one.
+pub(crate) fn shared<R>(running: &Mutex<Weak<R>>, start: fn() -> R) -> Arc<R> {
+    let mut running = running.lock();
+    let server = running.upgrade().unwrap_or_else(|| Arc::new(start()));
+    *running = Arc::downgrade(&server);
+    server
 }
 
 /// An embedded replica and one in a server.

@@ -1,6 +1,7 @@
-//! The maximum size of index entries. PostgreSQL has one, SQLite has none.
+//! The maximum size of index entries. PostgreSQL has one, MySQL a slightly
+//! larger one, SQLite has none.
 //!
-//! It applies while a data cluster has a replica in a PostgreSQL database, which
+//! It applies while a data cluster has a replica in a database server, which
 //! could not store the row otherwise. The limit is for the values as they are;
 //! PostgreSQL itself may compress them first.
 
@@ -11,7 +12,7 @@ use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{IndexKey, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::types::settings::Io;
-use crate::types::{Row, Type, Value};
+use crate::types::{Row, Type, Value, ordered};
 
 /// The maximum number of bytes in a B-tree entry of PostgreSQL.
 const ENTRY_BYTES_MAX: usize = 2704;
@@ -93,7 +94,7 @@ fn check<'a>(index: &str, values: impl Iterator<Item = &'a Value>) -> Result<()>
          \"{index}\""
     );
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-        .hint("A replica in a PostgreSQL database cannot index larger values."))
+        .hint("A replica in a PostgreSQL or MySQL database cannot index larger values."))
 }
 
 fn has_any_length(ty: &Type) -> bool {
@@ -108,7 +109,9 @@ fn size(value: &Value) -> usize {
     const WORD: usize = 8;
     match value {
         Value::Null => 0,
-        Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len() + WORD,
+        Value::Text(text) | Value::Json(text) => text.len() + WORD,
+        // In both servers, short numbers take more room than their text.
+        Value::Jsonb(text) => text.len().max(ordered::encode([value]).len()) + WORD,
         Value::Bytes(bytes) => bytes.len() + WORD,
         // Two bytes for four digits.
         Value::Numeric(number) => number.to_string().len() / 2 + WORD,

@@ -233,7 +233,7 @@ impl Json {
         }
     }
 
-    fn rank(&self) -> u8 {
+    pub(super) fn rank(&self) -> u8 {
         match self {
             Json::Null => 0,
             Json::String(_) => 1,

@@ -1,0 +1,120 @@
+//! Replaces the tables of a replica by those of a file.
+//!
+//! The rows are loaded into spare tables, so that the replica stays as it is until one
+//! [`Switch`] exchanges all of them.
+
+use std::sync::Arc;
+
+use super::layout::Layout;
+use super::names::{joined, table_name};
+use super::position::{self, Document};
+use super::rows::Inserts;
+use super::session::Session;
+use super::switch::{self, Move, Switch};
+use super::{edits, entries};
+use crate::catalog::schema::{Schema, Table};
+use crate::engine::server::connection::Result;
+use crate::engine::server::pages::key_of;
+use crate::engine::sqlite::transfer::Source;
+use crate::types::Row;
+use crate::types::id::Index;
+
+/// The number of pages in one transaction. The server needs as long to undo one as to write it.
+const PAGES_TOGETHER: u64 = 64;
+
+pub(super) async fn replace(
+    session: &mut Session,
+    old: Option<&Schema>,
+    source: &mut Source,
+    tell: &(dyn Fn(u64) + Sync),
+) -> Result<()> {
+    let schema = Arc::clone(&source.schema);
+    let dropped = old
+        .iter()
+        .flat_map(|old| old.tables.values())
+        .map(|it| table_name(it))
+        .collect();
+    let mut switch = Switch {
+        moves: Vec::new(),
+        dropped,
+    };
+    let (mut loaded, mut copied) = (Vec::new(), 0);
+    for table in schema.tables.values() {
+        let mut count = |rows: usize| {
+            copied += rows as u64;
+            tell(copied);
+        };
+        loaded.push(load(session, table, source, &mut count).await?);
+    }
+    session
+        .queue("BEGIN; DELETE FROM _pyql_entries; DELETE FROM _pyql_outcomes")
+        .await?;
+    for rows in &loaded {
+        for index in entries::indexes(&rows.table) {
+            entries::fill(session, rows, index, (&rows.table, &schema)).await?;
+        }
+        switch.moves.push(Move::new(
+            session,
+            &rows.name,
+            &table_name(&rows.table),
+            Vec::new(),
+        ));
+    }
+    let mut after = Index(0);
+    loop {
+        let outcomes = source.outcomes(after)?;
+        let Some((last, _)) = outcomes.last() else {
+            break;
+        };
+        after = *last;
+        position::store_outcomes(session, outcomes).await?;
+    }
+    session.queue(edits::FORGET).await?;
+    Document::Schema.store(session, &schema).await?;
+    position::store(session, &source.standing).await?;
+    switch.commit(session).await
+}
+
+/// Fills a spare table. Indexes and triggers are added afterwards, which is faster.
+async fn load(
+    session: &mut Session,
+    table: &Arc<Table>,
+    source: &mut Source,
+    count: &mut (dyn FnMut(usize) + Send),
+) -> Result<Layout> {
+    let mut layout = Layout::of(table);
+    let indexes = std::mem::take(&mut layout.indexes);
+    let layout = switch::create_spare(session, layout).await?;
+    let mut page = |after: Option<Row>| -> Result<Option<(Inserts, Row)>> {
+        let rows = source.rows(table, after)?;
+        count(rows.len());
+        Ok(rows
+            .last()
+            .map(|last| (layout.inserts(&rows), key_of(table, last))))
+    };
+    let (mut next, mut pages) = (page(None)?, 0);
+    while let Some((inserts, last)) = next {
+        if pages % PAGES_TOGETHER == 0 {
+            session.queue("COMMIT; BEGIN").await?;
+        }
+        pages += 1;
+        inserts.queue(session).await?;
+        // The next page is read while the server inserts this one.
+        let (sent, read) = futures::join!(session.send(), async { page(Some(last)) });
+        next = sent.and(read)?;
+    }
+    session.queue("COMMIT").await?;
+    if !indexes.is_empty() {
+        let clauses = joined(
+            indexes
+                .iter()
+                .map(|it| format!("ADD {}", layout.index_definition(it))),
+        );
+        session
+            .queue(&format!("ALTER TABLE {} {clauses}", layout.name))
+            .await?;
+    }
+    session.send().await?;
+    edits::watch(session, &layout.name, table.id.0).await?;
+    Ok(Layout { indexes, ..layout })
+}

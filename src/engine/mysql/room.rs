@@ -1,0 +1,82 @@
+//! The tables of other programs in a replica's database.
+//!
+//! One that has the name of a table of the data cluster gets [`KEPT`] before its name, so that
+//! nothing is lost and no schema change fails.
+
+use std::sync::Arc;
+
+use super::config::Config;
+use super::names::{OWN, folded, is_table_name, table_name};
+use super::position;
+use super::session::Session;
+use crate::catalog::schema::Schema;
+use crate::engine::server::connection::{Result, unless_damaged};
+use crate::runtime::Runtime;
+use crate::types::id::ClusterId;
+
+/// The beginning of the names of tables that were in the way.
+pub const KEPT: &str = "_pyql_kept_";
+
+/// The names of all tables and views.
+pub(super) async fn tables(session: &mut Session) -> Result<Vec<String>> {
+    session
+        .fetch("SHOW TABLES")
+        .await?
+        .iter()
+        .map(|row| row.parsed(0))
+        .collect()
+}
+
+/// Returns a new name for a table that is in the way, and adds it to those that are `taken`.
+pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
+    let names = (1_u64..).map(|number| {
+        let mut kept = if number == 1 {
+            format!("{KEPT}{name}")
+        } else {
+            format!("{KEPT}{number}_{name}")
+        };
+        while !is_table_name(&kept) {
+            kept.pop();
+        }
+        kept
+    });
+    let is_free = |kept: &String| {
+        !taken
+            .iter()
+            .any(|it| it.starts_with(KEPT) && folded(it) == folded(kept))
+    };
+    let kept = { names }.find(is_free).unwrap_or_default();
+    taken.push(kept.clone());
+    kept
+}
+
+/// The data cluster whose rows a database has, and its schema there; `None` if it is no replica.
+pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Schema>)>> {
+    let all = tables(session).await?;
+    let has = |name: &str| all.iter().any(|it| it == name);
+    if !has("_pyql_position") {
+        return Ok(None);
+    }
+    // The program must start, so that a damaged replica can be repaired.
+    let schema = match has("_pyql_schema") {
+        true => unless_damaged(position::load_schema(session).await)?,
+        false => None,
+    };
+    Ok(position::load_cluster(session)
+        .await?
+        .map(|cluster| (cluster, schema.unwrap_or_default())))
+}
+
+/// The data cluster whose rows a database has, and the tables of other programs.
+pub async fn describe(
+    config: &Config,
+    runtime: &Runtime,
+) -> Result<(Option<ClusterId>, Vec<String>)> {
+    let mut session = Session::connect(config, runtime).await?;
+    let (cluster, schema) = replica(&mut session).await?.unzip();
+    let own = schema.iter().flat_map(|schema| schema.tables.values());
+    let own: Vec<String> = own.map(|table| folded(&table_name(table))).collect();
+    let mut others = tables(&mut session).await?;
+    others.retain(|name| !name.starts_with(OWN) && !own.contains(&folded(name)));
+    Ok((cluster, others))
+}
