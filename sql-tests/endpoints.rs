@@ -1,4 +1,4 @@
-//! Databases that join data clusters: `pyql rest` runs beside a PostgreSQL
+//! Databases that join data clusters: `pyql rest` runs beside a PostgreSQL or MariaDB
 //! database or a SQLite file and serves it to a node as a replica.
 //!
 //! Rows are compared between clients of the data cluster and the database itself.
@@ -12,6 +12,7 @@ mod joining;
 mod journey;
 mod large;
 mod mixed;
+pub(crate) mod mysql;
 mod network;
 mod objects;
 mod proxy;
@@ -27,6 +28,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::cluster::{self, Sandbox};
 use crate::isolation::postgres::Postgres;
+use crate::mysql::Mysql;
 use crate::nodes::{PASSWORD, join_token};
 
 pub(crate) use again::databases_join_again;
@@ -48,11 +50,40 @@ const REACH_MAX: Duration = Duration::from_secs(60);
 /// The pause between two looks at a state.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// A node and a PostgreSQL server, whose databases join data clusters.
+/// A kind of database server.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Engine {
+    Postgres,
+    Mysql,
+}
+
+impl Engine {
+    /// Its name in `pyql.replicas`.
+    fn name(self) -> &'static str {
+        match self {
+            Engine::Postgres => "postgres",
+            Engine::Mysql => "mysql",
+        }
+    }
+
+    fn url(self, port: u16, database: &str) -> String {
+        let user = if self == Engine::Mysql {
+            "root"
+        } else {
+            "test"
+        };
+        format!("{}://{user}@127.0.0.1:{port}/{database}", self.name())
+    }
+}
+
+/// A node and database servers, whose databases join data clusters.
 struct Place {
     node: Sandbox,
     /// Started when it is first needed.
     server: OnceLock<Postgres>,
+    mysql: OnceLock<Mysql>,
+    /// The server whose databases join, unless a test names another.
+    engine: Engine,
     token: String,
     /// For each data cluster its newest replica, and its failures before the last load.
     failures: parking_lot::Mutex<HashMap<String, (String, u64)>>,
@@ -70,7 +101,65 @@ impl Place {
             node,
             failures: parking_lot::Mutex::default(),
             server: OnceLock::new(),
+            mysql: OnceLock::new(),
+            engine: Engine::Postgres,
             directory,
+        }
+    }
+
+    async fn with(engine: Engine) -> Place {
+        Place {
+            engine,
+            ..Place::start().await
+        }
+    }
+
+    fn mysql(&self) -> &Mysql {
+        self.mysql.get_or_init(Mysql::start)
+    }
+
+    fn port_of(&self, engine: Engine) -> u16 {
+        match engine {
+            Engine::Postgres => self.port(),
+            Engine::Mysql => self.mysql().port,
+        }
+    }
+
+    /// Creates an empty database, which joins a data cluster.
+    async fn join_new(
+        &self,
+        engine: Engine,
+        name: &str,
+        cluster: &str,
+        extra: &[&str],
+    ) -> Result<Program, String> {
+        match engine {
+            Engine::Postgres => drop(self.create(name, "").await),
+            Engine::Mysql => self.mysql().create(name, ""),
+        }
+        let directory = format!("{name}-{}", engine.name());
+        self.join_at(
+            &engine.url(self.port_of(engine), name),
+            &directory,
+            cluster,
+            extra,
+        )
+        .await
+    }
+
+    /// Runs statements in a database directly.
+    async fn directly(&self, name: &str, sql: &str) -> Result<Vec<Vec<String>>, String> {
+        match self.engine {
+            Engine::Postgres => self
+                .database(name)
+                .await
+                .simple_query(sql)
+                .await
+                .map(values)
+                .map_err(|error| format!("{error:?}")),
+            Engine::Mysql => self
+                .mysql()
+                .rows(name, &format!("SET sql_mode = ANSI_QUOTES; {sql}")),
         }
     }
 
@@ -110,9 +199,9 @@ impl Place {
         self.join_as(name, name, extra).await
     }
 
-    /// Starts the program beside a PostgreSQL database, which joins a data cluster.
+    /// Starts the program beside a database, which joins a data cluster.
     async fn join_as(&self, name: &str, cluster: &str, extra: &[&str]) -> Result<Program, String> {
-        let database = format!("postgres://test@127.0.0.1:{}/{name}", self.port());
+        let database = self.engine.url(self.port_of(self.engine), name);
         self.join_at(&database, name, cluster, extra).await
     }
 
@@ -145,7 +234,7 @@ impl Place {
         loop {
             let states = answer(&client, "SELECT state FROM pyql.replicas").await;
             let states: Vec<&str> = states.split(' ').collect();
-            let joined = "SELECT count(*) > 1 OR min(engine) = 'postgres' FROM pyql.replicas";
+            let joined = "SELECT count(*) > 1 OR min(engine) <> 'sqlite' FROM pyql.replicas";
             let has_joined = answer(&client, joined).await == "t";
             if has_joined && states.iter().all(|state| *state == "in_sync") {
                 return Ok(began.elapsed());
@@ -163,15 +252,18 @@ impl Place {
     /// of the same name. The replicas must be in sync, and nobody may write.
     async fn differences(&self, name: &str, tables: &[&str]) -> Vec<String> {
         let mut wrong: Vec<String> = self.is_in_sync(name).await.err().into_iter().collect();
-        let (client, database) = (self.client(name).await, self.database(name).await);
+        let client = self.client(name).await;
         for table in tables {
             let all = format!("SELECT * FROM public.{table}");
             let all = client.prepare(&all).await.expect("the table exists");
             let columns = all.columns().iter().map(|it| format!("\"{}\"", it.name()));
             let columns = columns.collect::<Vec<_>>().join(", ");
-            let select = format!("SELECT {columns} FROM public.{table} ORDER BY {columns}");
+            let select = format!("SELECT {columns} FROM {table} ORDER BY {columns}");
             let agreed = rows(&client, &select).await;
-            let held = rows(&database, &select).await;
+            let held = self
+                .directly(name, &select)
+                .await
+                .unwrap_or_else(|error| vec![vec![error]]);
             if agreed != held {
                 let first = agreed.iter().zip(&held).find(|(one, other)| one != other);
                 wrong.push(format!(

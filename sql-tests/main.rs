@@ -26,6 +26,7 @@ mod heal;
 mod isolation;
 mod limits;
 mod literals;
+mod mysql;
 mod nodes;
 mod operate;
 mod property;
@@ -39,6 +40,7 @@ mod verify;
 mod wire;
 
 use cluster::Sandbox;
+use endpoints::Engine;
 use isolation::postgres::Postgres;
 use nodes::Group;
 use scripts::Protocol;
@@ -156,7 +158,7 @@ async fn databases_serve_data_clusters_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_on_a_joined_database_alone() {
-    report(&endpoints::scripts_alone().await);
+    report(&endpoints::scripts_alone(Engine::Postgres).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -166,7 +168,7 @@ async fn faults_of_a_joined_database_lose_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_networks_around_a_joined_database_lose_nothing() {
-    report(&endpoints::networks_lose_nothing().await);
+    report(&endpoints::networks_lose_nothing(Engine::Postgres).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,6 +197,37 @@ async fn many_clients_of_mixed_data_clusters() {
     for seed in seed() + 1..seed() + 9 {
         report(&endpoints::clients_of_mixed(seed).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_on_mysql_alone() {
+    report(&endpoints::scripts_alone(Engine::Mysql).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_mysql_alone() {
+    report(&endpoints::mysql::clients_alone(seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn faults_of_mysql_lose_nothing() {
+    report(&endpoints::mysql::faults_lose_nothing().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn bad_networks_around_mysql_lose_nothing() {
+    report(&endpoints::networks_lose_nothing(Engine::Mysql).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn schema_changes_survive_a_killed_mysql() {
+    report(&endpoints::mysql::killed_at_each_step(seed()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_moves_from_mysql_and_back() {
+    report(&endpoints::mysql::move_and_return().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

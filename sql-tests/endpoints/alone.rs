@@ -7,7 +7,7 @@ use serde_json::json;
 use sqllogictest::AsyncDB;
 use tokio_postgres::Client;
 
-use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
+use super::{Engine, LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
 use crate::cluster;
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{self, Group, PASSWORD, join_token};
@@ -161,7 +161,7 @@ pub(super) async fn consists_of(client: &Client, expected: &str) {
 
 /// Clients look up rows of a table that is too large to be fetched whole, by keys and by
 /// an index, while they change them.
-async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
+pub(super) async fn look_ups(place: &Place, client: &Client) -> Vec<String> {
     let table = "CREATE TABLE wide (id int PRIMARY KEY, part int, v int, filler text); CREATE INDEX ON wide (part);
         INSERT INTO wide SELECT i, i % 2, i, repeat('x', 1000) FROM generate_series(1, 1200) AS i";
     run(client, table).await;
@@ -304,20 +304,22 @@ const ALWAYS: [&str; 9] = [
 ];
 
 /// Runs the scripts of all other tests in a data cluster that lives on one database.
-pub(crate) async fn scripts_alone() -> Vec<String> {
+pub(crate) async fn scripts_alone(engine: Engine) -> Vec<String> {
     let place = Place::start().await;
     let admin = place.client("pyql").await;
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
     run(&admin, "CREATE DATABASE scripts").await;
-    place.create("scripts", "").await;
-    let _program = match place.join("scripts", &["--no-embedded"]).await {
+    let _program = match place
+        .join_new(engine, "scripts", "scripts", &["--no-embedded"])
+        .await
+    {
         Ok(program) => program,
         Err(report) => return vec![report],
     };
     run(&admin, "ALTER DATABASE scripts OWNER TO demo").await;
     let login = || async { place.node.client_as("demo", "demo1234", "scripts").await };
     let client = login().await.expect("the user can log in");
-    consists_of(&client, "postgres in_sync").await;
+    consists_of(&client, &format!("{} in_sync", engine.name())).await;
     let connect = || async { Ok(Connection::new(login().await?, Protocol::Extended)) };
     run_scripts(&client, &ALWAYS, connect).await
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 use super::alone::consists_of;
-use super::{LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
+use super::{Engine, LOOK_EVERY, Place, Program, REACH_MAX, answer, becomes, check, run};
 use crate::full::{Mounted, fill};
 use crate::replicas::Told;
 
@@ -21,6 +21,13 @@ CREATE TABLE counters (id int PRIMARY KEY, v bigint);
 CREATE TABLE idle (id int PRIMARY KEY, v text);
 CREATE UNIQUE INDEX idle_once ON idle (id) WHERE id > 5;
 INSERT INTO idle SELECT i, 'v' || i FROM generate_series(1, 500) AS i;";
+
+/// The same for MySQL, which has no partial indexes.
+pub(super) const MYSQL_TABLES: &str = "
+CREATE TABLE marks (id bigint PRIMARY KEY);
+CREATE TABLE counters (id int PRIMARY KEY, v bigint);
+CREATE TABLE idle (id int PRIMARY KEY, v text);
+INSERT INTO idle WITH RECURSIVE n (i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 500) SELECT i, concat('v', i) FROM n;";
 
 /// The flags with which a database founds a data cluster.
 const FOUNDS: [&str; 2] = ["--action", "init"];
@@ -55,6 +62,7 @@ struct Written {
     longest: Duration,
     /// The number of reads that lacked an acknowledged increment.
     stale: u64,
+    errors: Vec<String>,
 }
 
 impl Load {
@@ -84,6 +92,18 @@ impl Load {
 
     /// Ends the clients and compares what they were told with the rows.
     pub(super) async fn end(self, client: &Client, fault: &str) -> Vec<String> {
+        self.finish(client, fault).await.0
+    }
+
+    /// Like [`Load::end`], if no statement may have failed.
+    pub(super) async fn end_unharmed(self, client: &Client, what: &str) -> Vec<String> {
+        let (wrong, errors) = self.finish(client, what).await;
+        [wrong, errors].concat()
+    }
+
+    /// Returns the differences, and the errors that the clients got.
+    async fn finish(self, client: &Client, fault: &str) -> (Vec<String>, Vec<String>) {
+        let mut errors = Vec::new();
         self.stopped.store(true, Ordering::Relaxed);
         let (mut wrong, mut done, mut longest) = (Vec::new(), 0, Duration::ZERO);
         for writer in self.writers {
@@ -91,6 +111,7 @@ impl Load {
             longest = longest.max(written.longest);
             done += written.counted;
             wrong.extend(written.differences(client).await);
+            errors.extend(written.errors);
         }
         println!("{fault}: {done} writes counted, the longest took {longest:?}");
         if longest > PAUSE_MAX {
@@ -99,7 +120,10 @@ impl Load {
         if done == 0 {
             wrong.push("no write was acknowledged".to_owned());
         }
-        wrong.iter().map(|it| format!("{fault}: {it}")).collect()
+        (
+            wrong.iter().map(|it| format!("{fault}: {it}")).collect(),
+            errors,
+        )
     }
 }
 
@@ -112,25 +136,26 @@ async fn write(client: Client, counter: i64, stopped: Arc<AtomicBool>) -> Writte
         unknown: 0,
         longest: Duration::ZERO,
         stale: 0,
+        errors: Vec::new(),
     };
     let mut mark = counter << 32;
     while !stopped.load(Ordering::Relaxed) {
         mark += 1;
         let began = Instant::now();
         let insert = format!("INSERT INTO marks VALUES ({mark})");
-        let told = Told::of(&client.batch_execute(&insert).await);
+        let told = Told::of(&written.noted(client.batch_execute(&insert).await));
         written.marks.push((mark, told));
         written.longest = written.longest.max(began.elapsed());
         let began = Instant::now();
         let count = format!("UPDATE counters SET v = v + 1 WHERE id = {counter}");
-        match Told::of(&client.batch_execute(&count).await) {
+        match Told::of(&written.noted(client.batch_execute(&count).await)) {
             Told::Done => written.counted += 1,
             Told::Unknown => written.unknown += 1,
             Told::Refused => {}
         }
         written.longest = written.longest.max(began.elapsed());
         let select = format!("SELECT v FROM counters WHERE id = {counter}");
-        if let Ok(row) = client.query_opt(&select, &[]).await {
+        if let Ok(row) = written.noted(client.query_opt(&select, &[]).await) {
             let seen: Option<i64> = row.map(|row| row.get(0));
             written.stale += u64::from(seen < Some(written.counted));
         }
@@ -140,6 +165,10 @@ async fn write(client: Client, counter: i64, stopped: Arc<AtomicBool>) -> Writte
 }
 
 impl Written {
+    fn noted<T, E: std::fmt::Debug>(&mut self, result: Result<T, E>) -> Result<T, E> {
+        result.inspect_err(|error| self.errors.push(format!("{error:?}")))
+    }
+
     async fn differences(&self, client: &Client) -> Vec<String> {
         let from = self.counter << 32;
         let until = (self.counter + 1) << 32;
@@ -169,9 +198,17 @@ impl Written {
     }
 }
 
+/// Creates a database with the tables that a [`Load`] needs.
+pub(super) async fn create(place: &Place, name: &str) {
+    match place.engine {
+        Engine::Postgres => drop(place.create(name, TABLES).await),
+        Engine::Mysql => place.mysql().create(name, MYSQL_TABLES),
+    }
+}
+
 /// Founds a data cluster with a new database.
-async fn found(place: &Place, cluster: &str) -> Program {
-    place.create(cluster, TABLES).await;
+pub(super) async fn found(place: &Place, cluster: &str) -> Program {
+    create(place, cluster).await;
     let program = place.join(cluster, &FOUNDS).await;
     let program = program.expect("the database can join");
     place.is_in_sync(cluster).await.expect("it is repaired");
@@ -232,7 +269,7 @@ pub(crate) async fn faults_lose_nothing() -> Vec<String> {
 }
 
 /// A program is killed, and started again with another address.
-async fn killed(place: &Place) -> Vec<String> {
+pub(super) async fn killed(place: &Place) -> Vec<String> {
     let program = found(place, "killed").await;
     let load = Load::start(place, "killed", 0).await;
     program.signal("-KILL");
@@ -245,7 +282,7 @@ async fn killed(place: &Place) -> Vec<String> {
 }
 
 /// A program does nothing for some seconds.
-async fn stopped(place: &Place) -> Vec<String> {
+pub(super) async fn stopped(place: &Place) -> Vec<String> {
     let program = found(place, "stopped").await;
     let load = Load::start(place, "stopped", 0).await;
     program.signal("-STOP");
@@ -295,10 +332,13 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
     .concat()
 }
 
-async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
+pub(super) async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
     let _program = found(place, cluster).await;
     let load = Load::start(place, cluster, 0).await;
-    run(&place.database(cluster).await, change).await;
+    place
+        .directly(cluster, change)
+        .await
+        .expect("it can be changed");
     leaves(place, cluster).await;
     repaired(place, cluster, load).await
 }

@@ -7,37 +7,39 @@ use std::time::Instant;
 
 use super::alone::consists_of;
 use super::called::Served;
-use super::faults::{Load, TABLES, leaves, repaired};
+use super::faults::{Load, create, leaves, repaired};
 use super::proxy::Proxy;
-use super::{LOOK_EVERY, Place, REACH_MAX, run};
+use super::{Engine, LOOK_EVERY, Place, REACH_MAX, run};
 
 /// A program with a proxy on each side.
-struct Proxied {
+pub(super) struct Proxied {
     _program: Served,
     before: Arc<Proxy>,
-    behind: Arc<Proxy>,
+    pub(super) behind: Arc<Proxy>,
 }
 
 /// Lets a new database join over SQL, with its tables.
-async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
-    place.create(cluster, TABLES).await;
+pub(super) async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
+    create(place, cluster).await;
     run(
         &place.client("pyql").await,
         &format!("CREATE DATABASE {cluster}"),
     )
     .await;
-    let behind = Proxy::to(place.port()).await;
-    let database = format!("postgres://test@127.0.0.1:{}/{cluster}", behind.port);
+    let behind = Proxy::to(place.port_of(place.engine)).await;
+    let database = place.engine.url(behind.port, cluster);
     let mut served = Served::start(place, &database, cluster).await;
     let address: SocketAddr = served.address.parse().expect("it is an address");
     let before = Proxy::to(address.port()).await;
     served.address = format!("127.0.0.1:{}", before.port);
     let client = place.client(cluster).await;
     run(&client, &served.call(&format!(", embedded => {embedded}"))).await;
-    match embedded {
-        true => consists_of(&client, "sqlite in_sync postgres in_sync").await,
-        false => consists_of(&client, "postgres in_sync").await,
-    }
+    let of_node = if embedded { "sqlite in_sync " } else { "" };
+    consists_of(
+        &client,
+        &format!("{of_node}{} in_sync", place.engine.name()),
+    )
+    .await;
     Proxied {
         _program: served,
         before,
@@ -45,8 +47,8 @@ async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
     }
 }
 
-pub(crate) async fn networks_lose_nothing() -> Vec<String> {
-    let place = Place::start().await;
+pub(crate) async fn networks_lose_nothing(engine: Engine) -> Vec<String> {
+    let place = Place::with(engine).await;
     let (cut, silent, lost) = tokio::join!(
         cut_and_slow(&place),
         silent_server(&place),

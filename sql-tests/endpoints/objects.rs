@@ -111,7 +111,7 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     )
 }
 
-fn psql(port: u16, database: &str, script: &Path) -> String {
+pub(super) fn psql(port: u16, database: &str, script: &Path) -> String {
     let flags = "--no-psqlrc --echo-all --no-align --set VERBOSITY=terse";
     let output = client(
         port,
@@ -149,7 +149,7 @@ fn client(port: u16, database: &str, command: &str) -> String {
     String::from_utf8_lossy(&output.expect("there is a shell").stdout).into_owned()
 }
 
-fn same(place: &Place, what: &str, expected: &str, found: &str) -> Result<(), String> {
+pub(super) fn same(place: &Place, what: &str, expected: &str, found: &str) -> Result<(), String> {
     if expected == found {
         return Ok(());
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 
 #[derive(Default)]
 pub(super) struct Proxy {
@@ -21,6 +22,9 @@ pub(super) struct Proxy {
     /// After so many requests with a word, the next one is never passed on. This is then
     /// reset.
     pub(super) stall: parking_lot::Mutex<Option<(u32, &'static str)>>,
+    /// Is told when so many further requests have been passed on. No answer to the last one
+    /// arrives, and its connection ends when the server's does.
+    pub(super) countdown: parking_lot::Mutex<Option<(u64, oneshot::Sender<()>)>>,
     /// The size of all answers.
     pub(super) answered_bytes: AtomicU64,
 }
@@ -75,6 +79,12 @@ impl Proxy {
                 has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
                 tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
                 server.write_all(&up[..length]).await?;
+                let is_last =
+                    |(left, _): &mut (u64, _)| std::mem::replace(left, left.saturating_sub(1)) == 0;
+                let last = self.countdown.lock().take_if(is_last);
+                if last.is_some_and(|(_, tell)| tell.send(()).is_ok()) {
+                    return server.read_to_end(&mut down).await.map(drop);
+                }
                 continue;
             }
             let lose = || {

@@ -1,0 +1,127 @@
+//! MariaDB as a replica: clients of a data cluster that lives on it, and its faults.
+
+mod killed;
+mod moving;
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+use std::time::Duration;
+
+use super::alone::{consists_of, look_ups};
+use super::faults::{self, Load, changed, found, leaves, repaired};
+use super::{Engine, Place, becomes, check, run};
+use crate::{cluster, property};
+pub(crate) use killed::killed_at_each_step;
+pub(crate) use moving::move_and_return;
+
+/// How long clients write in the test of random transactions.
+const WRITING: Duration = Duration::from_secs(3);
+
+/// Fails if the server has refused a statement, which a repair may have hidden. Snapshots
+/// that a schema change ends are no failures.
+pub(super) fn has_not_failed() -> Result<(), String> {
+    let mut refusals = ["10", "11", "12", "136", "14", "3", "4"].iter();
+    match refusals.any(|start| cluster::has_logged(&format!("MySQL error {start}"))) {
+        true => Err("the MySQL replica has failed".to_owned()),
+        false => Ok(()),
+    }
+}
+
+pub(crate) async fn clients_alone(seed: u64) -> Vec<String> {
+    let place = Place::with(Engine::Mysql).await;
+    let joined = place
+        .join_new(Engine::Mysql, "solo", "solo", &["--no-embedded"])
+        .await;
+    let (_program, client) = (joined.expect("it can join"), place.client("solo").await);
+    consists_of(&client, "mysql in_sync").await;
+    let mut wrong = look_ups(&place, &client).await;
+    wrong.extend(property::run(async || place.client("solo").await, seed, WRITING).await);
+    wrong.extend(has_not_failed().err());
+    wrong
+}
+
+pub(crate) async fn faults_lose_nothing() -> Vec<String> {
+    let place = Place::with(Engine::Mysql).await;
+    let (killed, stopped, locked, restored) = tokio::join!(
+        faults::killed(&place),
+        faults::stopped(&place),
+        locked(&place),
+        restored(&place)
+    );
+    let changes = [
+        ("edited", "UPDATE idle SET v = 'changed' WHERE id = 77"),
+        ("truncated", "TRUNCATE idle"),
+        ("dropped", "DROP TABLE marks"),
+        ("narrowed", "ALTER TABLE counters DROP v"),
+        ("unplaced", "DELETE FROM _pyql_position"),
+        (
+            "stateless",
+            "DROP TABLE _pyql_position, _pyql_schema, _pyql_edits",
+        ),
+    ];
+    let changes =
+        futures::future::join_all(changes.map(|(name, sql)| changed(&place, name, sql))).await;
+    let mut wrong = [killed, stopped, locked, restored, changes.concat()].concat();
+    let _program = found(&place, "crashed").await;
+    let load = Load::start(&place, "crashed", 0).await;
+    place.mysql().crash();
+    wrong.extend(repaired(&place, "crashed", load).await);
+    wrong
+}
+
+async fn restored(place: &Place) -> Vec<String> {
+    let _program = found(place, "restored").await;
+    let dump = place
+        .mysql()
+        .client("mariadb-dump")
+        .args(["--single-transaction", "--hex-blob", "restored"])
+        .output();
+    let dump = String::from_utf8_lossy(&dump.expect("it is installed").stdout).into_owned();
+    let load = Load::start(place, "restored", 0).await;
+    // It may fail halfway, because the program makes the tables again.
+    let _ = place.mysql().rows("restored", &dump);
+    leaves(place, "restored").await;
+    repaired(place, "restored", load).await
+}
+
+/// An idle transaction has read a table that the data cluster changes.
+async fn locked(place: &Place) -> Vec<String> {
+    let _program = found(place, "locked").await;
+    let (load, client) = (
+        Load::start(place, "locked", 0).await,
+        place.client("locked").await,
+    );
+    let mut reader = place.mysql().client("mariadb");
+    reader
+        .args(["--unbuffered", "--skip-column-names", "locked"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut reader = reader.spawn().expect("it is installed");
+    let mut lines = BufReader::new(reader.stdout.take().expect("it is piped")).lines();
+    let mut ask = |sql: &str| {
+        writeln!(reader.stdin.as_ref().expect("it is piped"), "{sql};").expect("it reads");
+        lines.next().expect("it answers").expect("it is text")
+    };
+    let read = "BEGIN; SELECT connection_id() FROM idle LIMIT 1";
+    let named = format!(
+        "SELECT count(*) FROM pyql.replicas WHERE reason LIKE '%connection {} %'",
+        ask(read)
+    );
+    run(&client, "ALTER TABLE idle ADD COLUMN w int DEFAULT 3").await;
+    becomes(&client, &named, "1").await;
+    ask("COMMIT; SELECT 1");
+    let mut wrong = repaired(place, "locked", load).await;
+    // The only replica refuses the change instead.
+    run(&client, "CALL pyql.set_embedded(false)").await;
+    consists_of(&client, "mysql in_sync").await;
+    ask(read);
+    check(&client, &[("ALTER TABLE idle DROP w", "55P03")], &mut wrong).await;
+    becomes(
+        &client,
+        "UPDATE idle SET w = 4 WHERE id = 1 RETURNING w",
+        "4",
+    )
+    .await;
+    reader.wait().expect("it ends with its input");
+    wrong
+}

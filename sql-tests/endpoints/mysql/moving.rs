@@ -1,0 +1,100 @@
+//! The walkthrough of `docs/moving.md`: a MariaDB database becomes a data cluster, moves to
+//! PostgreSQL and back, while clients write. psql prints what it prints on a PostgreSQL alone.
+//!
+//! The database is a small music store. `CHINOOK` names the MySQL script of the well-known
+//! sample database, which is then used instead.
+
+use std::path::Path;
+
+use tokio_postgres::Client;
+
+use crate::endpoints::alone::consists_of;
+use crate::endpoints::faults::{Load, MYSQL_TABLES};
+use crate::endpoints::objects::{psql, same};
+use crate::endpoints::{Engine, Place, answer, run};
+
+pub(crate) async fn move_and_return() -> Vec<String> {
+    walk().await.unwrap_or_else(|error| vec![error])
+}
+
+async fn walk() -> Result<Vec<String>, String> {
+    let place = Place::with(Engine::Mysql).await;
+    create_stores(&place).await;
+    let _mariadb = place.join("store", &["--action", "init"]).await?;
+    place.is_in_sync("store").await?;
+    let (client, load) = (
+        place.client("store").await,
+        Load::start(&place, "store", 0).await,
+    );
+    let _postgres = place
+        .join_new(Engine::Postgres, "store", "store", &[])
+        .await?;
+    consists_of(&client, "sqlite in_sync mysql in_sync postgres in_sync").await;
+    let (ids, script) = (
+        answer(&client, "SELECT id FROM pyql.replicas").await,
+        place.directory.path().join("use.sql"),
+    );
+    for id in ids.split(' ') {
+        place.is_in_sync("store").await?;
+        compare(&place, &script, &format!("SET pyql.replica = {id};"))?;
+    }
+    remove(&client, "mysql").await;
+    run(&client, "CALL pyql.set_embedded(false)").await;
+    consists_of(&client, "postgres in_sync").await;
+    compare(&place, &script, "")?;
+    let _again = place.join_new(Engine::Mysql, "again", "store", &[]).await?;
+    consists_of(&client, "postgres in_sync mysql in_sync").await;
+    remove(&client, "postgres").await;
+    consists_of(&client, "mysql in_sync").await;
+    compare(&place, &script, "")?;
+    Ok(load.end_unharmed(&client, "moving").await)
+}
+
+/// Loads the store into MariaDB, and into a PostgreSQL that has nothing to do with pyql.
+async fn create_stores(place: &Place) {
+    let script = match std::env::var_os("CHINOOK") {
+        Some(path) => std::fs::read_to_string(path).expect("CHINOOK names a file"),
+        None => include_str!("store.sql").to_owned(),
+    };
+    let script = &script[script.find("CREATE TABLE").expect("it has tables")..];
+    place.mysql().create(
+        "store",
+        &format!("SET sql_mode = NO_BACKSLASH_ESCAPES;\n{script}{MYSQL_TABLES}"),
+    );
+    let words = [
+        ("`", "\""),
+        ("NVARCHAR", "VARCHAR"),
+        ("DATETIME", "TIMESTAMP(0)"),
+        (", N'", ", '"),
+    ];
+    let script = words.iter().fold(script.to_owned(), |script, (from, to)| {
+        script.replace(from, to)
+    });
+    place
+        .create(
+            "reference",
+            &format!("CREATE USER admin SUPERUSER; {script}"),
+        )
+        .await;
+}
+
+/// Queries and changes both stores through psql.
+fn compare(place: &Place, script: &Path, settings: &str) -> Result<(), String> {
+    std::fs::write(script, format!("{settings}\n{}", include_str!("use.sql")))
+        .expect("it can be written");
+    same(
+        place,
+        settings,
+        &psql(place.port(), "reference", script),
+        &psql(place.node.pg, "store", script),
+    )
+}
+
+async fn remove(client: &Client, engine: &str) {
+    let endpoint = answer(
+        client,
+        &format!("SELECT endpoint FROM pyql.replicas WHERE engine = '{engine}'"),
+    )
+    .await;
+    run(client, &format!("CALL pyql.remove('{endpoint}')")).await;
+}
