@@ -192,8 +192,9 @@ impl Connection {
         self.session.set_idle(true);
         let error = match answered {
             Ok(()) => {
+                // Before the answer, after which the client may look at the metrics.
                 self.session.count_follower_read();
-                return Ok(true);
+                return self.sync().await.map(|()| true);
             }
             Err(Stop::Statement(error)) => error,
             Err(stop) => return Err(stop),
@@ -214,21 +215,20 @@ impl Connection {
         Ok(false)
     }
 
-    /// Runs the messages of a request that may be a read.
+    /// Runs the messages of a request that may be a read, without ending it.
     async fn read_request(&mut self) -> Result<(), Stop> {
         loop {
             let frame = self.wire.frame().await?;
             match frame.tag {
                 b'Q' => {
                     self.statements.remove("");
-                    self.statements_of(&frame.body).await?;
-                    return self.ready().await;
+                    return self.statements_of(&frame.body).await;
                 }
                 b'P' => self.parse(&frame.body)?,
                 b'B' => self.bind(&frame.body)?,
                 b'D' => self.describe(&frame.body)?,
                 b'E' => self.execute(&frame.body).await?,
-                _ => return self.sync().await,
+                _ => return Ok(()),
             }
         }
     }
