@@ -36,6 +36,10 @@ pub(super) struct Node {
     /// the address on which it listens
     #[arg(long, env = "PYQL_ADVERTISE", value_name = "HOST")]
     advertise: Option<String>,
+    /// Keeps no copies of the tables on this node, as soon as other nodes or joined
+    /// databases have them
+    #[arg(long, env = "PYQL_NO_EMBEDDED")]
+    no_embedded: bool,
     /// Founds a new group, unless there are data
     #[arg(long, conflicts_with = "join")]
     init: bool,
@@ -68,6 +72,7 @@ pub(super) struct Node {
 impl Node {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let mut config = self.listen.config(self.data)?;
+        config.replicas = u32::from(!self.no_embedded);
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
         let login = self.join_token.map(Login::Token);
         let login = login.or_else(|| {

@@ -68,7 +68,7 @@ struct Cluster {
     )]
     join_token: Option<String>,
     /// Whether the database brings its tables to the data cluster (init), or only
-    /// receives those of the data cluster (join)
+    /// receives those of the data cluster (join). With test it is served, but joins nothing
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join)]
     action: Action,
     /// The tables to bring: ALL, or names with commas in between
@@ -85,20 +85,22 @@ struct Cluster {
     replace: bool,
     /// The data cluster lives on joined databases alone: nodes keep no copies of its
     /// tables
-    #[arg(long)]
+    #[arg(long, env = "PYQL_NO_EMBEDDED")]
     no_embedded: bool,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Action {
     Init,
     Join,
+    Test,
 }
 
 impl Cluster {
     /// Returns the data cluster to join, if any. `user` is used without a join token.
     fn joining(self, user: Option<(String, String)>) -> Result<Option<Joining>> {
-        let Some((service, cluster)) = self.cluster_svc.zip(self.cluster) else {
+        let service = self.cluster_svc.filter(|_| self.action != Action::Test);
+        let Some((service, cluster)) = service.zip(self.cluster) else {
             return Ok(None);
         };
         let user = user.map(|(user, password)| Login::Password { user, password });
@@ -108,7 +110,7 @@ impl Cluster {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         let tables = match (self.action, self.tables.as_str()) {
-            (Action::Join, _) => Brought::None,
+            (Action::Join | Action::Test, _) => Brought::None,
             (Action::Init, "ALL") => Brought::All,
             (Action::Init, names) => {
                 Brought::Some(names.split(',').map(|it| it.trim().to_owned()).collect())

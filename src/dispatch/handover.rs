@@ -1,7 +1,8 @@
 //! Gives up the lead if this node cannot answer reads and another one can.
 //!
 //! Queries run on the leader's own replicas. While one of them is repaired, or
-//! cannot be opened, a node with all replicas in sync leads better.
+//! cannot be opened, a node with all replicas in sync leads better. It also leads
+//! better than a node that is to keep no replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::Dispatch;
+use super::members::keeps_replicas;
 use crate::catalog::{Catalog, Cluster, Place};
 use crate::types::id::NodeId;
 
@@ -45,8 +47,10 @@ impl Dispatch {
     fn is_worse_than_another(&self) -> bool {
         let voters = self.log.voters();
         let catalog = self.catalog();
-        let mut others = voters.keys().filter(|node| **node != self.node);
-        !serves_all(&catalog, self.node) && others.any(|node| serves_all(&catalog, *node))
+        let fitness = |node| serves_all(&catalog, node).then(|| keeps_replicas(&catalog, node));
+        let own = fitness(self.node);
+        let mut better = voters.keys().filter(|node| fitness(**node) > own);
+        better.any(|node| self.missing_nodes().iter().all(|(it, _)| it != node))
     }
 }
 
@@ -54,8 +58,12 @@ impl Dispatch {
 /// serves those equally well that live on joined databases alone.
 fn serves_all(catalog: &Catalog, node: NodeId) -> bool {
     let here = Place::Embedded(node);
+    let fetches = !keeps_replicas(catalog, node);
     let serves = |cluster: &Arc<Cluster>| {
-        cluster.no_embedded || cluster.in_sync().any(|replica| replica.place == here)
+        cluster.no_embedded
+            || cluster
+                .in_sync()
+                .any(|it| it.place == here || (fetches && it.place.is_remote()))
     };
     let system = catalog.system_cluster;
     let mut clusters = catalog.clusters.values();

@@ -127,7 +127,7 @@ impl Dispatch {
             })
             .await?;
         }
-        for (cluster, replica) in surplus(&catalog) {
+        for (cluster, replica) in surplus(&catalog, self.node) {
             self.remove_replica(cluster, replica).await?;
         }
         self.open_clusters().await?;
@@ -165,16 +165,26 @@ fn missing(catalog: &Catalog) -> Vec<(ClusterId, &Node)> {
     missing.collect()
 }
 
-/// The nodes' replicas of data clusters that live on joined databases alone, once
-/// one of these is in sync.
-fn surplus(catalog: &Catalog) -> Vec<(ClusterId, ReplicaId)> {
-    let clusters = catalog.clusters.values();
-    let is_joined = |replica: &Replica| replica.place.is_remote();
-    let alone = clusters.filter(|it| it.no_embedded && it.in_sync().any(is_joined));
-    let surplus = alone.flat_map(|cluster| {
-        let replicas = cluster.replicas.values();
-        let embedded = replicas.filter(|replica| !replica.place.is_remote());
-        embedded.map(|replica| (cluster.id, replica.id))
-    });
-    surplus.collect()
+/// The embedded replicas that their data cluster or their node does not want, once a wanted
+/// one is in sync on which the leader can read.
+fn surplus(catalog: &Catalog, leader: NodeId) -> Vec<(ClusterId, ReplicaId)> {
+    let mut surplus = Vec::new();
+    for cluster in catalog.clusters.values() {
+        let is_wanted = |replica: &Replica| match replica.place {
+            Place::Embedded(node) => !cluster.no_embedded && keeps_replicas(catalog, node),
+            Place::Remote(_) => true,
+        };
+        let is_readable =
+            |it: &Replica| it.place.is_remote() || it.place == Place::Embedded(leader);
+        if cluster.in_sync().any(|it| is_wanted(it) && is_readable(it)) {
+            let unwanted = cluster.replicas.values().filter(|it| !is_wanted(it));
+            surplus.extend(unwanted.map(|replica| (cluster.id, replica.id)));
+        }
+    }
+    surplus
+}
+
+/// Whether a node was started without `--no-embedded`.
+pub(super) fn keeps_replicas(catalog: &Catalog, node: NodeId) -> bool {
+    catalog.nodes.get(&node).is_none_or(|it| it.replicas > 0)
 }
