@@ -37,6 +37,40 @@ CREATE TABLE IF NOT EXISTS pyql.outcomes (
     outcomes bytea NOT NULL
 );";
 
+/// Returns statements that undo what other programs have done to the definitions of these
+/// tables. One that lacks a column is dropped, and so counts as lost.
+const UNDO: &str = "
+WITH own (name, columns) AS (VALUES
+    (to_regclass('pyql.position'), '{id integer, layout bigint, applied bigint, term bigint, \
+        chain bytea, schema_version bigint, cluster text}'::text[]),
+    (to_regclass('pyql.schema'), '{id integer, content bytea}'),
+    (to_regclass('pyql.outcomes'), '{log_index bigint, outcomes bytea}')),
+found AS (SELECT own.*, attname, attnum, attname || ' ' || format_type(atttypid, atttypmod) AS shown
+    FROM own JOIN pg_attribute ON attrelid = name AND attnum > 0 AND NOT attisdropped)
+SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', name, conname), 1
+FROM own JOIN pg_constraint ON conrelid = name
+WHERE contype IN ('c', 'f', 'u') AND conname NOT IN ('position_id_check', 'schema_id_check')
+UNION ALL
+SELECT format('ALTER TABLE %s DROP COLUMN IF EXISTS %I CASCADE', name, attname), 2
+FROM found WHERE shown <> ALL (columns)
+UNION ALL
+SELECT format('DROP TABLE %s CASCADE', name), 3 FROM found GROUP BY name, columns
+HAVING array_agg(shown ORDER BY attnum) FILTER (WHERE shown = ANY (columns)) IS DISTINCT FROM columns
+ORDER BY 2";
+
+/// Fails if another version has made the tables, whose columns may differ.
+async fn check_layout(session: &mut Session) -> Result<(), StorageError> {
+    let sql = "SELECT to_jsonb(p) ->> 'layout' FROM pyql.position AS p";
+    for row in session.fetch(sql, Vec::new()).await? {
+        let layout: Option<&str> = row.try_get(0)?;
+        if let Some(other) = layout.filter(|it| it.parse() != Ok(LAYOUT)) {
+            let message = format!("the database has layout {other}, this version reads {LAYOUT}");
+            return Err(StorageError::failed(message));
+        }
+    }
+    Ok(())
+}
+
 /// Creates the tables in a new database, and checks those of an existing one.
 pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), StorageError> {
     // A dump creates the keys after the rows.
@@ -48,6 +82,12 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     }
     session.run("BEGIN").await?;
     session.run(CREATE).await?;
+    check_layout(session).await?;
+    for row in session.fetch(UNDO, Vec::new()).await? {
+        let statement: &str = row.try_get(0)?;
+        tracing::warn!(statement, "another program has changed the schema pyql");
+        session.run(&format!("{statement}; {CREATE}")).await?;
+    }
     session.run(edits::CREATE).await?;
     session.run(privileges::CREATE).await?;
     let position = format!(
@@ -60,17 +100,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     let schema = "INSERT INTO pyql.schema VALUES (0, $1) ON CONFLICT DO NOTHING";
     let empty = Parameter::bytes(pack(&Schema::empty())?);
     session.queue(schema, vec![empty]).await?;
-    session.run("COMMIT").await?;
-    let rows = session
-        .fetch("SELECT layout FROM pyql.position", Vec::new())
-        .await?;
-    match rows.first().map(|row| row.try_get(0)).transpose()? {
-        Some(LAYOUT) => Ok(()),
-        None => Err(missing("position")),
-        Some(other) => Err(StorageError::failed(format!(
-            "the database has layout {other}, this version reads {LAYOUT}"
-        ))),
-    }
+    session.run("COMMIT").await
 }
 
 pub(super) async fn load(session: &mut Session) -> Result<LogPosition, StorageError> {
