@@ -89,7 +89,7 @@ impl Dispatch {
             context: call.context.clone(),
             sessions: self.presences.views(),
             locks: cluster.advisory.views(),
-            session: call.session.clone(),
+            session: call.session.clone().unwrap_or_default(),
             claims: cluster.claims.count().1,
             applied: *self.log.applied().borrow(),
         })

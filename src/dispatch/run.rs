@@ -50,8 +50,8 @@ pub struct Call<'a> {
     pub sequences: Option<Arc<OwnSequences>>,
     pub temporary: &'a Arc<Temporary>,
     pub user: Arc<User>,
-    /// What system relations show about the session.
-    pub session: Arc<SessionObjects>,
+    /// What system relations show about the session, if the plan reads any.
+    pub session: Option<Arc<SessionObjects>>,
 }
 
 /// The result of running a plan.
@@ -112,8 +112,7 @@ impl Dispatch {
                 }
             },
             Statement::Explain { plan, analyze, .. } => {
-                self.explain(cluster, call, plan, *analyze, transaction)
-                    .await
+                Box::pin(self.explain(cluster, call, plan, *analyze, transaction)).await
             }
             Statement::Schema(_) if cluster.is_system() => Err(Error::unsupported(
                 "a table, index or sequence in the database of the system itself",
@@ -126,7 +125,7 @@ impl Dispatch {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
             | Statement::Schema(_) => match transaction {
-                Some(transaction) => self.write(call, transaction).await,
+                Some(transaction) => Box::pin(self.write(call, transaction)).await,
                 None => self.autocommit(cluster, call).await,
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
@@ -155,7 +154,7 @@ impl Dispatch {
         };
         if !transaction.conversions.is_empty() {
             let mut evaluator = evaluator(call, transaction);
-            evaluator.load_converted_tables(&call.plan.tables).await?;
+            Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
         }
         transaction.note_reads(call.plan.tables_read());
         let snapshot = read::snapshot_of(transaction, &call.schema).await?;
@@ -202,6 +201,15 @@ impl Dispatch {
                 return Ok(wrote(call, done.rows, done.returning));
             }
         }
+        // Point writes are not to carry this large future.
+        Box::pin(self.write_and_commit(cluster, call)).await
+    }
+
+    async fn write_and_commit(
+        &self,
+        cluster: &Arc<DataCluster>,
+        call: &Call<'_>,
+    ) -> Result<RunResult, Refused> {
         let mut transaction = OpenTransaction::new(cluster.clone(), call.isolation, call.read_only);
         transaction.user = Some(call.user.id);
         transaction.include(call.temporary);

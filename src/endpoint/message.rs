@@ -309,6 +309,9 @@ pub struct SeedTables {
     /// What the data cluster ignores or does in another way.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// Statements that create the extensions and types that the data cluster lacks.
+    #[serde(default)]
+    pub types: Vec<String>,
     /// Statements to run before the rows are copied.
     pub before: Vec<String>,
     pub names: Vec<String>,

@@ -7,6 +7,7 @@
 
 mod catalog;
 mod ddl;
+mod types;
 
 use std::fmt;
 
@@ -15,11 +16,16 @@ use crate::types::Type;
 use crate::types::name::quote;
 pub use catalog::unknown_type;
 pub use ddl::applied;
+pub use types::TypeDefinition;
 
 /// The tables and sequences of a database, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Existing {
     pub tables: Vec<Table>,
+    /// The extensions in the schema `public` that a data cluster can have.
+    pub extensions: Vec<String>,
+    /// Enums, domains and composite types. Only those that the tables need are created.
+    pub types: Vec<TypeDefinition>,
     /// All sequences except those of identity columns.
     pub sequences: Vec<Sequence>,
     /// What COMMENT ON has said about the tables.
@@ -69,7 +75,8 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     pub name: String,
-    /// `None` if a data cluster does not have the type.
+    /// `None` unless the type is built into data clusters. If the database or an extension
+    /// defines it, the values are brought as the texts that PostgreSQL prints for them.
     pub ty: Option<Type>,
     /// The type as the database names it.
     pub declared: String,
@@ -77,6 +84,8 @@ pub struct Column {
     /// The default as a PostgreSQL expression.
     pub default: Option<String>,
     pub identity: Option<Identity>,
+    /// The PostgreSQL expression of a stored generated column.
+    pub generated: Option<String>,
 }
 
 /// The numbering of an identity column.

@@ -41,12 +41,13 @@ impl Kept {
     /// exceeds a limit. It counts nevertheless, until the caller drops it.
     pub fn resize(&mut self, bytes: usize) -> Result<()> {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        let Some(node) = &self.limits.node else {
+        let Some(node) = self.limits.node.as_ref().filter(|_| bytes != before) else {
             return Ok(());
         };
         let mut session = self.limits.kept.lock();
         session.bytes = session.bytes - before + bytes;
-        if session.bytes.abs_diff(session.counted) < STEP && session.bytes > 0 {
+        let must_return = session.bytes == 0 && session.counted > 0;
+        if session.bytes.abs_diff(session.counted) < STEP && !must_return {
             return Ok(());
         }
         let (counted, bytes_now) = (session.counted, session.bytes);

@@ -8,6 +8,8 @@
 //! The statements come from the program beside the database, which may have nothing more
 //! than a join token. So they are only obeyed if they define new objects.
 
+mod brought;
+pub(super) mod hiding;
 mod rows;
 
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ impl Session {
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
             return Err(error.detail(tables.refusals.join("\n")));
         }
+        self.create_types(&tables.types).await?;
         self.create_hidden(tables, seed.database).await?;
         let names = self.final_names(&self.schema()?, tables, seed.database)?;
         let completed = self.complete(tables, seed, &names).await;
@@ -51,6 +54,24 @@ impl Session {
             .await
     }
 
+    /// Creates extensions and types. Clients see them at once, and they outlast a failure.
+    async fn create_types(&mut self, statements: &[String]) -> Result<()> {
+        if statements.is_empty() {
+            return Ok(());
+        }
+        self.change_schema(|session, schema| {
+            let is_new = |change: &SchemaChange| match change {
+                SchemaChange::PutTypes(types) => {
+                    types.iter().all(|it| !schema.types.contains_key(&it.id()))
+                }
+                SchemaChange::Extension { name, .. } => !schema.extensions.contains_key(name),
+                change => matches!(change, SchemaChange::Comment { .. }),
+            };
+            Ok(session.define(schema, statements, is_new)?.1)
+        })
+        .await
+    }
+
     /// Creates the hidden tables, unless an earlier attempt has defined them alike.
     async fn create_hidden(&mut self, tables: &SeedTables, database: uuid::Uuid) -> Result<()> {
         let wanted = xxh3_64(tables.before.join("\0").as_bytes());
@@ -61,8 +82,11 @@ impl Session {
         }
         self.end_arrival(database).await?;
         self.change_schema(|session, schema| {
-            let (defined, _) =
-                session.define(schema, &tables.before, |oid| oid >= schema.next_object)?;
+            let (defined, _) = session.define(
+                schema,
+                &tables.before,
+                of_relations(|oid| oid >= schema.next_object),
+            )?;
             Ok(statement(schema.create_hidden(&defined, database, wanted)))
         })
         .await
@@ -92,7 +116,11 @@ impl Session {
             return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
         }
         // The same statements create their relations in the same order.
-        let (defined, _) = self.define(schema, &tables.before, |oid| oid >= schema.next_object)?;
+        let (defined, _) = self.define(
+            schema,
+            &tables.before,
+            of_relations(|oid| oid >= schema.next_object),
+        )?;
         Ok(relations
             .iter()
             .copied()
@@ -103,7 +131,7 @@ impl Session {
     /// Fills the hidden tables and gives them their names.
     async fn complete(&mut self, tables: &SeedTables, seed: &Seed, names: &Names) -> Result<()> {
         let hidden = |name: &String| match names.iter().find(|(_, it)| *it == name) {
-            Some((id, _)) => Ok(format!("public.{}", hidden_name(id.0))),
+            Some((id, _)) => Ok(hidden_name(id.0)),
             None => Err(not_allowed(&format!("write to {name}"))),
         };
         let mut digests = BTreeMap::new();
@@ -114,7 +142,7 @@ impl Session {
         for (sequence, last, called) in &tables.positions {
             let sequence = hidden(sequence)?;
             self.run_text(&format!(
-                "SELECT pg_catalog.setval('{sequence}', {last}, {called})"
+                "SELECT pg_catalog.setval('public.{sequence}', {last}, {called})"
             ))
             .await?;
         }
@@ -124,7 +152,7 @@ impl Session {
         })
         .await?;
         seed.seal().await?;
-        self.run_text("COMMIT").await.map(drop)
+        self.run_text("COMMIT").await
     }
 
     /// The statement that gives the hidden tables their names, foreign keys and comments.
@@ -141,32 +169,26 @@ impl Session {
         changes.push(SchemaChange::Arrival { database, state });
         let named = Arc::new(schema.apply(&changes)?);
         let is_own = |oid| schema.is_arriving(oid) && !named.is_arriving(oid);
-        let (_, rest) = self.define(&named, &tables.after, is_own)?;
+        let (_, rest) = self.define(&named, &tables.after, of_relations(is_own))?;
         changes.extend(rest.changes);
         Ok(SchemaStatement { changes, ..rest })
     }
 
-    /// Plans statements that may change only the relations whose oids satisfy `is_own`.
+    /// Plans statements whose changes must all be allowed.
     /// Returns the schema after them, and one statement with their changes and checks.
     fn define(
         &self,
         schema: &Arc<Schema>,
         statements: &[String],
-        is_own: impl Fn(u32) -> bool,
+        is_allowed: impl Fn(&SchemaChange) -> bool,
     ) -> Result<(Arc<Schema>, SchemaStatement)> {
-        let is_allowed = |change: &SchemaChange| match change {
-            SchemaChange::AlterSequence(sequence) => is_own(sequence.id.0),
-            SchemaChange::DropSequence(id) => is_own(id.0),
-            SchemaChange::CreateSequence(_) | SchemaChange::Comment { .. } => true,
-            change => change.table().is_some_and(|id| is_own(id.0)),
-        };
         let (mut schema, mut all) = (schema.clone(), SchemaStatement::default());
         for sql in statements {
             let (plan, _) =
                 self.within_limits(sql, || self.new_plan(sql, &[], &schema, &Ok(())))?;
             match &plan.statement {
                 Statement::Schema(one)
-                    if one.fill.is_none() && one.changes.iter().all(is_allowed) =>
+                    if one.fill.is_none() && one.changes.iter().all(&is_allowed) =>
                 {
                     schema = Arc::new(schema.apply(&one.changes)?);
                     all.changes.extend_from_slice(&one.changes);
@@ -196,6 +218,16 @@ impl Session {
             }
         }
         Err(Error::unavailable("the schema changes too fast"))
+    }
+}
+
+/// Allows changes of the relations whose oids satisfy `is_own`.
+fn of_relations(is_own: impl Fn(u32) -> bool) -> impl Fn(&SchemaChange) -> bool {
+    move |change| match change {
+        SchemaChange::AlterSequence(sequence) => is_own(sequence.id.0),
+        SchemaChange::DropSequence(id) => is_own(id.0),
+        SchemaChange::CreateSequence(_) | SchemaChange::Comment { .. } => true,
+        change => change.table().is_some_and(|id| is_own(id.0)),
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -33,14 +34,14 @@ pub(super) struct SessionEffects {
     cluster: Arc<DataCluster>,
     /// The owner of its advisory locks, and its name as a listener.
     pub(super) owner: Owner,
+    /// Whether the session has ever asked for an advisory lock.
+    has_locked: AtomicBool,
     pub(super) state: Mutex<State>,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     pub(super) process: i32,
-    /// Whether the session has ever asked for an advisory lock.
-    pub(super) has_locked: bool,
     pub(super) channels: Vec<String>,
     pub(super) pending: Vec<Pending>,
     pub(super) transaction_number: Option<i64>,
@@ -103,6 +104,7 @@ impl OwnEffects {
         OwnEffects(Arc::new(SessionEffects {
             cluster: cluster.clone(),
             owner: cluster.claims.new_owner(),
+            has_locked: AtomicBool::new(false),
             state: Mutex::default(),
         }))
     }
@@ -127,6 +129,10 @@ impl Drop for OwnEffects {
 }
 
 impl SessionEffects {
+    pub(super) fn has_locked(&self) -> bool {
+        self.has_locked.load(Ordering::Acquire)
+    }
+
     /// Returns the statement's journal. Locks that only an earlier evaluation has asked for
     /// are released, since the client does not know them.
     pub(super) fn end_statement(&self) -> Vec<Effect> {
@@ -199,7 +205,7 @@ impl Effects for SessionEffects {
             .cluster
             .advisory
             .try_lock(self.owner, state.process, lock)?;
-        state.has_locked = true;
+        self.has_locked.store(true, Ordering::Release);
         match count {
             0 if waits => {
                 state.statement.blocked = Some(lock);

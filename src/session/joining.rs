@@ -146,14 +146,16 @@ fn interrupted_note(table: &str) -> String {
     )
 }
 
-/// Removes a database from the data cluster, also one whose join is unfinished.
+/// Removes a database from the data cluster, also one whose join is unfinished. Of a replica
+/// that was interrupted while it brought further tables, only these are removed. Then a note
+/// is returned that says so.
 pub async fn remove(
     dispatch: &Arc<Dispatch>,
     user: &Arc<User>,
     cluster: &Cluster,
     database: uuid::Uuid,
-) -> Result<()> {
-    if cluster.schema.arrivals.contains_key(&database) {
+) -> Result<Option<&'static str>> {
+    if let Some(arrival) = cluster.schema.arrivals.get(&database) {
         if dispatch.is_bringing(database) {
             let message =
                 "the database is bringing tables: cancel the join or stop its program first";
@@ -161,10 +163,18 @@ pub async fn remove(
         }
         open(dispatch, user, cluster)?.end_arrival(database).await?;
         if known_replica(cluster, database).is_none() {
-            return Ok(());
+            return Ok(None);
+        }
+        if matches!(arrival, Arrival::Hidden { .. }) {
+            return Ok(Some(
+                "only the interrupted join was removed; repeat this to remove the replica",
+            ));
         }
     }
-    dispatch.remove_endpoint(cluster, database).await
+    dispatch
+        .remove_endpoint(cluster, database)
+        .await
+        .map(|()| None)
 }
 
 /// Opens a session that may use hidden tables.
@@ -176,7 +186,7 @@ fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result
     ];
     let name = dispatch.catalog().name_for(cluster, user);
     let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;
-    session.sees_arrivals = true;
+    session.hiding.sees_all = true;
     Ok(session)
 }
 

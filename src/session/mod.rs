@@ -71,6 +71,7 @@ use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::Index;
 use crate::types::settings::Settings;
 use crate::types::{Type, Value};
+use arrival::hiding::Hiding;
 use block::Block;
 use cancel::Cancel;
 pub use cancel::Canceller;
@@ -137,8 +138,7 @@ pub struct Session {
     seen: Index,
     /// Lists the session in `pg_stat_activity` until it is dropped.
     present: Option<Present>,
-    /// Whether it runs a join, and so may use the tables that are still hidden.
-    sees_arrivals: bool,
+    hiding: Hiding,
 }
 
 /// A statement that was prepared by the SQL statement PREPARE.
@@ -223,7 +223,7 @@ impl Session {
             limits,
             seen: Index(0),
             present: None,
-            sees_arrivals: false,
+            hiding: Hiding::default(),
         }
     }
 
@@ -282,7 +282,7 @@ impl Session {
             user: Arc::from(self.user.name.as_str()),
             database: self.database.clone(),
             database_oid: self.cluster.id.oid(),
-            schema: schema.clone(),
+            schema: self.hiding.visible(schema),
             system: self.dispatch.system().schema().clone(),
             catalog: self.dispatch.catalog(),
             random: Mutex::new(RandomState(self.dispatch.runtime().random_u64())),
@@ -350,16 +350,19 @@ impl Session {
         self.show_activity(true);
         // Rows of the previous statement may still be computed and change
         // sequences.
-        self.used_sequence = Arc::default();
+        match Arc::get_mut(&mut self.used_sequence) {
+            Some(unshared) => *unshared.get_mut() = false,
+            None => self.used_sequence = Arc::default(),
+        }
         let limit = self.parsed.statement_timeout;
         let parameters: Arc<[Value]> = parameters.into();
         let mut reply = match limit {
             None => Box::pin(self.execute_plan(plan, parameters)).await,
-            Some(limit) => self.execute_within(limit, plan, parameters).await,
+            Some(limit) => Box::pin(self.execute_within(limit, plan, parameters)).await,
         };
         if reply.is_ok()
             && self.used_sequence.swap(false, Ordering::Relaxed)
-            && let Err(error) = self.keep_drawn().await
+            && let Err(error) = Box::pin(self.keep_drawn()).await
         {
             reply = Err(error);
         }
@@ -384,11 +387,11 @@ impl Session {
 
     async fn execute_plan(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
         match &plan.statement {
-            Statement::Transaction(statement) => self.transaction(statement).await,
+            Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) => {
-                self.utility(statement, &plan.parameters, parameters).await
+                Box::pin(self.utility(statement, &plan.parameters, parameters)).await
             }
-            Statement::Admin(statement) => self.admin(statement).await,
+            Statement::Admin(statement) => Box::pin(self.admin(statement)).await,
             Statement::Call(call) => Box::pin(self.call(call, &parameters)).await,
             Statement::Maintenance { tag: "VACUUM" } if self.in_block() => {
                 let message = "VACUUM cannot run inside a transaction block";
@@ -473,15 +476,11 @@ impl Session {
             sequences,
             temporary: &self.temporary,
             user: self.user.clone(),
-            session: match plan.system {
-                true => Arc::new(self.objects()),
-                false => Arc::default(),
-            },
+            session: plan.system.then(|| Arc::new(self.objects())),
         };
-        let cluster = self.cluster.clone();
-        let dispatch = self.dispatch.clone();
-        let ran = dispatch
-            .run(&cluster, &call, self.block.open_transaction())
+        let ran = self
+            .dispatch
+            .run(&self.cluster, &call, self.block.open_transaction())
             .await?;
         self.seen = self.seen.max(self.cluster.replicas.stable());
         if let Statement::Schema(statement) = &plan.statement {
@@ -499,7 +498,7 @@ impl Session {
             Consistency::Quorum => {
                 // All in-sync replicas have applied what was acknowledged
                 // before this check.
-                self.dispatch.prove_leadership().await?;
+                Box::pin(self.dispatch.prove_leadership()).await?;
                 Level::Quorum(self.cluster.replicas.stable())
             }
             Consistency::Strong => Level::Strong,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Session;
+use super::arrival::hiding::protect_types;
 use super::plans::Known;
 use crate::catalog::Cluster;
 use crate::catalog::schema::Schema;
@@ -86,10 +87,8 @@ impl Session {
                     access.clone()?;
                 }
                 let context = self.context(schema);
-                let hides = !schema.arrivals.is_empty() && !self.sees_arrivals;
-                let visible = hides.then(|| Arc::new(schema.without_arrivals()));
                 let binding = Binding {
-                    schema: visible.as_ref().unwrap_or(schema),
+                    schema: &context.schema,
                     system: &context.system,
                     context: &context,
                 };
@@ -98,6 +97,7 @@ impl Session {
                 let start = sql.find(one.text.as_str()).unwrap_or(0);
                 let mut plan = bind::plan(&one, &binding, types)
                     .map_err(|error| error.shift_position(&sql[..start]))?;
+                protect_types(schema, &plan.statement)?;
                 plan.text = Arc::from(sql);
                 lasts = !context.clock_read.load(Ordering::Relaxed);
                 plan
@@ -151,13 +151,28 @@ impl Session {
         Ok((plan, Vec::new()))
     }
 
+    /// Returns what the input of values of these types needs. The clock is not read for the
+    /// most common types, for which `'now'` means nothing.
+    pub fn io_for(&self, types: &[Type]) -> Io<'_> {
+        let is_timeless = |ty: &Type| {
+            matches!(
+                ty,
+                Type::Int2 | Type::Int4 | Type::Int8 | Type::Text | Type::Varchar(_) | Type::Uuid
+            )
+        };
+        Io {
+            settings: &self.settings,
+            transaction_time: match types.iter().all(is_timeless) {
+                true => 0,
+                false => self.transaction_time(),
+            },
+        }
+    }
+
     /// Converts the literals to the types of the parameters. Returns `None` if
     /// this is not possible for one of them.
     fn literal_values(&self, read: &Parameterized, types: &[Type]) -> Option<Vec<Value>> {
-        let io = Io {
-            settings: &self.settings,
-            transaction_time: self.transaction_time(),
-        };
+        let io = self.io_for(types);
         let pairs = read.literals.iter().zip(types);
         let values = pairs.map(|(literal, ty)| match &literal.value {
             Value::Text(_) if *ty == Type::Text => Some(literal.value.clone()),

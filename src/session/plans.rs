@@ -2,7 +2,6 @@
 //! number of plans and the length of their texts.
 
 use std::collections::HashMap;
-use std::fmt::Write;
 use std::sync::Arc;
 
 use crate::plan::Plan;
@@ -25,10 +24,10 @@ pub(super) struct Plans {
     /// The plans by the keys of [`write_key`]. `None` means that the text, in
     /// which literals were replaced by parameters, cannot be planned without
     /// the literals.
-    kept: HashMap<String, Option<Arc<Plan>>>,
+    kept: HashMap<Vec<u8>, Option<Arc<Plan>>>,
     text_bytes: usize,
     /// A reused buffer for keys.
-    key: String,
+    key: Vec<u8>,
 }
 
 /// The result of looking up a text.
@@ -40,17 +39,14 @@ pub(super) enum Known {
 
 /// Writes a cache key: the parameter types that the client specified, followed
 /// by the text.
-fn write_key(key: &mut String, text: &str, types: impl Iterator<Item = Option<u32>>) {
+fn write_key(key: &mut Vec<u8>, text: &str, types: impl Iterator<Item = Option<u32>>) {
     key.clear();
     for oid in types {
-        // Writing to a string cannot fail.
-        let _ = match oid {
-            Some(oid) => write!(key, "{oid},"),
-            None => write!(key, ","),
-        };
+        key.push(b',');
+        key.extend_from_slice(&oid.unwrap_or(0).to_le_bytes());
     }
-    key.push(';');
-    key.push_str(text);
+    key.push(b';');
+    key.extend_from_slice(text.as_bytes());
 }
 
 fn oid(ty: &Option<Type>) -> Option<u32> {

@@ -47,7 +47,9 @@ impl Session {
             }
             (Procedure::Remove, [Value::Uuid(endpoint)]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);
-                remove(&self.dispatch, &self.user, &cluster, endpoint).await?;
+                if let Some(note) = remove(&self.dispatch, &self.user, &cluster, endpoint).await? {
+                    self.notice(note.to_owned());
+                }
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
                 self.dispatch.set_embedded(&cluster, *embedded).await?;

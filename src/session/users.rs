@@ -44,7 +44,7 @@ impl Session {
 
     /// Whether the session may hold locks.
     pub fn may_hold_locks(&self) -> bool {
-        self.block.transaction.is_some() || self.effects.state.lock().has_locked
+        self.block.transaction.is_some() || self.effects.has_locked()
     }
 
     /// Rolls the open transaction back if the user has lost access. Called while
@@ -54,7 +54,7 @@ impl Session {
         let Err(error) = self.check_access() else {
             return Ok(());
         };
-        if self.effects.state.lock().has_locked {
+        if self.effects.has_locked() {
             return Err(error);
         }
         if let Some(transaction) = self.block.transaction.take() {

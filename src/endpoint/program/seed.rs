@@ -174,6 +174,7 @@ impl Open {
 /// Describes tables for a data cluster with the schema `known`.
 fn describe(mut existing: Existing, known: &Arc<Schema>) -> SeedTables {
     existing.leave_out_sequences_of(known);
+    existing.leave_out_types_of(known);
     for note in &existing.notes {
         tracing::warn!("{note}");
     }
@@ -184,6 +185,7 @@ fn describe(mut existing: Existing, known: &Arc<Schema>) -> SeedTables {
             .iter()
             .map(ToString::to_string)
             .collect(),
+        types: existing.ddl_of_types(),
         before,
         names: existing.tables.iter().map(|it| it.name.clone()).collect(),
         after,

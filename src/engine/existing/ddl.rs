@@ -41,9 +41,9 @@ impl Existing {
     }
 
     /// Returns the statements of [`Existing::ddl`] that come before the rows, and
-    /// those that come after them, without the positions of sequences.
+    /// those that come after them, without types and the positions of sequences.
     pub fn ddl_around_rows(&self) -> [Vec<String>; 2] {
-        let steps = self.steps();
+        let steps = self.steps_of_tables();
         [When::BeforeRows, When::AfterRows].map(|when| {
             let chosen = steps.iter().filter(|step| step.when == when);
             chosen.map(|step| step.sql.clone()).collect()
@@ -69,6 +69,11 @@ impl Existing {
     /// Like [`Existing::refusals`], for a data cluster that has this schema.
     pub fn refusals_beside(&self, known: &Arc<Schema>) -> Vec<Refusal> {
         let mut refusals = self.unsupported.clone();
+        refusals.extend(
+            self.needed_types()
+                .iter()
+                .filter_map(|it| it.refusal.clone()),
+        );
         refusals.extend(self.long_names());
         refusals.extend(self.without_parent(known));
         let mut schema = known.clone();
@@ -147,6 +152,14 @@ impl Existing {
     }
 
     fn steps(&self) -> Vec<Step> {
+        let (types, when) = (self.creating(&self.needed_types()), When::BeforeRows);
+        let types = types
+            .into_iter()
+            .map(|(object, sql)| Step { object, sql, when });
+        types.chain(self.steps_of_tables()).collect()
+    }
+
+    fn steps_of_tables(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         let mut add = |object, sql| {
             steps.push(Step {
@@ -288,6 +301,9 @@ fn definition(column: &Column) -> String {
     }
     if let Some(default) = &column.default {
         text.push_str(&format!(" DEFAULT {default}"));
+    }
+    if let Some(expression) = &column.generated {
+        text.push_str(&format!(" GENERATED ALWAYS AS ({expression}) STORED"));
     }
     if let Some(identity) = &column.identity {
         let when = if identity.always {

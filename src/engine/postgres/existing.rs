@@ -4,6 +4,7 @@
 //! own functions, which print them with qualified names because the session has
 //! an empty `search_path`.
 
+mod types;
 mod unsupported;
 
 use tokio_postgres::Row;
@@ -16,6 +17,7 @@ use crate::engine::existing::{
 use crate::engine::sqlite::StorageError;
 use crate::types::Type;
 use crate::types::name::quote;
+pub(super) use types::read_types;
 use unsupported::find_unsupported;
 
 /// Tables and their columns. Those of extensions are not read, and neither are
@@ -131,7 +133,7 @@ pub async fn read(session: &mut Session) -> Result<Existing, StorageError> {
 
 /// Reads all tables in the open transaction.
 pub(super) async fn read_snapshot(session: &mut Session) -> Result<Existing, StorageError> {
-    let mut found = Existing::default();
+    let mut found = read_types(session).await?;
     let columns = session.fetch(COLUMNS, Vec::new()).await?;
     let sequences = read_sequences(session).await?;
     for row in &columns {
@@ -170,19 +172,19 @@ fn add_column(
     };
     let declared: String = row.try_get(4)?;
     let ty = stored_type(row.try_get(2)?, row.try_get(3)?, &declared);
-    if ty.is_none() {
+    if ty.is_none() && !found.defines(&declared) {
         found.refuse(
             format!("column {name} of table {table}"),
             format!("a data cluster does not have the type {declared}"),
             "Change its type, for example to text, or drop it.",
         );
     }
-    let generated = !row.try_get::<_, &str>(7)?.is_empty();
-    if generated {
+    let (generation, expression): (&str, Option<String>) = (row.try_get(7)?, row.try_get(8)?);
+    if generation == "v" {
         found.refuse(
             format!("column {name} of table {table}"),
-            "it is generated from other columns",
-            "Make it an ordinary column: ALTER TABLE … ALTER COLUMN … DROP EXPRESSION.",
+            "it is a virtual generated column",
+            "Replace it by a stored one.",
         );
     }
     let numbering: String = row.try_get(6)?;
@@ -193,7 +195,8 @@ fn add_column(
         ty,
         declared,
         not_null: row.try_get(5)?,
-        default: row.try_get::<_, Option<String>>(8)?.filter(|_| !generated),
+        default: expression.clone().filter(|_| generation.is_empty()),
+        generated: expression.filter(|_| !generation.is_empty()),
         identity: sequence.map(|(sequence, _)| Identity {
             always: numbering == "a",
             sequence: sequence.clone(),

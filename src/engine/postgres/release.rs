@@ -11,11 +11,13 @@ use std::sync::Arc;
 
 use super::change::{drop_entries, drop_table};
 use super::edits;
+use super::existing::read_types;
 use super::privileges;
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use crate::catalog::Counters;
 use crate::catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use crate::engine::existing::Existing;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::constant_context;
 use crate::engine::sqlite::schema::has_side_table;
@@ -32,6 +34,7 @@ pub(super) async fn release(
     schema: &Arc<Schema>,
     counters: &Counters,
 ) -> Result<(), StorageError> {
+    let own = read_types(session).await?;
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
     session.exclude_snapshots().await?;
@@ -54,7 +57,7 @@ pub(super) async fn release(
             session.run(&drop).await?;
         }
     }
-    for statement in completion(schema, counters) {
+    for statement in completion(schema, counters, &own) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
         if let Err(error) = session.run(&tried).await {
             // Its owner may have an object with the same name.
@@ -68,7 +71,7 @@ pub(super) async fn release(
 }
 
 /// The statements that add what the tables of a replica lack.
-fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
+fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
     let mut path = vec!["public".to_owned()];
@@ -92,7 +95,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters) -> Vec<String> {
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
         }
     }
-    statements.extend(super::release_types::statements(schema));
+    statements.extend(super::release_types::statements(schema, own));
     for table in schema.tables.values() {
         add_columns(table, schema, &context, &mut statements);
         add_indexes(table, &context, &mut statements);
@@ -187,12 +190,25 @@ fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &m
 
 fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
     statements.extend(drop_folded_key(table));
+    if let PrimaryKey::Declared {
+        id, name, include, ..
+    } = &table.key
+        && !include.is_empty()
+        && let Some(definition) = definitions::constraint(context, table, *id)
+    {
+        let (of, name) = (table.qualified(), quote(name));
+        statements.push(format!(
+            "ALTER TABLE {of} DROP CONSTRAINT {name}, ADD CONSTRAINT {name} {definition}"
+        ));
+    }
     for index in &table.indexes {
         let citext = index.columns.iter().find_map(|part| match &part.key {
             IndexKey::Column(id) => table.column(*id).filter(|it| it.ty.is_citext()),
             IndexKey::Expression(..) => None,
         });
-        let is_complete = citext.is_none() && !has_side_table(index);
+        let is_plain =
+            index.options.include.is_empty() && index.options.classes.iter().all(Option::is_none);
+        let is_complete = is_plain && citext.is_none() && !has_side_table(index);
         // On a server without citext this fails, and the index over `lower` stays.
         let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
         let (name, of) = (quote(&index.name), table.qualified());

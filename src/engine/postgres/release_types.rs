@@ -1,17 +1,35 @@
 //! Gives a database that is no replica any more the types that the data cluster defines.
 
+use std::sync::Arc;
+
 use super::schema::joined;
 use super::stored;
-use crate::catalog::schema::Schema;
+use crate::catalog::schema::{Namespace, Schema};
 use crate::catalog::user_type::UserType;
+use crate::engine::existing::Existing;
 use crate::plan::function::string::quote_literal;
 use crate::types::label;
 use crate::types::name::quote;
 use crate::types::ty::Shape;
 
 /// The statements that create the types and convert their columns, which hold texts.
-pub(super) fn statements(schema: &Schema) -> Vec<String> {
-    let mut types: Vec<_> = schema.types.values().collect();
+///
+/// The database still has the types that it `brought`. They are used again, or renamed if the
+/// data cluster has changed them. They stay in their schema, since other tables may use them.
+pub(super) fn statements(schema: &Schema, brought: &Existing) -> Vec<String> {
+    let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
+    for own in &brought.types {
+        match brought.is_alike(own, schema) {
+            Some(true) => {
+                types.retain(|it| it.namespace != Namespace::Public || it.defined.name != own.name)
+            }
+            Some(false) => {
+                let kept = quote(&format!("kept_{}_{}", schema.version.0, own.name));
+                statements.push(format!("ALTER TYPE {} RENAME TO {kept}", own.declared));
+            }
+            None => {}
+        }
+    }
     // A type contains more types than any of its parts.
     types.sort_by_cached_key(|it| {
         schema
@@ -20,8 +38,8 @@ pub(super) fn statements(schema: &Schema) -> Vec<String> {
             .filter(|id| it.ty().contains(id.0))
             .count()
     });
-    let mut statements: Vec<String> = types.into_iter().map(|it| create(it)).collect();
-    statements.extend(checks(schema, false));
+    statements.extend(types.iter().map(|it| create(it)));
+    statements.extend(checks(&types, false));
     for table in schema.tables.values() {
         for column in table
             .columns
@@ -34,14 +52,14 @@ pub(super) fn statements(schema: &Schema) -> Vec<String> {
             ));
         }
     }
-    statements.extend(checks(schema, true));
+    statements.extend(checks(&types, true));
     statements
 }
 
 /// Adds the valid checks of domains, which may name any type, or those that rows may violate.
-fn checks(schema: &Schema, not_valid: bool) -> impl Iterator<Item = String> {
+fn checks(types: &[&Arc<UserType>], not_valid: bool) -> impl Iterator<Item = String> {
     let end = if not_valid { " NOT VALID" } else { "" };
-    schema.types.values().flat_map(move |user| {
+    types.iter().flat_map(move |user| {
         let checks = user
             .checks
             .iter()

@@ -15,12 +15,12 @@ use super::schema::joined;
 use super::session::Session;
 use super::values::receive;
 use crate::catalog::schema::Namespace;
-use crate::engine::existing::{Existing, Table};
+use crate::engine::existing::{Column, Existing, Table};
 use crate::engine::server::pages::{FIRST_ROWS, fitting};
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
-use crate::types::Row;
 use crate::types::name::{public, quote};
+use crate::types::{Row, Type};
 
 /// The time limit for programs that use the tables to finish.
 const LOCK_MAX: &str = "10s";
@@ -50,7 +50,8 @@ impl Seed {
         // begins with the first row, so that a copy can resume.
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '{LOCK_MAX}'; \
-             SET LOCAL enable_seqscan = on; SET LOCAL synchronize_seqscans = off"
+             SET LOCAL enable_seqscan = on; SET LOCAL synchronize_seqscans = off; \
+             SET LOCAL bytea_output = hex"
         );
         session.run(&begin).await?;
         let locked = match names.is_empty() {
@@ -76,7 +77,7 @@ impl Seed {
     /// Starts at the first row of the table with this place in the description.
     pub async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
         let table = table_at(&self.tables, place)?;
-        let columns = joined(table.columns.iter().map(|it| quote(&it.name)));
+        let columns = joined(table.columns.iter().map(selected));
         let from = public(&table.name);
         (self.reading, self.limit) = (place, FIRST_ROWS);
         let declare = format!("CLOSE ALL; DECLARE seed CURSOR FOR SELECT {columns} FROM {from}");
@@ -142,13 +143,20 @@ async fn lock(session: &mut Session, tables: &[String], mode: &str) -> Result<()
     }
 }
 
+/// The expression that reads a column. A cast would print some types in another way, and
+/// IS NULL also holds for a composite value whose fields are all NULL.
+fn selected(column: &Column) -> String {
+    let name = quote(&column.name);
+    match column.ty {
+        Some(_) => name,
+        None => format!("CASE num_nulls({name}) WHEN 0 THEN format('%s', {name}) END"),
+    }
+}
+
 fn received(row: &tokio_postgres::Row, table: &Table) -> Result<Row, StorageError> {
     let columns = table.columns.iter().enumerate();
-    let values = columns.map(|(place, column)| {
-        let ty = column.ty.as_ref();
-        let ty = ty.ok_or_else(|| StorageError::failed(format!("type {}", column.declared)))?;
-        receive(row, place, ty)
-    });
+    let values = columns
+        .map(|(place, column)| receive(row, place, column.ty.as_ref().unwrap_or(&Type::Text)));
     values.collect()
 }
 

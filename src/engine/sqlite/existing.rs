@@ -164,6 +164,7 @@ impl Reader<'_> {
                 not_null: row.get(2)?,
                 default: row.get(3)?,
                 identity: None,
+                generated: None,
             };
             Ok((column, row.get::<_, i64>(4)?, row.get::<_, i64>(5)?))
         })?;

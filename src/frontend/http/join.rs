@@ -46,12 +46,12 @@ async fn remove(
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
     let removed = joining::remove(&http.dispatch, &caller.user, &cluster, uuid).await;
-    removed.map_err(|error| match error.state() {
+    let note = removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),
     })?;
     let message = format!("endpoint {endpoint} removed from cluster {name}");
-    Ok(ok(&json!({ "message": message })))
+    Ok(ok(&json!({ "message": note.unwrap_or(&message) })))
 }
 
 /// Finds a data cluster whose replicas a user changes. Every write waits for these, so

@@ -181,6 +181,8 @@ impl Connection {
             }
             let inbox = self.session.inbox().filter(|_| self.is_ready);
             let arrived = OptionFuture::from(inbox.as_ref().map(|it| it.arrived()));
+            // A disabled branch is still evaluated, and making a timer reads the clock.
+            let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
             tokio::select! {
                 biased;
                 filled = self.wire.fill() => filled?,
@@ -189,7 +191,7 @@ impl Connection {
                     self.put_notifications()?;
                     self.wire.flush().await?;
                 }
-                () = tokio::time::sleep(ACCESS_CHECK_INTERVAL), if self.session.may_hold_locks() => {
+                () = check_due, if self.session.may_hold_locks() => {
                     self.session.release_if_revoked().map_err(Stop::Fatal)?;
                 }
             }
@@ -247,7 +249,8 @@ impl Connection {
             return Ok(());
         }
         let canceller = self.session.canceller();
-        cancel_on_disconnect(&mut self.wire, &canceller, self.session.sync()).await
+        // Large futures are boxed, since those around them are moved for each message.
+        cancel_on_disconnect(&mut self.wire, &canceller, Box::pin(self.session.sync())).await
     }
 
     async fn function_call(&mut self) -> Result<(), Stop> {

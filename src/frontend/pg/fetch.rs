@@ -40,7 +40,7 @@ impl Connection {
         };
         if let Some((name, count, move_only)) = self.portal_fetch(plan) {
             let name = name.to_owned();
-            let rows = self.fetch_from_portal(&name, count).await?;
+            let rows = Box::pin(self.fetch_from_portal(&name, count)).await?;
             if move_only {
                 return done(format!("MOVE {}", rows.len()));
             }

@@ -104,10 +104,7 @@ impl Connection {
             )));
         }
         let names = self.session.naming(&mut types.iter())?;
-        let io = Io {
-            settings: self.session.settings(),
-            transaction_time: self.session.transaction_time(),
-        };
+        let io = self.session.io_for(types);
         let pairs = message.parameters.clone().zip(types);
         pairs
             .enumerate()
@@ -214,11 +211,11 @@ impl Connection {
             }
             Reply::Done { tag } => self.put_tag(&tag, 0),
             Reply::CopyIn(copy) => {
-                let rows = self.copy_in(&copy).await?;
+                let rows = Box::pin(self.copy_in(&copy)).await?;
                 self.put_tag(&Tag::Counted("COPY"), rows);
             }
             Reply::CopyOut { copy, rows } => {
-                let rows = self.copy_out(&copy, rows).await?;
+                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
                 self.put_tag(&Tag::Counted("COPY"), rows);
             }
             Reply::Empty => put_empty(&mut self.wire.out, b'I'),

@@ -1,8 +1,6 @@
 //! Sends rows while they arrive, so that a result is never in memory as a
 //! whole.
 
-use std::sync::Arc;
-
 use tokio::sync::mpsc;
 
 use super::connection::{Connection, cancel_on_disconnect};
@@ -90,18 +88,18 @@ impl Connection {
         formats: &Formats,
         limit: Option<usize>,
     ) -> Result<Sent, Stop> {
-        let settings = Arc::clone(self.session.settings());
         let names = self
             .session
             .naming(&mut plan.columns.iter().map(|column| &column.ty))?;
-        let user = self.session.user().clone();
+        let user = self.session.user();
         let mut encoder = Encoder {
             names,
             columns: &plan.columns,
             formats,
             io: Io {
-                settings: &settings,
-                transaction_time: self.session.transaction_time(),
+                settings: self.session.settings(),
+                // Only input such as 'now' needs it.
+                transaction_time: 0,
             },
             scratch: &mut self.scratch,
         };

@@ -121,11 +121,11 @@ impl Connection {
             }
             Reply::Done { tag } => Ok(End::Tag(tag, 0)),
             Reply::CopyIn(copy) => {
-                let rows = self.copy_in(&copy).await?;
+                let rows = Box::pin(self.copy_in(&copy)).await?;
                 Ok(End::Tag(Tag::Counted("COPY"), rows))
             }
             Reply::CopyOut { copy, rows } => {
-                let rows = self.copy_out(&copy, rows).await?;
+                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
                 Ok(End::Tag(Tag::Counted("COPY"), rows))
             }
             Reply::Empty => Ok(End::Empty),

@@ -11,6 +11,7 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -37,6 +38,8 @@ const DEFINITION_BYTES: usize = 512;
 
 pub struct Temporary {
     objects: Mutex<Objects>,
+    /// Whether an object was ever created. Until then, statements need not lock `objects`.
+    was_used: AtomicBool,
     /// The temporary definitions and the result of the last [`Temporary::over`].
     combined: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
     /// Compiled constraints, and the planning version for which they are valid.
@@ -59,6 +62,7 @@ impl Temporary {
     pub fn new(cluster: &Arc<DataCluster>, limits: &Arc<Limits>) -> Temporary {
         Temporary {
             objects: Mutex::default(),
+            was_used: AtomicBool::new(false),
             combined: Mutex::default(),
             rules: Mutex::default(),
             counters: Arc::default(),
@@ -68,12 +72,17 @@ impl Temporary {
 
     /// Whether the session has its temporary namespace.
     pub fn is_used(&self) -> bool {
-        self.objects.lock().schema.is_some()
+        self.own_schema().is_some()
+    }
+
+    fn own_schema(&self) -> Option<Arc<Schema>> {
+        let was_used = self.was_used.load(Ordering::Acquire);
+        was_used.then(|| self.objects.lock().schema.clone())?
     }
 
     /// Returns a stored schema with the temporary objects added.
     pub fn over(&self, stored: Arc<Schema>) -> Arc<Schema> {
-        let Some(own) = self.objects.lock().schema.clone() else {
+        let Some(own) = self.own_schema() else {
             return stored;
         };
         let mut combined = self.combined.lock();
@@ -164,6 +173,7 @@ impl Temporary {
             .memory
             .replace(Arc::new(Counted::new(&self.store, bytes)));
         objects.schema = Some(Arc::new(schema));
+        self.was_used.store(true, Ordering::Release);
         // Objects can be dropped even if there is no room.
         match earlier.is_none_or(|earlier| earlier.bytes() < bytes) {
             true => self.store.make_room(|| objects.spill()),

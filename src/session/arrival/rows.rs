@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+use super::brought::{from_stored, to_copied};
+use crate::catalog::schema::{Namespace, Table};
+use crate::dispatch::read::count;
 use crate::dispatch::seed::Seed;
 use crate::endpoint::RowStream;
 use crate::endpoint::message::SeedPage;
@@ -19,11 +22,13 @@ use crate::types::digest::Digest;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Makes the table with this qualified name equal to the one at a place in the seed, and
+    /// Makes the table with this name equal to the one at a place in the seed, and
     /// returns their hash. Fails with XX001 if they differ afterwards.
     pub(super) async fn fill(&mut self, table: &str, seed: &Seed, place: usize) -> Result<Digest> {
-        let all = format!("SELECT * FROM {table}");
-        let (earlier, cancel) = (self.run_text(&all).await?, self.token());
+        let schema = self.schema()?;
+        let hidden = schema.table_named(Namespace::Public, table);
+        let hidden = hidden.ok_or_else(|| super::not_allowed(&format!("write to {table}")))?;
+        let (earlier, cancel) = (self.digest(hidden).await?, self.token());
         let first_page = async |skip| {
             cancel
                 .run_until_cancelled(seed.first_page(place, skip))
@@ -41,25 +46,33 @@ impl Session {
         } else if page.is_last {
             return Ok(earlier);
         }
-        let read = self.copy_pages(table, seed, page).await?;
-        if self.run_text(&all).await? != read {
+        let read = self.copy_pages(hidden, seed, page).await?;
+        if self.digest(hidden).await? != read {
             let message = format!("the copy of table {table} differs from the database's rows");
-            return Err(Error::new(SqlState::DATA_CORRUPTED, message));
+            let hint = "If it has a generated column, the data cluster may compute other values.";
+            return Err(Error::new(SqlState::DATA_CORRUPTED, message).hint(hint));
         }
         Ok(read)
     }
 
     /// Inserts a page and those after it. Returns the hash of the database's table.
-    async fn copy_pages(&mut self, table: &str, seed: &Seed, mut page: SeedPage) -> Result<Digest> {
+    async fn copy_pages(
+        &mut self,
+        table: &Table,
+        seed: &Seed,
+        mut page: SeedPage,
+    ) -> Result<Digest> {
         let runtime = self.dispatch.runtime().clone();
         let mut written = self.definition()?.last_write;
         while !page.is_last {
             self.run_text("BEGIN").await?;
-            self.run_text(&format!("COPY {table} FROM STDIN")).await?;
+            self.run_text(&format!("COPY {} FROM STDIN", table.name))
+                .await?;
             loop {
                 check_cancel(&self.token())?;
+                let rows = to_copied(table, page.rows)?;
                 // The database reads the next rows in the meantime.
-                let (next, copied) = futures::join!(seed.next_page(), self.copy_rows(page.rows));
+                let (next, copied) = futures::join!(seed.next_page(), self.copy_rows(rows));
                 page = copied.and(next)?;
                 // One transaction is twice as fast, but other writes would wait for it.
                 if page.is_last || self.schema()?.visible_tables().next().is_some() {
@@ -79,15 +92,25 @@ impl Session {
         Ok(page.read)
     }
 
-    /// Runs a statement, and returns the hash of its result.
-    pub(super) async fn run_text(&mut self, sql: &str) -> Result<Digest> {
-        let (plan, mut digest) = (self.plan(sql, &[])?, Digest::default());
+    /// Runs a statement to its end.
+    pub(super) async fn run_text(&mut self, sql: &str) -> Result<()> {
+        let plan = self.plan(sql, &[])?;
+        if let Reply::Rows { rows, .. } = self.execute(&plan, Vec::new()).await? {
+            count(rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Hashes the rows of a table as its database does.
+    async fn digest(&mut self, table: &Table) -> Result<Digest> {
+        let plan = self.plan(&format!("SELECT * FROM {}", table.name), &[])?;
+        let mut digest = Digest::default();
         if let Reply::Rows { rows, .. } = self.execute(&plan, Vec::new()).await? {
             match rows {
-                RowStream::Ready(rows) => digest.add(&rows),
+                RowStream::Ready(rows) => digest.add(&from_stored(table, rows)),
                 RowStream::Flowing(mut batches) => {
                     while let Some(rows) = batches.recv().await {
-                        digest.add(&rows?);
+                        digest.add(&from_stored(table, rows?));
                     }
                 }
             }

@@ -33,8 +33,8 @@ const TABLES: &str = "
 const REFUSED: [(&str, &str); 15] = [
     ("CREATE UNLOGGED TABLE t (a int)", "table t: it is unlogged"),
     (
-        "CREATE TYPE mood AS ENUM ('a'); CREATE TABLE t (m mood)",
-        "column m of table t: a data cluster does not have the type public.mood",
+        "CREATE SCHEMA o; CREATE TYPE o.mood AS ENUM ('a'); CREATE TABLE t (m o.mood)",
+        "column m of table t: a data cluster does not have the type o.mood",
     ),
     (
         "CREATE TABLE t (a point[])",
@@ -45,8 +45,8 @@ const REFUSED: [(&str, &str); 15] = [
         "column a of table t: a data cluster does not have the type interval year",
     ),
     (
-        "CREATE TABLE t (a int, b int GENERATED ALWAYS AS (a + 1) STORED)",
-        "column b of table t: it is generated",
+        "CREATE DOMAIN d AS int; CREATE TABLE t (a d); ALTER DOMAIN d ADD CHECK (VALUE > 0) NOT VALID",
+        "type d: existing values",
     ),
     (
         "CREATE TABLE t (a int) PARTITION BY RANGE (a); CREATE TABLE p PARTITION OF t DEFAULT",
@@ -129,7 +129,7 @@ async fn refusals_name_their_object() {
     let notes = [
         "index i of table t is ignored: it has a collation",
         "index j of table t is ignored: its method is gin",
-        "view v is ignored: a data cluster has no views",
+        "view v is ignored: views are not brought",
     ];
     assert_eq!(existing(&config).await.notes, notes);
 }
