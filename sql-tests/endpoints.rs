@@ -6,6 +6,7 @@
 mod again;
 mod alone;
 mod called;
+mod contract;
 mod faults;
 mod files;
 mod joining;
@@ -17,6 +18,7 @@ mod network;
 mod objects;
 mod proxy;
 mod resume;
+mod typed;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -34,6 +36,7 @@ use crate::nodes::{PASSWORD, join_token};
 pub(crate) use again::databases_join_again;
 pub(crate) use alone::{alone_behind_nodes, databases_alone, scripts_alone};
 pub(crate) use called::databases_join_over_sql;
+pub(crate) use contract::faults_of_the_original;
 pub(crate) use faults::{faults_lose_nothing, interference_is_repaired};
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
@@ -43,6 +46,7 @@ pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
 pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
+pub(crate) use typed::types_are_brought;
 
 /// The time limit for a program to join, and for replicas to be repaired.
 const REACH_MAX: Duration = Duration::from_secs(60);
@@ -387,7 +391,7 @@ async fn check(client: &Client, expected: &[(&str, &str)], wrong: &mut Vec<Strin
 }
 
 /// Repeats a statement until it has this answer.
-async fn becomes(client: &Client, sql: &str, expected: &str) {
+pub(crate) async fn becomes(client: &Client, sql: &str, expected: &str) {
     let began = Instant::now();
     loop {
         let found = answer(client, sql).await;

@@ -137,6 +137,29 @@ async fn interrupted_joins_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn types_are_brought() {
+    let wrong = endpoints::types_are_brought().await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn faults_of_the_original() {
+    let wrong = endpoints::faults_of_the_original().await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_keeps_no_replicas() {
+    nodes::members::a_node_keeps_no_replicas().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "it waits for two minutes"]
+async fn absent_nodes_still_count() {
+    nodes::members::absent_nodes_still_count().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_match_those_of_postgresql() {
     report(&endpoints::objects_match(seed()).await);
 }

@@ -308,7 +308,7 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
         changed(&place, "constrained", constrain),
         locked(&place),
     );
-    let (schema, position, state) = tokio::join!(
+    let (schema, position, state, widened, narrowed) = tokio::join!(
         changed(
             &place,
             "undefined",
@@ -316,12 +316,17 @@ pub(crate) async fn interference_is_repaired() -> Vec<String> {
         ),
         changed(&place, "unplaced", "DELETE FROM pyql.position"),
         changed(&place, "stateless", "DROP SCHEMA pyql CASCADE"),
+changed(&place, "widened", "ALTER TABLE pyql.position ADD x int NOT NULL DEFAULT 0, ADD CHECK (applied < 0) NOT VALID;
+            ALTER TABLE pyql.position ALTER x DROP DEFAULT"),
+changed(&place, "narrowed", "ALTER TABLE pyql.position DROP term"),
     );
     [
         retyped,
         schema,
         position,
         state,
+        widened,
+        narrowed,
         older,
         restored,
         edited,

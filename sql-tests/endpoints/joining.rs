@@ -128,12 +128,12 @@ const LEFT: &[(&str, &str)] = &[
 
 /// What a data cluster cannot have, each with a word of the report.
 const FOREIGN: &str = "
-CREATE TYPE mood AS ENUM ('good', 'bad');
+CREATE SCHEMA o; CREATE TYPE o.mood AS ENUM ('good', 'bad');
 CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
-CREATE TABLE people (id int PRIMARY KEY, feels mood, twice int GENERATED ALWAYS AS (id * 2) STORED);
+CREATE TABLE people (id int PRIMARY KEY, feels o.mood, twice int GENERATED ALWAYS AS (id * 2) STORED);
 CREATE TRIGGER watch BEFORE INSERT ON people FOR EACH ROW EXECUTE FUNCTION nothing();
 INSERT INTO people VALUES (1, 'good');";
-const REPORTED: [&str; 3] = ["column feels", "column twice", "trigger watch"];
+const REPORTED: [&str; 2] = ["column feels", "trigger watch"];
 
 /// The tables of a data cluster that a database joins.
 const LIBRARY: &str = "

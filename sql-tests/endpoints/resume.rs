@@ -30,13 +30,14 @@ const LATE: (u32, &str) = (0, "Close");
 const EDIT: &str = "UPDATE a SET v = 'edited' WHERE id = 3";
 
 /// A data cluster, when its join ends, and what happens in its database before the next.
-const CASES: [(&str, (u32, &str), &str); 6] = [
+const CASES: [(&str, (u32, &str), &str); 7] = [
     ("resumed", EARLY, ""),
     ("edited", EARLY, EDIT),
     ("altered", EARLY, "ALTER TABLE a ADD COLUMN w int DEFAULT 5"),
     ("named", LATE, ""),
     ("diverged", LATE, EDIT),
     ("abandoned", EARLY, ""),
+    ("further", EARLY, ""),
 ];
 
 pub(crate) async fn joins_resume() -> Vec<String> {
@@ -50,8 +51,13 @@ pub(crate) async fn joins_resume() -> Vec<String> {
         .await;
         let (client, (served, proxy)) = (place.client(name).await, serve(&place, name).await);
         run(&client, "CREATE TABLE own (x int)").await;
+        let mut call = served.call("");
+        if name == "further" {
+            run(&client, &served.call(", tables => '{}'")).await;
+            place.is_in_sync(name).await.expect("it is filled");
+            call = served.call(", tables => '{a,b}'");
+        }
         *proxy.stall.lock() = Some(stall);
-        let call = served.call("");
         let call = tokio::spawn(async move { run(&client, &call).await });
         while proxy.stall.lock().is_some() {
             assert!(!call.is_finished(), "{name}: the join waits");
@@ -70,6 +76,7 @@ pub(crate) async fn joins_resume() -> Vec<String> {
         run(&place.database(name).await, change).await;
         let found = match name {
             "abandoned" => abandon(&place, name).await,
+            "further" => remove_twice(&place, name).await,
             _ => resume(&place, name).await,
         };
         wrong.extend(found.iter().map(|it| format!("{name}: {it}")));
@@ -126,13 +133,34 @@ async fn abandon(place: &Place, name: &str) -> Vec<String> {
     .await;
     let tables = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1 LIMIT 1";
     let (hidden, mut wrong) = (answer(&other, tables).await, Vec::new());
+    let oid = hidden.trim_start_matches("_pyql_arriving_");
     let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
     let checks = [
         (&*format!("DELETE FROM {hidden}"), "42P01"),
+        (&format!("SELECT {oid}::regclass"), oid),
+        ("CREATE TYPE e AS ENUM ()", ""),
+        ("DROP TYPE e", "55006"),
         (&remove, ""),
+        ("DROP TYPE e", ""),
         (INTERRUPTED, ""),
     ];
     check(&client, &checks, &mut wrong).await;
     check(&other, &[(tables, "own")], &mut wrong).await;
+    wrong
+}
+
+/// The interrupted join of a replica is removed before the replica is.
+async fn remove_twice(place: &Place, name: &str) -> Vec<String> {
+    let (client, mut wrong) = (place.client(name).await, Vec::new());
+    let remove = format!("CALL pyql.remove('{}')", answer(&client, INTERRUPTED).await);
+    let engines = "SELECT engine FROM pyql.replicas ORDER BY 1";
+    for left in ["postgres sqlite", "sqlite"] {
+        check(
+            &client,
+            &[(&remove, ""), (INTERRUPTED, ""), (engines, left)],
+            &mut wrong,
+        )
+        .await;
+    }
     wrong
 }
