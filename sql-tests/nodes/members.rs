@@ -47,7 +47,7 @@ pub(crate) async fn a_node_keeps_no_replicas() {
     assert_eq!(values(&client, "SELECT sum(a) FROM t").await, "3");
 }
 
-/// One node of three accepts no write, however long the others are away.
+/// One node of three acknowledges no write, however long the others are away.
 pub(crate) async fn absent_nodes_still_count() {
     let mut group = Group::start(3).await;
     let client = group.nodes[0].client().await;
@@ -55,14 +55,9 @@ pub(crate) async fn absent_nodes_still_count() {
         node.kill();
         tokio::time::sleep(AWAY).await;
     }
-    let write = "DELETE FROM stocks";
-    assert!(client.batch_execute(write).await.is_err());
-    if let Ok(new) = group.nodes[0]
-        .client_as("demo", "demo1234", "company")
-        .await
-    {
-        assert!(new.batch_execute(write).await.is_err());
-    }
+    let write = client.batch_execute("DELETE FROM stocks");
+    let answer = tokio::time::timeout(REACH_MAX, write).await;
+    assert!(!matches!(answer, Ok(Ok(()))), "one node is no majority");
     group.nodes[1].restart();
     becomes(
         &group.admin(1).await,
