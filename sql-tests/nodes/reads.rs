@@ -30,6 +30,31 @@ async fn counted(node: &Sandbox, client: &Client, sql: &[&str]) -> String {
     format!("{count}: {}", found.join(", "))
 }
 
+/// On a busy machine a lease may run out, and then a read rightly goes to the leader. So the
+/// reads are counted up to this many times. Any other difference fails at once.
+const ATTEMPTS_MAX: usize = 5;
+
+/// The differences of one attempt.
+#[derive(Default)]
+struct Counts {
+    wrong: Differences,
+    /// The values are right, but the node has answered too few reads itself.
+    relayed: Differences,
+}
+
+impl Counts {
+    /// Compares texts such as `2: values`, whose count has one digit.
+    fn check(&mut self, what: &str, found: &str, expected: &str) {
+        match found[1..] == expected[1..] && found < expected {
+            true => self.relayed.check(what, found, expected),
+            false => self.wrong.check(what, found, expected),
+        }
+    }
+}
+
+const CREATE: &str = "CREATE TABLE days (id int PRIMARY KEY, day date);
+    CREATE SEQUENCE steps; INSERT INTO days VALUES (1, '2024-03-05')";
+
 const DAY: &str = "SELECT day FROM days";
 
 /// Statements that a client runs in one session, how many of them its node answers
@@ -97,19 +122,28 @@ pub(crate) async fn are_answered_by_their_node(group: &Group) -> Vec<String> {
     let mut wrong = Differences::default();
     let (leader, node) = (group.nodes[0].client().await, &group.nodes[1]);
     let client = node.client().await;
-    let create = "CREATE TABLE days (id int PRIMARY KEY, day date);
-        CREATE SEQUENCE steps; INSERT INTO days VALUES (1, '2024-03-05')";
-    leader.batch_execute(create).await.expect("it is new");
-    for (what, statements, expected) in CASES {
-        let found = counted(node, &client, statements).await;
-        wrong.check(what, &found, expected);
+    for attempt in 1..=ATTEMPTS_MAX {
+        let mut counts = Counts::default();
+        leader.batch_execute(CREATE).await.expect("it is new");
+        for (what, statements, expected) in CASES {
+            let found = counted(node, &client, statements).await;
+            counts.check(what, &found, expected);
+        }
+        prepared(&mut counts, node, &client).await;
+        wrong.0.extend(counts.wrong.0);
+        if counts.relayed.0.is_empty() || attempt == ATTEMPTS_MAX {
+            wrong.0.extend(counts.relayed.0);
+            break;
+        }
+        let drop = "DROP TABLE days; DROP SEQUENCE steps";
+        leader.batch_execute(drop).await.expect("they exist");
+        group.is_whole().await;
     }
     let error = client
         .simple_query("SELECT 1 / id FROM (VALUES (0)) v (id)")
         .await;
     let code = error.err().and_then(|error| error.code().cloned());
     wrong.check("an error", &format!("{code:?}"), "Some(SqlState(E22012))");
-    prepared(&mut wrong, node, &client).await;
     wrong.check(
         "writes",
         &seen_at_once(&leader, &client).await,
@@ -125,7 +159,7 @@ pub(crate) async fn are_answered_by_their_node(group: &Group) -> Vec<String> {
 }
 
 /// A prepared statement, and the unnamed one, which only this node knows after a read.
-async fn prepared(wrong: &mut Differences, node: &Sandbox, client: &Client) {
+async fn prepared(counts: &mut Counts, node: &Sandbox, client: &Client) {
     let before = answered(node).await;
     let select = client.prepare("SELECT $1::int + count(*) FROM days").await;
     let select = select.expect("it is planned");
@@ -135,7 +169,7 @@ async fn prepared(wrong: &mut Differences, node: &Sandbox, client: &Client) {
         sum += row.expect("it runs").get::<_, i64>(0);
     }
     let count = answered(node).await - before;
-    wrong.check("a prepared statement", &format!("{sum} {count}"), "10 5");
+    counts.check("a prepared statement", &format!("{count}: {sum}"), "5: 10");
     let typed = [(&7 as &(dyn ToSql + Sync), Type::INT4)];
     let insert = "INSERT INTO days (id) VALUES ($1) RETURNING id";
     for (sql, expected) in [("SELECT $1 + count(*) FROM days", 1), (insert, 0)] {
@@ -143,8 +177,8 @@ async fn prepared(wrong: &mut Differences, node: &Sandbox, client: &Client) {
         let rows = client.query_typed(sql, &typed).await;
         let rows = rows.map_or(0, |rows| rows.len());
         let count = answered(node).await - before;
-        let expected = format!("1 {expected}");
-        wrong.check(sql, &format!("{rows} {count}"), &expected);
+        let expected = format!("{expected}: 1");
+        counts.check(sql, &format!("{count}: {rows}"), &expected);
     }
 }
 
