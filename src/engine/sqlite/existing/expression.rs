@@ -139,6 +139,7 @@ mod tests {
             not_null: false,
             default: None,
             identity: None,
+            generated: None,
         }
     }
 
