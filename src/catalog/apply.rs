@@ -452,15 +452,9 @@ mod tests {
 
     fn column(id: u16, name: &str, hidden: bool) -> Column {
         Column {
-            id: ColumnId(id),
-            name: name.to_owned(),
-            ty: Type::Int4,
             not_null: hidden,
-            default: None,
-            identity: None,
-            generated: None,
-            domain: None,
             hidden,
+            ..Column::new(ColumnId(id), name, Type::Int4)
         }
     }
 

@@ -529,6 +529,21 @@ impl Table {
 }
 
 impl Column {
+    /// A visible column without a constraint, a default or a domain.
+    pub fn new(id: ColumnId, name: impl Into<String>, ty: Type) -> Column {
+        Column {
+            id,
+            name: name.into(),
+            ty,
+            not_null: false,
+            default: None,
+            identity: None,
+            generated: None,
+            domain: None,
+            hidden: false,
+        }
+    }
+
     /// The type as it was declared, which may be a domain.
     pub fn declared(&self) -> &Type {
         self.domain.as_ref().unwrap_or(&self.ty)

@@ -77,15 +77,8 @@ impl UserType {
     /// A table without a name, over whose only column the checks of a domain are bound.
     pub fn value_table(&self) -> Arc<Table> {
         let value = Column {
-            id: ColumnId(1),
-            name: "value".to_owned(),
-            ty: self.ty().base(),
-            not_null: false,
-            default: None,
-            identity: None,
-            generated: None,
             domain: self.ty().parts().first().and_then(|over| over.as_domain()),
-            hidden: false,
+            ..Column::new(ColumnId(1), "value", self.ty().base())
         };
         Arc::new(Table {
             id: TableId(0),

@@ -10,9 +10,7 @@ mod query;
 use std::collections::HashMap;
 use std::fmt::Write;
 
-use super::expression::{
-    Aggregate, Expression, ExpressionKind, Frame, FrameBound, FrameUnits, Window,
-};
+use super::expression::{Aggregate, Expression, ExpressionKind, Frame, FrameBound, Window};
 use super::function::FunctionRef;
 use super::function::names::stored_name;
 use super::parse::{self, literal};
@@ -553,11 +551,7 @@ impl<'a> Deparser<'a> {
     }
 
     fn frame(&mut self, frame: &Frame) {
-        self.push(match frame.units {
-            FrameUnits::Rows => " ROWS BETWEEN ",
-            FrameUnits::Range => " RANGE BETWEEN ",
-            FrameUnits::Groups => " GROUPS BETWEEN ",
-        });
+        self.push(frame.units.opening());
         self.bound(&frame.start);
         self.push(" AND ");
         self.bound(&frame.end);

@@ -184,6 +184,17 @@ pub enum FrameUnits {
     Groups,
 }
 
+impl FrameUnits {
+    /// The SQL before the bounds of a frame.
+    pub fn opening(self) -> &'static str {
+        match self {
+            FrameUnits::Rows => " ROWS BETWEEN ",
+            FrameUnits::Range => " RANGE BETWEEN ",
+            FrameUnits::Groups => " GROUPS BETWEEN ",
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum FrameBound {
     UnboundedPreceding,

@@ -35,17 +35,7 @@ pub struct MemoryQuery {
 pub fn table<'a>(id: TableId, types: impl Iterator<Item = &'a Type>) -> Arc<Table> {
     let columns: Vec<Column> = types
         .zip(1..)
-        .map(|(ty, number)| Column {
-            id: ColumnId(number),
-            name: format!("c{number}"),
-            ty: ty.clone(),
-            not_null: false,
-            default: None,
-            identity: None,
-            generated: None,
-            domain: None,
-            hidden: false,
-        })
+        .map(|(ty, number)| Column::new(ColumnId(number), format!("c{number}"), ty.clone()))
         .collect();
     Arc::new(Table {
         id,

@@ -109,15 +109,8 @@ fn default_value(column: &Column) -> Value {
 fn table(oid: u32, namespace: Namespace, name: &str, columns: Vec<(&str, Type, bool)>) -> Table {
     let next_column = columns.len() as u16 + 1;
     let column = |(place, (name, ty, not_null)): (usize, (&str, Type, bool))| Column {
-        id: ColumnId(place as u16 + 1),
-        name: name.to_owned(),
-        ty,
         not_null,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
+        ..Column::new(ColumnId(place as u16 + 1), name, ty)
     };
     Table {
         id: TableId(oid),

@@ -8,7 +8,7 @@ use std::ffi::{CStr, c_int};
 use std::marker::PhantomData;
 
 use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
+    Context, Filters, IndexConstraintOp, IndexInfo, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, ffi};
 
@@ -29,10 +29,10 @@ const ESTIMATED_ROWS: i64 = 100;
 
 /// Registers the function for both numbers of columns.
 pub fn register(connection: &Connection) -> rusqlite::Result<()> {
-    const NARROW: Module<'_, RowsTable<NARROW_COLUMNS>> = Module::eponymous_only_module();
-    const WIDE: Module<'_, RowsTable<WIDE_COLUMNS>> = Module::eponymous_only_module();
-    connection.create_module("pyql_rows", &NARROW, None)?;
-    connection.create_module("pyql_rows_wide", &WIDE, None)
+    table_function::register::<RowsTable<NARROW_COLUMNS>, RowsTable<WIDE_COLUMNS>>(
+        connection,
+        "pyql_rows",
+    )
 }
 
 #[repr(C)]

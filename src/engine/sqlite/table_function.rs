@@ -5,10 +5,29 @@
 use std::borrow::Cow;
 use std::ffi::{CStr, CString};
 
+use rusqlite::Connection;
 use rusqlite::types::ValueRef;
+use rusqlite::vtab::{Module, VTab};
 
 use super::dialect::Source;
 use super::execution::Execution;
+
+/// Registers a function as `name`, and with more columns as `name_wide`.
+pub(super) fn register<Narrow: VTab<'static> + 'static, Wide: VTab<'static> + 'static>(
+    connection: &Connection,
+    name: &str,
+) -> rusqlite::Result<()> {
+    connection.create_module(
+        name,
+        const { &Module::<Narrow>::eponymous_only_module() },
+        None,
+    )?;
+    connection.create_module(
+        format!("{name}_wide").as_str(),
+        const { &Module::<Wide>::eponymous_only_module() },
+        None,
+    )
+}
 
 /// The declaration of a table with `width` columns and with hidden columns for
 /// the arguments.

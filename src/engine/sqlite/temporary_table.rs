@@ -9,7 +9,7 @@ use std::ffi::{CStr, c_int};
 
 use rusqlite::types::ValueRef;
 use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp as Op, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
+    Context, Filters, IndexConstraintOp as Op, IndexInfo, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, ffi};
 
@@ -30,10 +30,10 @@ const ESTIMATED_EQUAL: i64 = 10;
 
 /// Registers the function for both numbers of columns.
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    const NARROW: Module<'_, Table<NARROW_COLUMNS>> = Module::eponymous_only_module();
-    const WIDE: Module<'_, Table<WIDE_COLUMNS>> = Module::eponymous_only_module();
-    connection.create_module("pyql_temporary", &NARROW, None)?;
-    connection.create_module("pyql_temporary_wide", &WIDE, None)
+    table_function::register::<Table<NARROW_COLUMNS>, Table<WIDE_COLUMNS>>(
+        connection,
+        "pyql_temporary",
+    )
 }
 
 /// Has `WIDTH` columns, followed by the argument and `first_key`.

@@ -66,15 +66,8 @@ pub(in crate::engine::sqlite) fn table_of(
     columns: &[(&str, Type)],
 ) -> Arc<Table> {
     let column = |(number, (name, ty)): (u16, &(&str, Type))| Column {
-        id: ColumnId(number),
-        name: (*name).to_owned(),
-        ty: ty.clone(),
         not_null: number == 1,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
+        ..Column::new(ColumnId(number), *name, ty.clone())
     };
     Arc::new(Table {
         id: TableId(id),

@@ -13,7 +13,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
+    Context, Filters, IndexConstraintOp, IndexInfo, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, ffi};
 
@@ -36,10 +36,10 @@ const ESTIMATED_FOUND: i64 = 2;
 
 /// Registers the function for both numbers of columns.
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    const NARROW: Module<'_, Written<NARROW_COLUMNS>> = Module::eponymous_only_module();
-    const WIDE: Module<'_, Written<WIDE_COLUMNS>> = Module::eponymous_only_module();
-    connection.create_module("pyql_written", &NARROW, None)?;
-    connection.create_module("pyql_written_wide", &WIDE, None)
+    table_function::register::<Written<NARROW_COLUMNS>, Written<WIDE_COLUMNS>>(
+        connection,
+        "pyql_written",
+    )
 }
 
 #[repr(C)]

@@ -85,17 +85,7 @@ impl Definer<'_> {
             });
         }
         let id = ColumnId(of.next_column);
-        let added = Column {
-            id,
-            name: CONVERTED.to_owned(),
-            ty: ty.clone(),
-            not_null: false,
-            default: None,
-            identity: None,
-            generated: None,
-            domain: None,
-            hidden: false,
-        };
+        let added = Column::new(id, CONVERTED, ty.clone());
         self.column_fills.push(ColumnFill {
             table,
             column: id,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Namespace, Schema, Sequence, Table};
+use crate::catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::names::stored_name;
 use crate::plan::parse::literal;
@@ -256,7 +256,7 @@ impl Definer<'_> {
         table: TableId,
         name: &str,
         column: ColumnId,
-    ) -> (crate::catalog::schema::Column, Sequence) {
+    ) -> (Column, Sequence) {
         let id = self.object();
         let sequence_name = self.names().new_relation(name, HIDDEN_KEY, "seq");
         let sequence = Sequence {
@@ -264,16 +264,10 @@ impl Definer<'_> {
             hidden: true,
             ..new_sequence(id, self.namespace, &sequence_name, Type::Int8)
         };
-        let column = crate::catalog::schema::Column {
-            id: column,
-            name: HIDDEN_KEY.to_owned(),
-            ty: Type::Int8,
+        let column = Column {
             not_null: true,
-            default: None,
-            identity: None,
-            generated: None,
-            domain: None,
             hidden: true,
+            ..Column::new(column, HIDDEN_KEY, Type::Int8)
         };
         (column, sequence)
     }

@@ -114,15 +114,13 @@ impl Definer<'_> {
             ));
         }
         let mut column = Column {
-            id: ColumnId(draft.table.next_column),
-            name: name.text.clone(),
-            ty: ty.base(),
             not_null: serial.is_some(),
-            default: None,
-            identity: None,
-            generated: None,
             domain: ty.as_domain(),
-            hidden: false,
+            ..Column::new(
+                ColumnId(draft.table.next_column),
+                name.text.clone(),
+                ty.base(),
+            )
         };
         draft.edit().next_column += 1;
         if serial.is_some() {
@@ -524,15 +522,8 @@ impl Definer<'_> {
             self.not_system_column(&column)?;
             let table = draft.edit();
             table.columns.push(Column {
-                id: ColumnId(table.next_column),
-                name: column,
-                ty: output.ty.clone(),
-                not_null: false,
-                default: None,
-                identity: None,
-                generated: None,
                 domain: self.domain_at(output.origin),
-                hidden: false,
+                ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
             });
             table.next_column += 1;
         }

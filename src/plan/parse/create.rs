@@ -550,7 +550,7 @@ impl Parser<'_> {
         let include = self.included_columns()?;
         let nulls_not_distinct = self.nulls_not_distinct();
         let parameters = match self.take_keyword("with") {
-            true => self.kept_parameters()?,
+            true => self.parameters()?,
             false => Vec::new(),
         };
         self.storage_options()?;

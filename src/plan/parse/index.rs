@@ -1,7 +1,6 @@
 //! The columns and parameters of CREATE INDEX.
 
 use super::Parser;
-use super::lexer::Token;
 use crate::catalog::index_method::Parameters;
 use crate::error::Result;
 use crate::plan::syntax::{Path, SortItem};
@@ -13,7 +12,7 @@ impl Parser<'_> {
         if self.is_name() && !self.is_keyword("nulls") {
             let path = self.path()?;
             let parameters = match self.is_mark("(") {
-                true => self.kept_parameters()?,
+                true => self.parameters()?,
                 false => Vec::new(),
             };
             class = Some((path, parameters));
@@ -28,22 +27,5 @@ impl Parser<'_> {
             },
             class,
         ))
-    }
-
-    /// Parses `(name = value, …)` for the catalogs.
-    pub(super) fn kept_parameters(&mut self) -> Result<Parameters> {
-        self.parenthesized(|parser| {
-            let name = parser.label()?.text;
-            if !parser.take_operator("=") {
-                return Ok((name, "true".to_owned()));
-            }
-            match parser.token(0) {
-                Token::Word { text, .. } | Token::String(text) | Token::Decimal(text) => {
-                    parser.advance();
-                    Ok((name, text.clone()))
-                }
-                _ => Ok((name, parser.signed_integer()?.to_string())),
-            }
-        })
     }
 }

@@ -15,15 +15,8 @@ use crate::types::settings::Settings;
 
 fn column(id: u16, name: &str, ty: Type) -> Column {
     Column {
-        id: ColumnId(id),
-        name: name.to_owned(),
-        ty,
         not_null: id == 1,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
+        ..Column::new(ColumnId(id), name, ty)
     }
 }
 

@@ -26,15 +26,8 @@ const CHILD: TableId = TableId(2);
 
 fn column(id: u16, name: &str, ty: Type, not_null: bool) -> Column {
     Column {
-        id: ColumnId(id),
-        name: name.to_owned(),
-        ty,
         not_null,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
+        ..Column::new(ColumnId(id), name, ty)
     }
 }
 

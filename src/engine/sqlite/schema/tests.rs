@@ -20,17 +20,7 @@ const TABLE: TableId = TableId(100);
 const OTHER: TableId = TableId(101);
 
 fn column(id: u16, name: &str, ty: Type) -> Column {
-    Column {
-        id: ColumnId(id),
-        name: name.to_owned(),
-        ty,
-        not_null: false,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
-    }
+    Column::new(ColumnId(id), name, ty)
 }
 
 /// `t(id int8 primary key, name text, amount numeric)`.

@@ -9,17 +9,7 @@ const T: TableId = TableId(7);
 
 /// t(k numeric, n int, primary key (k))
 fn table() -> Arc<Table> {
-    let column = |id, name: &str, ty| Column {
-        id: ColumnId(id),
-        name: name.to_owned(),
-        ty,
-        not_null: false,
-        default: None,
-        identity: None,
-        generated: None,
-        domain: None,
-        hidden: false,
-    };
+    let column = |id, name: &str, ty| Column::new(ColumnId(id), name, ty);
     Arc::new(Table {
         id: T,
         namespace: Namespace::Public,

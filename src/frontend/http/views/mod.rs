@@ -150,15 +150,8 @@ impl View {
             .iter()
             .enumerate()
             .map(|(at, (name, ty))| Column {
-                id: number(at),
-                name: (*name).to_owned(),
-                ty: ty.clone(),
                 not_null: at == 0,
-                default: None,
-                identity: None,
-                generated: None,
-                domain: None,
-                hidden: false,
+                ..Column::new(number(at), *name, ty.clone())
             })
             .collect();
         Arc::new(Table {

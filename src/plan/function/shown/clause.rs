@@ -1,7 +1,7 @@
 //! Prints calls with their clauses, windows, sort keys and subqueries.
 
 use super::{Around, Form, Printer, name_of, type_named};
-use crate::plan::expression::{Exclusion, FrameUnits};
+use crate::plan::expression::Exclusion;
 use crate::plan::function::string::quote_identifier;
 use crate::plan::function::{names, registry};
 use crate::plan::syntax::{
@@ -241,11 +241,7 @@ impl Printer<'_> {
         }
         self.sorted(" ORDER BY ", &window.order_by);
         if let Some(frame) = &window.frame {
-            self.push(match frame.units {
-                FrameUnits::Rows => " ROWS BETWEEN ",
-                FrameUnits::Range => " RANGE BETWEEN ",
-                FrameUnits::Groups => " GROUPS BETWEEN ",
-            });
+            self.push(frame.units.opening());
             self.bound(&frame.start);
             self.push(" AND ");
             self.bound(&frame.end);
