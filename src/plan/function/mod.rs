@@ -14,6 +14,7 @@ mod citext;
 mod comment;
 mod compare;
 mod conversion;
+mod crypt;
 mod crypto;
 mod datetime;
 mod decimal;

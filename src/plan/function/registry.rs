@@ -59,6 +59,7 @@ const EXTENSIONS: &[(&str, &[Definition])] = &[
     ("hstore", super::hstore::TABLE),
     ("pg_trgm", super::trigram::TABLE),
     ("pgcrypto", super::crypto::TABLE),
+    ("pgcrypto", super::crypt::TABLE),
     ("unaccent", super::unaccent::TABLE),
     ("uuid-ossp", super::uuids::TABLE),
 ];

@@ -4,7 +4,6 @@
 /// Names of functions. A `*` at the end matches any suffix.
 const NAMES: &[&str] = &[
     "armor",
-    "crypt",
     "current_query",
     "currtid2",
     "dearmor",
@@ -12,7 +11,6 @@ const NAMES: &[&str] = &[
     "decrypt_iv",
     "encrypt",
     "encrypt_iv",
-    "gen_salt",
     "is_normalized",
     "json_to_record*",
     "jsonb_path_*",
@@ -27,7 +25,7 @@ const NAMES: &[&str] = &[
     "pg_identify_object",
     "pg_notification_queue_usage",
     "pg_reload_conf",
-    "pg_sequence_parameters",
+    "pg_sequence_*",
     "pg_terminate_backend",
     "pg_timezone_*",
     "pg_xact_*",
