@@ -204,7 +204,7 @@ static DEFINITIONS: &[Definition] = &[
         "role",
         "none",
         Kind::Fixed,
-        "Another user than the session's own; none.",
+        "The current role: none, or the session's own user.",
     ),
     definition(
         "row_security",

@@ -107,7 +107,12 @@ impl SessionVariables {
                 }
             }
             Some(value) => {
-                let value = normalise(definition, value, &self.settings())?;
+                // Flyway restores the role that it has found, which is the user's own.
+                let value =
+                    match definition.name == "role" && value == self.raw("session_authorization") {
+                        true => value.to_owned(),
+                        false => normalise(definition, value, &self.settings())?,
+                    };
                 self.values.insert(definition.name.to_owned(), value);
                 self.from_session.insert(definition.name);
             }
