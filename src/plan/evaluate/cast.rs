@@ -177,6 +177,8 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
         (from, Type::Timetz(_)) => !from.same_base(to),
         (Date | Timestamp(_), Timestamptz(_)) => true,
         (Type::Record | Type::Row(_), _) => true,
+        // Settings change how these are printed, but not how they are read.
+        (_, Bytea | Float4 | Float8) => false,
         _ => {
             (from.is_string() && printed_by_settings(to))
                 || (to.is_string() && printed_by_settings(from))

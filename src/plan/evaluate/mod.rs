@@ -133,6 +133,10 @@ pub fn volatility(expression: &Expression) -> Volatility {
     let mut found = Volatility::Immutable;
     walk::all(expression, &mut |expression| {
         let here = match &expression.kind {
+            Kind::Call {
+                function,
+                arguments,
+            } if function.is_conversion() => cast::volatility(&arguments[0].ty, &expression.ty),
             Kind::Call { function, .. } => function.volatility,
             Kind::InList { equal, .. } | Kind::NullIf { equal, .. } => equal.volatility,
             Kind::Checked { .. } => Volatility::Stable,

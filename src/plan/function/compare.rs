@@ -52,6 +52,19 @@ macro_rules! comparisons {
         ]
     };
 }
+
+/// Marks comparisons whose result depends on the session's time zone.
+const fn by_time_zone([a, b, c, d, e, f]: [Definition; 6]) -> [Definition; 6] {
+    [
+        a.stable(),
+        b.stable(),
+        c.stable(),
+        d.stable(),
+        e.stable(),
+        f.stable(),
+    ]
+}
+
 pub(super) const TABLES: &[&[Definition]] = &[
     &comparisons!("bool", "", "bool bool", same_family),
     &comparisons!("int2", "", "int2 int2", same_family),
@@ -89,20 +102,30 @@ pub(super) const TABLES: &[&[Definition]] = &[
     &comparisons!("record_", "", "record record", same_family),
     &comparisons!("date_", "_timestamp", "date timestamp", mixed_dates),
     &comparisons!("timestamp_", "_date", "timestamp date", mixed_dates),
-    &comparisons!("date_", "_timestamptz", "date timestamptz", mixed_dates),
-    &comparisons!("timestamptz_", "_date", "timestamptz date", mixed_dates),
-    &comparisons!(
+    &by_time_zone(comparisons!(
+        "date_",
+        "_timestamptz",
+        "date timestamptz",
+        mixed_dates
+    )),
+    &by_time_zone(comparisons!(
+        "timestamptz_",
+        "_date",
+        "timestamptz date",
+        mixed_dates
+    )),
+    &by_time_zone(comparisons!(
         "timestamp_",
         "_timestamptz",
         "timestamp timestamptz",
         mixed_dates
-    ),
-    &comparisons!(
+    )),
+    &by_time_zone(comparisons!(
         "timestamptz_",
         "_timestamp",
         "timestamptz timestamp",
         mixed_dates
-    ),
+    )),
     TEXT,
 ];
 

@@ -52,11 +52,17 @@ fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// conversion for which there is no cast.
 pub(super) fn is_possible(function: &Function, arguments: &[Type]) -> bool {
     match (&function.result, arguments) {
-        (Returns::Of(to), [from])
-            if function.arguments == [Parameter::Any] && function.name == to.catalog_name() =>
-        {
+        (Returns::Of(to), [from]) if function.is_conversion() => {
             coerce::can_coerce(from, to, Strength::Explicit)
         }
         _ => true,
+    }
+}
+
+impl Function {
+    /// Whether it is a cast that is written as a call.
+    pub fn is_conversion(&self) -> bool {
+        self.arguments == [Parameter::Any]
+            && matches!(&self.result, Returns::Of(to) if self.name == to.catalog_name())
     }
 }
