@@ -249,6 +249,8 @@ pub struct Report {
     pub constraint: Option<String>,
     /// What the server was doing, e.g. `COPY t, line 3, column a: "x"`.
     pub context: Option<String>,
+    /// The notices of a statement that could not be planned.
+    pub notices: Vec<String>,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -266,6 +268,7 @@ impl Error {
             column: None,
             constraint: None,
             context: None,
+            notices: Vec::new(),
         }))
     }
 
@@ -339,6 +342,11 @@ impl Error {
 
     pub fn context(mut self, context: impl Into<String>) -> Error {
         self.0.context = Some(context.into());
+        self
+    }
+
+    pub fn after_notices(mut self, notices: Vec<String>) -> Error {
+        self.0.notices = notices;
         self
     }
 

@@ -14,7 +14,7 @@ CREATE TYPE public.visibility AS ENUM ('private', 'public');
 CREATE TABLE public.schema_migrations (version character varying NOT NULL);
 CREATE TABLE public.accounts (
     id integer NOT NULL,
-    token uuid DEFAULT gen_random_uuid() NOT NULL,
+    token uuid DEFAULT public.gen_random_uuid() NOT NULL,
     email public.citext NOT NULL,
     settings public.hstore DEFAULT ''::public.hstore,
     languages character varying[] DEFAULT '{}'::character varying[] NOT NULL,

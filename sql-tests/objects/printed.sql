@@ -21,3 +21,10 @@ ALTER TABLE shown DROP CONSTRAINT shown_f_check;
 CREATE TABLE mails (address varchar(40), state varchar(9));
 CREATE UNIQUE INDEX ON mails (lower(address::text)) WHERE state::text = 'new';
 INSERT INTO mails VALUES ('a', 'new'), ('A', 'new') ON CONFLICT (lower(address)) WHERE state = 'new' DO NOTHING;
+CREATE EXTENSION pgcrypto;
+CREATE TABLE converted (
+  a int, b bigint GENERATED ALWAYS AS (a * 2) STORED, c int GENERATED ALWAYS AS (a * 2) STORED, d varchar(9) DEFAULT 'a' || 'b',
+  e uuid DEFAULT public.gen_random_uuid(), f uuid DEFAULT gen_random_uuid(), g text CHECK (g COLLATE pg_catalog."C" > 'a')
+);
+\d converted
+INSERT INTO converted (a) VALUES (1) RETURNING b, e <> f;

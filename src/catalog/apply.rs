@@ -13,7 +13,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::change::SchemaChange;
+use super::change::{Remark, SchemaChange};
+use super::properties::Properties;
 use super::schema::{Column, CommentTarget, Index, Namespace, PrimaryKey, Schema, Sequence, Table};
 use crate::error::{Error, Result};
 use crate::types::id::{ColumnId, ObjectId, TableId};
@@ -88,11 +89,8 @@ impl Schema {
                 let dropped = self.sequences.remove(id);
                 dropped.map(drop).ok_or_else(|| mismatch("sequence", id.0))
             }
-            SchemaChange::Comment { on, text } => {
-                match text {
-                    Some(text) => self.comments.insert(*on, text.clone()),
-                    None => self.comments.remove(on),
-                };
+            SchemaChange::Comment { on, remark } => {
+                self.put_remark(*on, remark);
                 Ok(())
             }
             SchemaChange::Arrival { database, state } => {
@@ -140,15 +138,26 @@ impl Schema {
         Ok(())
     }
 
-    /// Removes the comments of objects that no longer exist.
+    fn put_remark(&mut self, on: CommentTarget, remark: &Remark) {
+        match remark {
+            Remark::Text(Some(text)) => drop(self.comments.insert(on, text.clone())),
+            Remark::Text(None) => drop(self.comments.remove(&on)),
+            Remark::Properties(it) if *it == Properties::default() => {
+                drop(self.properties.remove(&on))
+            }
+            Remark::Properties(it) => drop(self.properties.insert(on, it.clone())),
+        }
+    }
+
+    /// Removes the comments and properties of objects that no longer exist.
     fn remove_orphaned_comments(&mut self) {
-        if self.comments.is_empty() {
+        if self.comments.is_empty() && self.properties.is_empty() {
             return;
         }
         let tables = self.tables.values();
         let objects: HashSet<ObjectId> = tables.flat_map(|table| table.objects()).collect();
         let (tables, sequences) = (&self.tables, &self.sequences);
-        self.comments.retain(|on, _| match on {
+        let exists = |on: &CommentTarget| match on {
             CommentTarget::Database => true,
             CommentTarget::Schema => !self.is_public_dropped,
             CommentTarget::Namespace(oid) => {
@@ -178,7 +187,9 @@ impl Schema {
                 objects.contains(id) || of_domains.any(|it| it.id == *id)
             }
             CommentTarget::Type(id) => self.types.contains_key(id),
-        });
+        };
+        self.comments.retain(|on, _| exists(on));
+        self.properties.retain(|on, _| exists(on));
     }
 
     fn column_step(&mut self, change: &SchemaChange) -> Result<()> {

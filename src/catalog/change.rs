@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::extension::Extension;
+use super::properties::Properties;
 use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
     View,
@@ -166,10 +167,10 @@ pub enum SchemaChange {
     /// Replaces the definition of the sequence with the same id.
     AlterSequence(Sequence),
     DropSequence(ObjectId),
-    /// Sets a comment; `None` removes it.
+    /// Sets what only the catalogs say about an object.
     Comment {
         on: CommentTarget,
-        text: Option<String>,
+        remark: Remark,
     },
     /// Creates or changes an extension; `None` drops it.
     Extension {
@@ -181,6 +182,13 @@ pub enum SchemaChange {
         database: uuid::Uuid,
         state: Option<Arrival>,
     },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Remark {
+    /// The text of COMMENT ON; `None` removes it.
+    Text(Option<String>),
+    Properties(Properties),
 }
 
 impl SchemaChange {

@@ -12,6 +12,8 @@ pub mod extension;
 pub mod index_method;
 mod namespace;
 mod naming;
+pub mod properties;
+mod row_type;
 pub mod schema;
 pub mod temporary;
 mod type_lookup;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::extension::{AVAILABLE, Available, Extension};
-use super::index_method::{ChosenClass, IndexMethod, OperatorClass, Parameters};
+use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 pub use super::namespace::Namespace;
+use super::properties::{Collation, Properties};
 use super::user_type::UserType;
 use crate::types::Type;
 use crate::types::digest::Digest;
@@ -50,6 +51,9 @@ pub struct Schema {
     /// The texts of COMMENT ON.
     #[serde(default)]
     pub comments: BTreeMap<CommentTarget, String>,
+    /// The properties of the objects that have other than the default ones.
+    #[serde(default)]
+    pub properties: BTreeMap<CommentTarget, Properties>,
     /// The unfinished joins of databases that bring tables, by the databases' uuids.
     #[serde(default)]
     pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
@@ -73,7 +77,7 @@ pub enum Arrival {
     Named(BTreeMap<String, Digest>),
 }
 
-/// The object that a comment describes.
+/// The object that a comment or [`Properties`] describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CommentTarget {
     /// A table, index or sequence.
@@ -129,6 +133,9 @@ pub struct View {
     pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
     /// The oids of the users' types in the query.
     pub types: BTreeSet<u32>,
+    /// The fields that it selects of composite types: the oid of the type, and their number.
+    #[serde(default)]
+    pub attributes: BTreeSet<(u32, u16)>,
     /// The primary keys because of which it may select columns that it does not group by.
     pub keys: BTreeSet<ObjectId>,
     /// The relation to which writes go, or the reason why there is none.
@@ -234,8 +241,9 @@ pub struct IndexOptions {
     /// For each column its operator class, unless that is the default. May be empty.
     #[serde(default)]
     pub classes: Vec<Option<ChosenClass>>,
+    /// For each column the collation that it names. May be empty.
     #[serde(default)]
-    pub parameters: Parameters,
+    pub collations: Vec<Option<Collation>>,
 }
 
 impl Index {
@@ -429,6 +437,27 @@ impl Schema {
             Some(name) => Some(self.extensions.get(name)?.namespace),
             None => Some(Namespace::PgCatalog),
         }
+    }
+
+    pub fn properties_of(&self, object: CommentTarget) -> Properties {
+        self.properties.get(&object).cloned().unwrap_or_default()
+    }
+
+    pub fn relation_properties(&self, oid: u32) -> Properties {
+        self.properties_of(CommentTarget::Relation(ObjectId(oid)))
+    }
+
+    /// The collation that a column or its domain was declared with.
+    pub fn column_collation(&self, table: &Table, column: ColumnId) -> Option<Collation> {
+        let own = self
+            .properties_of(CommentTarget::Column(table.id, column))
+            .collation;
+        own.or_else(|| self.type_collation(table.column(column)?.declared()))
+    }
+
+    pub fn type_collation(&self, ty: &Type) -> Option<Collation> {
+        self.properties_of(CommentTarget::Type(ObjectId(ty.element().oid())))
+            .collation
     }
 
     /// The foreign keys that refer to `parent`, each with its table.

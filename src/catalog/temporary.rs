@@ -33,6 +33,7 @@ impl Schema {
         both.disabled_triggers.extend(&temporary.disabled_triggers);
         both.sequences.extend(temporary.sequences.clone());
         both.comments.extend(temporary.comments.clone());
+        both.properties.extend(temporary.properties.clone());
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
         both.adopt_labels();

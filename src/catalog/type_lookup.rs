@@ -52,6 +52,7 @@ impl Schema {
         Type::from_oid(oid)
             .or_else(|| Some(defined(oid)?.ty()))
             .or_else(|| Some(defined(oid.checked_sub(1)?)?.array()))
+            .or_else(|| self.row_type_with(oid))
     }
 
     /// The default of a column, or else that of its domain.

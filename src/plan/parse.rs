@@ -23,6 +23,7 @@ mod query;
 mod rights;
 mod script;
 mod special;
+mod storage;
 mod temporary;
 mod transaction;
 mod typename;

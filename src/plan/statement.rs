@@ -11,6 +11,7 @@ use super::query::{CommonTable, From, OutputColumn, Query, RelationId};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Table;
 use crate::catalog::temporary::OnCommit;
+use crate::error::{Error, SqlState};
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 #[derive(Clone, Debug)]
@@ -128,10 +129,20 @@ pub enum InsertColumn {
 #[derive(Clone, Debug)]
 pub struct OnConflict {
     /// The unique indexes or the primary key that ON CONFLICT applies to.
-    /// `None` stands for all of them.
-    pub target: Option<Vec<ObjectId>>,
+    /// `None` stands for all of them. Each has a condition over the parameters, on which it
+    /// may depend whether a partial index is meant.
+    pub target: Option<Vec<(ObjectId, Expression)>>,
     /// `None` stands for DO NOTHING.
     pub update: Option<ConflictUpdate>,
+}
+
+impl OnConflict {
+    /// The error if the target means no index.
+    pub fn no_arbiter() -> Error {
+        let message =
+            "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -553,8 +564,10 @@ pub enum AdminStatement {
         users: Vec<String>,
         revoke: bool,
     },
-    /// GRANT or REVOKE on tables, sequences and schemas.
+    /// GRANT or REVOKE on tables, sequences and schemas, or on future ones.
     GrantOnObjects {
+        tag: &'static str,
+        schemas: Vec<String>,
         relations: Vec<String>,
         users: Vec<String>,
         revoke: bool,

@@ -9,6 +9,7 @@ mod clause;
 mod extension;
 mod namespace;
 mod operands;
+mod storage;
 mod user_type;
 mod view;
 mod write;
@@ -18,10 +19,10 @@ use super::statement::{
 };
 use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
-use crate::catalog::temporary::OnCommit;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
+pub use storage::{ColumnStorage, StorageAction, TableOptions};
 pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
 pub use write::{
@@ -384,6 +385,7 @@ pub enum Statement {
     CreateIndex(Box<CreateIndex>),
     AlterTable(Box<AlterTable>),
     View(ViewStatement),
+    AlterIndex(Box<AlterTable>),
     AlterIndexRename {
         path: Path,
         name: Name,
@@ -437,7 +439,7 @@ pub enum Statement {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTable {
     pub path: Path,
-    pub on_commit: Option<OnCommit>,
+    pub options: TableOptions,
     pub if_not_exists: bool,
     pub elements: Vec<TableElement>,
 }
@@ -452,6 +454,8 @@ pub enum TableElement {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LikeOption {
+    Comments,
+    Storage,
     Defaults,
     Generated,
     Constraints,
@@ -489,6 +493,7 @@ pub enum ColumnConstraintKind {
     PrimaryKey(KeyOptions),
     References(Reference),
     Collate(Path),
+    Storage(ColumnStorage),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -525,6 +530,7 @@ pub enum TableConstraintKind {
 /// The options of a primary key or unique constraint.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct KeyOptions {
+    pub parameters: Parameters,
     pub nulls_not_distinct: bool,
     pub include: Vec<Name>,
     pub deferrable: bool,
@@ -546,7 +552,7 @@ pub struct Reference {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateTableAs {
     pub path: Path,
-    pub on_commit: Option<OnCommit>,
+    pub options: TableOptions,
     pub if_not_exists: bool,
     pub columns: Vec<Name>,
     pub query: Query,
@@ -645,7 +651,8 @@ pub enum AlterAction {
     },
     /// SET (…), or RESET (…) if the flag is false.
     Options(Vec<(String, String)>, bool),
-    /// OWNER TO and CLUSTER ON, which change no result.
+    Storage(StorageAction),
+    /// OWNER TO and other actions that change nothing.
     Nothing,
 }
 
@@ -658,6 +665,8 @@ pub enum SequenceOption {
     Min(Option<i64>),
     Max(Option<i64>),
     Cycle(bool),
+    Cache(i64),
+    Unlogged(bool),
     /// `None` stands for OWNED BY NONE.
     OwnedBy(Option<Path>),
     /// SEQUENCE NAME for the sequence of an identity column.

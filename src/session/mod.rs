@@ -481,13 +481,16 @@ impl Session {
         let ran = self
             .dispatch
             .run(&self.cluster, &call, self.block.open_transaction())
-            .await?;
-        self.seen = self.seen.max(self.cluster.replicas.stable());
-        if let Statement::Schema(statement) = &plan.statement {
+            .await;
+        if let Statement::Schema(statement) = &plan.statement
+            && !matches!(ran, Err(Refused::Replan))
+        {
             for message in &statement.notices {
                 self.notice(message.clone());
             }
         }
+        let ran = ran?;
+        self.seen = self.seen.max(self.cluster.replicas.stable());
         Ok(reply_of(plan, ran))
     }
 

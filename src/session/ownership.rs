@@ -76,12 +76,20 @@ impl Session {
     /// nothing: access to the database includes all privileges on its objects.
     pub(super) fn grant_on_objects(
         &mut self,
+        schemas: &[String],
         relations: &[String],
         users: &[String],
         revoke: bool,
-    ) -> Result<Reply> {
+    ) -> Result<()> {
         let schema = self.schema()?;
         let context = self.context(&schema);
+        if let Some(name) = schemas
+            .iter()
+            .find(|it| schema.namespace_named(it).is_none())
+        {
+            let message = format!("schema \"{name}\" does not exist");
+            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, message));
+        }
         for relation in relations {
             if names::relation_oid(relation, &context)?.is_none() {
                 return Err(names::unknown_relation(relation));
@@ -106,7 +114,7 @@ impl Session {
                     .hint("Access to a database includes all privileges on its tables."));
             }
         }
-        Ok(done(if revoke { "REVOKE" } else { "GRANT" }))
+        Ok(())
     }
 
     pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<Reply> {

@@ -38,8 +38,12 @@ impl Session {
             return Ok(plan);
         }
         let access = self.check_access();
-        let (plan, lasts) =
-            self.within_limits(sql, || self.new_plan(sql, types, &schema, &access))?;
+        let planned = self.within_limits(sql, || self.new_plan(sql, types, &schema, &access));
+        let (plan, lasts) = planned.inspect_err(|error| {
+            for message in &error.report().notices {
+                self.notice(message.clone());
+            }
+        })?;
         let keep = lasts
             && !self.block.changes_schema()
             && !matches!(plan.statement, Statement::Schema(_));

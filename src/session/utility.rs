@@ -328,10 +328,14 @@ impl Session {
                 revoke,
             } => self.grant(database, users, *revoke).await,
             A::GrantOnObjects {
+                tag,
+                schemas,
                 relations,
                 users,
                 revoke,
-            } => self.grant_on_objects(relations, users, *revoke),
+            } => self
+                .grant_on_objects(schemas, relations, users, *revoke)
+                .map(|()| done(*tag)),
             A::RenameUser { name, to } => self.rename_user(name, to).await,
             A::RenameDatabase { name, to } => self.rename_database(name, to).await,
             A::SetDatabaseOwner { name, owner } => self.set_database_owner(name, owner).await,

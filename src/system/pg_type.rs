@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 
 use super::CatalogView;
-use super::object::SYSTEM_ROLE;
+use super::object::{self, SYSTEM_ROLE};
 use super::relation::Rows;
 use super::value::{letter, oid};
 use crate::catalog::schema::Namespace;
@@ -213,19 +213,36 @@ pub(crate) fn types(view: &CatalogView) -> Rows {
         row
     };
     let mut rows: Vec<Row> = TYPES.iter().map(row).collect();
-    for user in view.schema.types.values() {
-        for ty in [user.array(), user.ty()] {
-            let mut row = row(&described(&ty));
+    let mut add = |ty: Type, namespace: Namespace, rest: Row| {
+        for (ty, rest) in [
+            (Type::Array(Box::new(ty.clone())), vec![Value::Int(-1)]),
+            (ty, rest),
+        ] {
+            let mut described = described(&ty);
+            if let Some(collation) = view.schema.type_collation(&ty) {
+                described.collation = collation.oid();
+            }
+            let mut row = row(&described);
             (row[1], row[2], row[3]) = (
                 Value::text(ty.catalog_name()),
-                oid(user.namespace.oid()),
+                oid(namespace.oid()),
                 oid(view.owner()),
             );
-            if ty.shape().is_some() {
-                row.pop();
-                row.extend(definition(user, view));
-            }
+            row.pop();
+            row.extend(rest);
             rows.push(row);
+        }
+    };
+    for user in view.schema.types.values() {
+        add(user.ty(), user.namespace, definition(user, view));
+    }
+    for shown in object::tables(view) {
+        if let Some(ty) = shown.table.row_type() {
+            add(
+                ty,
+                shown.table.namespace,
+                vec![Value::Int(-1), oid(shown.oid())],
+            );
         }
     }
     Rows::new(COLUMNS, rows)

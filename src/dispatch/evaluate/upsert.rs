@@ -12,6 +12,7 @@ use crate::plan::constraints::{Rules, Unique};
 use crate::plan::evaluate::evaluate;
 use crate::plan::query::RelationId;
 use crate::plan::statement::{ConflictUpdate, Insert, OnConflict};
+use crate::types::id::ObjectId;
 use crate::types::{Row, Value, encode};
 
 /// An INSERT whose row conflicts with an existing one.
@@ -35,9 +36,11 @@ impl Evaluator<'_> {
     ) -> Attempt<Option<(Row, bool)>> {
         rules.check(&row, &self.context)?;
         let keys = rules.unique_keys(&row)?;
-        refuse_deferrable(rules, conflict)?;
+        let target = self.conflict_target(conflict)?;
+        let target = target.as_deref();
+        refuse_deferrable(rules, target)?;
         let arbiters = keys.iter();
-        let arbiters = arbiters.filter(|key| is_arbiter(conflict, rules.unique(key)));
+        let arbiters = arbiters.filter(|key| is_arbiter(target, rules.unique(key)));
         // This does not wait for transactions that only lock the existing row.
         for key in arbiters {
             self.claim_key(rules.table.id, key.claim, Mode::Look, ReadState::Fresh)
@@ -78,12 +81,34 @@ impl Evaluator<'_> {
             match self.find_unique(rules, &key).await? {
                 None => {}
                 // The row was inserted after the lookup above.
-                Some(_) if is_arbiter(conflict, unique) => return Err(Interrupted::Stale),
+                Some(_) if is_arbiter(target, unique) => return Err(Interrupted::Stale),
                 Some(_) => return Err(rules.duplicate(&key, &self.context).into()),
             }
         }
         touched.insert(encode::encode_key(&rules.key_of(&row)));
         Ok(Some((self.put_inserted(rules, row).await?, false)))
+    }
+
+    /// The keys that ON CONFLICT applies to with these parameters; `None` stands for all.
+    fn conflict_target(&self, conflict: &OnConflict) -> Result<Option<Vec<ObjectId>>> {
+        let Some(candidates) = &conflict.target else {
+            return Ok(None);
+        };
+        let scope = Relations {
+            relations: &[],
+            others: &[],
+            parameters: &self.parameters,
+        };
+        let mut target = Vec::new();
+        for (key, condition) in candidates {
+            if evaluate(condition, &scope, &self.context)? == Value::Bool(true) {
+                target.push(*key);
+            }
+        }
+        match target.is_empty() {
+            true => Err(OnConflict::no_arbiter()),
+            false => Ok(Some(target)),
+        }
     }
 
     /// Runs ON CONFLICT DO UPDATE on the existing row.
@@ -178,14 +203,13 @@ fn second_time() -> Error {
 }
 
 /// Whether a conflict on this unique key triggers the ON CONFLICT clause.
-fn is_arbiter(conflict: &OnConflict, unique: &Unique) -> bool {
-    let target = conflict.target.as_ref();
+fn is_arbiter(target: Option<&[ObjectId]>, unique: &Unique) -> bool {
     target.is_none_or(|target| target.contains(&unique.object))
 }
 
-fn refuse_deferrable(rules: &Rules, conflict: &OnConflict) -> Result<()> {
+fn refuse_deferrable(rules: &Rules, target: Option<&[ObjectId]>) -> Result<()> {
     let mut uniques = rules.uniques.iter();
-    if !uniques.any(|unique| unique.deferrable && is_arbiter(conflict, unique)) {
+    if !uniques.any(|unique| unique.deferrable && is_arbiter(target, unique)) {
         return Ok(());
     }
     let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";

@@ -49,6 +49,7 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
         column,
         constraint,
         context,
+        notices: _,
     } = error.report();
     put_fields(out, b'E', |out| {
         put_field(out, b'S', severity);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::define::{Definer, TABLE_RELATION};
 use super::scope::Clause;
 use super::sequence::next_value_text;
-use super::table::Draft;
+use super::table::{Draft, in_order};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Column, IndexKey, PrimaryKey, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
@@ -30,7 +30,13 @@ impl Definer<'_> {
                 (Some(_), [AlterAction::RenameTable(name)]) => {
                     return self.rename_index(&alter.path, name, false).map(|_| TAG);
                 }
-                (Some(_), [AlterAction::Nothing | AlterAction::Options(..)]) => return Ok(TAG),
+                (Some(_), [AlterAction::Nothing]) => return Ok(TAG),
+                (Some((_, index)), [AlterAction::Options(parameters, is_set)]) => {
+                    self.relation_properties(index.0)
+                        .change_parameters(parameters, *is_set);
+                    return Ok(TAG);
+                }
+                (Some(_), _) => return Err(Error::unsupported("this change of an index")),
                 _ => {}
             }
             if alter.if_exists {
@@ -102,8 +108,7 @@ impl Definer<'_> {
                 collation,
                 using,
             } => {
-                collation.iter().try_for_each(|it| self.collation(it))?;
-
+                self.retype_properties(&table, column, ty, collation.as_ref())?;
                 self.set_type(&table, column, ty, using.as_ref())?;
                 self.redeclare(&table, column, ty)
             }
@@ -135,7 +140,13 @@ impl Definer<'_> {
             }
             AlterAction::ValidateConstraint(name) => self.validate(&table, &name.text),
             AlterAction::SetTriggers(enabled) => self.set_triggers(&table, *enabled),
-            AlterAction::Nothing | AlterAction::Options(..) => Ok(()),
+            AlterAction::Storage(action) => self.alter_storage(&table, action),
+            AlterAction::Options(parameters, is_set) => {
+                self.relation_properties(id.0)
+                    .change_parameters(parameters, *is_set);
+                Ok(())
+            }
+            AlterAction::Nothing => Ok(()),
         }
     }
 
@@ -210,7 +221,7 @@ impl Definer<'_> {
             column,
             fill,
         })?;
-        for constraint in &draft.constraints {
+        for constraint in &in_order(draft.constraints) {
             let table = self.current(table.id)?;
             self.add_constraint(&table, constraint)?;
         }

@@ -297,25 +297,22 @@ impl Definer<'_> {
         filter: Option<Expression>,
         (name, nulls_not_distinct): (&str, bool),
     ) -> Result<()> {
-        let mut columns = Vec::with_capacity(keys.len());
-        for key in keys {
-            let key = self.in_original(&key, table)?;
-            // A generated key is different in each row.
-            if visit::any(&key, &mut generates_value) {
-                return Ok(());
-            }
-            if visit::is_volatile(&key) {
-                return Err(Error::unsupported(
-                    "UNIQUE over a column with a volatile default in the same statement",
-                ));
-            }
-            columns.push(key);
+        let original = keys.iter().map(|key| self.in_original(key, table));
+        let original = original.collect::<Result<Vec<_>>>()?;
+        // A generated key is different in each row.
+        if original.iter().any(generates_value) {
+            return Ok(());
         }
-        let filter = match filter {
-            Some(filter) => Some(self.in_original(&filter, table)?),
-            None => None,
+        let (columns, filter, checks) = match original.iter().any(visit::is_volatile) {
+            // These values are known only after they have been written.
+            true => (keys, filter, &mut self.later_checks),
+            false => (
+                original,
+                filter.map(|it| self.in_original(&it, table)).transpose()?,
+                &mut self.checks,
+            ),
         };
-        self.checks.push(SchemaCheck::Unique {
+        checks.push(SchemaCheck::Unique {
             table: table.id,
             columns,
             relation: TABLE_RELATION,
@@ -562,8 +559,11 @@ impl Definer<'_> {
 
 /// Whether a function call returns a new value each time.
 fn generates_value(part: &Expression) -> bool {
+    if let ExpressionKind::Cast { operand, .. } = &part.kind {
+        return part.ty.is_integer() && generates_value(operand);
+    }
     matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if matches!(function.name, "nextval" | "gen_random_uuid" | "uuid_generate_v4"))
+        if matches!(function.name, "nextval" | "gen_random_uuid" | "pyql_random_uuid" | "uuid_generate_v4"))
 }
 
 /// Fails unless a table has a constraint with this name.

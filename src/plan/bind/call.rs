@@ -108,7 +108,7 @@ impl Binder<'_> {
                 let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
                 Err(error.hint("To call a procedure, use CALL."))
             }
-            [schema, name]
+            [schema, _]
                 if self
                     .binding
                     .schema
@@ -116,7 +116,7 @@ impl Binder<'_> {
                     .values()
                     .any(|it| it.namespace.name() == schema.text) =>
             {
-                Ok(name.text.clone())
+                Ok(call.registered_name().to_owned())
             }
             path => Err(self.error(
                 SqlState::UNDEFINED_FUNCTION,

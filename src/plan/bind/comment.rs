@@ -3,7 +3,7 @@
 
 use super::define::Definer;
 use super::dotted;
-use crate::catalog::change::SchemaChange;
+use crate::catalog::change::{Remark, SchemaChange};
 use crate::catalog::schema::{CommentTarget, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{Comment, CommentObject, Path};
@@ -39,7 +39,7 @@ impl Definer<'_> {
         };
         self.change(SchemaChange::Comment {
             on,
-            text: comment.text.clone(),
+            remark: Remark::Text(comment.text.clone()),
         })?;
         Ok("COMMENT")
     }

@@ -173,6 +173,11 @@ impl Binder<'_> {
         ty: Type,
         operand: &Expr,
     ) -> Result<Expression> {
+        if let (Some(notes), Type::Defined(of)) = (&mut self.notes, &record.ty) {
+            notes
+                .attributes
+                .extend(of.attributes().nth(place).map(|it| (of.oid, it.0)));
+        }
         if let ExpressionKind::Record(mut items) = record.kind {
             return Ok(items.swap_remove(place));
         }
@@ -324,13 +329,26 @@ impl Binder<'_> {
         };
     }
 
-    /// Fails if rows are compared that have a field without an equality.
+    /// Fails if rows or arrays are compared that have a part without an equality.
     pub(super) fn comparable_rows(
         &self,
         function: FunctionRef,
         arguments: &[Expression],
         places: &[Place],
     ) -> Result<()> {
+        let compares = function.operator.is_some_and(|it| it != "||")
+            || matches!(
+                function.name,
+                "array_position" | "array_positions" | "array_remove" | "array_replace"
+            );
+        if compares
+            && let (Some(Type::Array(element)), Some(place)) =
+                (arguments.first().map(|it| &it.ty), places.first())
+        {
+            return self
+                .groupable(element, *place)
+                .map_err(Error::without_position);
+        }
         if function.operator.is_none() || !function.name.starts_with("record_") {
             return Ok(());
         }

@@ -89,7 +89,7 @@ impl Definer<'_> {
             columns: self.key_columns(table, columns, place)?,
             include: self.included(table, &options.include, place)?,
             name: self.index_name(given, table, "", "pkey")?,
-            id: self.object(),
+            id: self.index_object(&options.parameters),
         })
     }
 
@@ -184,7 +184,7 @@ impl Definer<'_> {
         );
         let name = self.index_name(given, table, &texts, "key")?;
         Ok(Index {
-            id: self.object(),
+            id: self.index_object(&options.parameters),
             name,
             columns: plain_columns(columns),
             unique: true,

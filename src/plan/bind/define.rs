@@ -3,14 +3,15 @@
 //! Each change is applied to a working copy of the schema at once, so that
 //! every part of a statement sees the effect of the parts before it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::naming::Names;
 use super::scope::{Clause, Item, Scope};
 use super::{Binder, Binding};
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Namespace, Schema, Table};
+use crate::catalog::properties::Properties;
+use crate::catalog::schema::{CommentTarget, Namespace, Schema, Table};
 use crate::catalog::temporary::OnCommit;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::deparse;
@@ -46,6 +47,10 @@ pub(super) struct Definer<'a> {
     /// The columns that are added or converted, with the expression that
     /// computes their values in existing rows.
     pub(super) replaced: HashMap<ColumnId, Expression>,
+    /// The properties that the statement may have changed.
+    pub(super) properties: BTreeMap<CommentTarget, Properties>,
+    /// The comments that new objects get from their models.
+    pub(super) comments: Vec<(CommentTarget, String)>,
     pub(super) next_object: u32,
     pub(super) next_temporary: u32,
     pub(super) on_commit: Option<(TableId, OnCommit)>,
@@ -70,12 +75,32 @@ impl Binder<'_> {
             column_fills: Vec::new(),
             restarts: Vec::new(),
             replaced: HashMap::new(),
+            properties: BTreeMap::new(),
+            comments: Vec::new(),
             next_object: self.binding.schema.next_object,
             next_temporary: 0,
             on_commit: None,
             names: None,
             namespace: Namespace::Public,
         };
+        let tag = self.define_with(&mut definer, statement).map_err(|error| {
+            let notices = definer.notices.drain(..);
+            error.after_notices(notices.filter(|it| it.ends_with(", skipping")).collect())
+        })?;
+        for table in definer.touched() {
+            if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {
+                self.tables.push(table);
+            }
+        }
+        Ok((definer.finish(tag), Vec::new()))
+    }
+
+    /// Adds the changes of a statement, and returns its tag.
+    fn define_with(
+        &mut self,
+        definer: &mut Definer<'_>,
+        statement: &Statement,
+    ) -> Result<&'static str> {
         let tag = match statement {
             Statement::CreateTable(create) => definer.create_table(create)?,
             Statement::CreateTableAs(create) => {
@@ -99,6 +124,7 @@ impl Binder<'_> {
             } => definer.create_sequence(path, *if_not_exists, options)?,
             Statement::AlterTable(alter) => definer.alter_table(alter)?,
             Statement::View(statement) => definer.view_statement(statement, self)?,
+            Statement::AlterIndex(alter) => definer.alter_table(alter).map(|_| "ALTER INDEX")?,
             Statement::AlterIndexRename {
                 path,
                 name,
@@ -121,12 +147,8 @@ impl Binder<'_> {
         definer.rewrite_domains()?;
         definer.rewrite_views()?;
         definer.count_cascades();
-        for table in definer.touched() {
-            if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {
-                self.tables.push(table);
-            }
-        }
-        Ok((definer.finish(tag), Vec::new()))
+        definer.put_remarks()?;
+        Ok(tag)
     }
 }
 
@@ -264,6 +286,7 @@ impl<'a> Definer<'a> {
     /// Whether a column of the object that is being created may have this type.
     pub(super) fn can_store(&self, ty: &Type) -> bool {
         match self.namespace {
+            _ if self.schema.table_of_type(ty.oid()).is_some() => false,
             Namespace::Temporary => ty.is_storable_in_session(),
             _ => ty.is_storable(),
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Binding;
 use super::define::{Definer, TABLE_RELATION};
 use super::expression::boolean;
+use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::checked;
 use crate::catalog::change::SchemaChange;
@@ -12,6 +13,7 @@ use crate::catalog::schema::{Column, CommentTarget, Table};
 use crate::catalog::user_type::{DomainCheck, UserType};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind, Guard};
+use crate::plan::query::{Body, Query};
 use crate::plan::statement::SchemaCheck;
 use crate::plan::syntax::{
     ColumnConstraint, ColumnConstraintKind, Expr, Name, Path, TypeAction, TypeName,
@@ -52,7 +54,10 @@ impl Definer<'_> {
                 ColumnConstraintKind::Check(expr) => {
                     self.add_domain_check(&mut new, constraint.name.as_ref(), expr, false)?
                 }
-                ColumnConstraintKind::Collate(path) => self.collation(path)?,
+                ColumnConstraintKind::Collate(path) => {
+                    self.properties(CommentTarget::Type(new.id())).collation =
+                        Some(collation(path, &new.ty().base())?)
+                }
                 ColumnConstraintKind::Unique(_) => {
                     return refused("unique constraints not possible for domains");
                 }
@@ -186,9 +191,14 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// The domain of the column from which a column of a query comes.
-    pub(super) fn domain_at(&self, origin: Option<(u32, u16)>) -> Option<Type> {
-        let (table, column) = origin?;
+    /// The domain of a column of a query that is a cast, or comes from a column.
+    pub(super) fn domain_at(&self, query: &Query, at: usize) -> Option<Type> {
+        if let Body::Select(select) = &query.body
+            && let ExpressionKind::Checked { guard, .. } = &select.projection.get(at)?.kind
+        {
+            return guard.declared.as_domain();
+        }
+        let (table, column) = query.columns.get(at)?.origin?;
         self.schema
             .heading(TableId(table))?
             .column(ColumnId(column))?

@@ -72,14 +72,11 @@ impl Binder<'_> {
                 "DEFAULT is not allowed in this context",
             )),
             Node::Collate { operand, collation } => {
-                let names: Vec<&str> = collation.iter().map(|name| name.text.as_str()).collect();
-                match names.as_slice() {
-                    ["C" | "POSIX" | "default" | "ucs_basic"]
-                    | ["pg_catalog", "C" | "POSIX" | "default" | "ucs_basic"] => {
-                        self.collated(operand, place)
-                    }
-                    _ => self.unsupported(&format!("collation \"{}\"", names.join(".")), place),
-                }
+                // It has no effect, since all collations order text by bytes.
+                let operand = self.expression(operand)?;
+                super::properties::collation(collation, &operand.ty)
+                    .map_err(|error| error.with_position(self.position(place)))?;
+                Ok(operand)
             }
             _ => self.test_or_choice(expr),
         }
@@ -106,20 +103,6 @@ impl Binder<'_> {
             ty: self.row_type(fields.collect(), place)?,
             kind: ExpressionKind::Record(items),
         })
-    }
-
-    /// Binds an expression with COLLATE. It has no effect, since all supported
-    /// collations order text by bytes.
-    fn collated(&mut self, operand: &Expr, place: Place) -> Result<Expression> {
-        let operand = self.expression(operand)?;
-        if operand.ty != Type::Unknown
-            && coerce::category(operand.ty.element()) != coerce::STRING
-            && !operand.ty.is_string()
-        {
-            let message = format!("collations are not supported by type {}", operand.ty);
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, place, message));
-        }
-        Ok(operand)
     }
 
     fn test_or_choice(&mut self, expr: &Expr) -> Result<Expression> {
@@ -279,7 +262,7 @@ impl Binder<'_> {
         name: &TypeName,
         place: Place,
     ) -> Result<Expression> {
-        let declared = self.declared_type(name)?;
+        let declared = self.type_without_fields(name)?;
         let ty = declared.base();
         if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
             let array = self.array(elements, Some(element.as_ref().clone()), place)?;
@@ -290,8 +273,10 @@ impl Binder<'_> {
                 let text = self.interval_text(text, fields, operand.place)?;
                 Expression::constant(Value::text(text), Type::Unknown)
             }
-            (_, Some(_)) => return self.unsupported("interval fields here", place),
-            (_, None) => self.expression_for(operand, &ty, Strength::Explicit)?,
+            _ => {
+                super::typename::interval_mask(name)?;
+                self.expression_for(operand, &ty, Strength::Explicit)?
+            }
         };
         let at = match operand.node {
             Node::String(_) => operand.place,

@@ -37,8 +37,6 @@ impl Binder<'_> {
         self.finds(qualifiers, function.extension)
             || match function.name {
                 "_pg_expandarray" => true,
-                // pgcrypto has it too, and older dumps name that one.
-                "gen_random_uuid" => self.finds(qualifiers, Some("pgcrypto")),
                 // Earlier versions accepted its extension without recording it.
                 "uuid_generate_v4" => qualifiers.is_empty(),
                 _ => false,

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use super::define::{Definer, TABLE_RELATION};
 use super::naming::joined;
 use super::output::{UNNAMED, name_of};
+use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::uses_label;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::properties::Collation;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate;
@@ -51,7 +53,7 @@ impl Definer<'_> {
         };
         let include = included(create, &table)?;
         let mut index = Index {
-            id: self.object(),
+            id: self.index_object(&create.parameters),
             name: String::new(),
             columns,
             unique: create.unique,
@@ -65,7 +67,7 @@ impl Definer<'_> {
                 include,
                 method,
                 classes: self.operator_classes(create, method, &keys)?,
-                parameters: create.parameters.clone(),
+                collations: collations(create, &keys)?,
                 ..IndexOptions::default()
             },
         };
@@ -87,6 +89,14 @@ impl Definer<'_> {
             index,
         })?;
         Ok(TAG)
+    }
+
+    /// Returns the id for a new index with these storage parameters.
+    pub(super) fn index_object(&mut self, parameters: &[(String, String)]) -> ObjectId {
+        let id = self.object();
+        self.relation_properties(id.0)
+            .change_parameters(parameters, true);
+        id
     }
 
     fn index_column(
@@ -116,10 +126,11 @@ impl Definer<'_> {
                     &bound,
                     "functions in index expression must be marked IMMUTABLE",
                 )?;
-                IndexKey::Expression(
-                    self.text_of(&item.by, &bound, Some(table)),
-                    bound.ty.clone(),
-                )
+                let key = match &item.by.node {
+                    Node::Collate { operand, .. } => operand,
+                    _ => &item.by,
+                };
+                IndexKey::Expression(self.text_of(key, &bound, Some(table)), bound.ty.clone())
             }
         };
         let column = IndexColumn {
@@ -172,6 +183,21 @@ impl Definer<'_> {
                 Some((table.id, ObjectId(found.oid)))
             })
     }
+}
+
+/// Finds the collation that each key names.
+fn collations(create: &CreateIndex, keys: &[Expression]) -> Result<Vec<Option<Collation>>> {
+    let named = create
+        .columns
+        .iter()
+        .zip(keys)
+        .map(|(item, key)| match &item.by.node {
+            Node::Collate {
+                collation: path, ..
+            } => collation(path, &key.ty).map(Some),
+            _ => Ok(None),
+        });
+    named.collect()
 }
 
 /// Finds the columns of INCLUDE.

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use super::Binder;
+use super::arbiter::{implication, truth};
 use super::canonical::mean_the_same;
+use super::part::part_type;
 use super::returning::{not_generated, runs_twice};
 use super::row_by_row::take_volatile;
 use super::scope::{Clause, Item, Scope};
@@ -201,9 +203,6 @@ impl Binder<'_> {
         targets: Vec<usize>,
         query: &Query,
     ) -> Result<InsertSource> {
-        if insert.parts.iter().any(|it| !it.is_empty()) {
-            return self.unsupported("a query for a part of a column", query.place);
-        }
         let mut bound = self.query(query, false)?;
         let places = super::output::column_places(query, bound.columns.len());
         let extra = places.get(targets.len()).copied().unwrap_or(query.place);
@@ -211,12 +210,15 @@ impl Binder<'_> {
         let mut types = Vec::with_capacity(bound.columns.len());
         for ((target, output), place) in targets.iter().zip(&bound.columns).zip(&places) {
             let column = &table.columns[*target];
-            self.check_assignable(&output.ty, column, *place)?;
+            let steps = insert.parts.get(types.len()).map_or(&[][..], Vec::as_slice);
+            if steps.is_empty() {
+                self.check_assignable(&output.ty, column, *place)?;
+            }
             not_generated(column, true)?;
             if column.identity.is_some() && insert.overriding.is_none() {
                 self.identity_allows(column)?;
             }
-            types.push(column.ty.clone());
+            types.push(part_type(&column.ty, steps));
         }
         if in_place(&bound) {
             self.coerce_columns(&mut bound, &types, Strength::Assignment, &places)?;
@@ -236,6 +238,9 @@ impl Binder<'_> {
             if inner != types {
                 self.wrap(&mut bound, &types, Strength::Assignment, &places)?;
             }
+        }
+        if insert.parts.iter().any(|it| !it.is_empty()) {
+            self.assemble_parts(insert, table, &targets, &mut bound, &places)?;
         }
         let mut columns = Vec::with_capacity(table.columns.len());
         for place in 0..table.columns.len() {
@@ -272,7 +277,9 @@ impl Binder<'_> {
             ConflictTarget::Columns(columns, filter) => {
                 Some(self.arbiters(columns, filter.as_ref(), written, conflict.target_place)?)
             }
-            ConflictTarget::Constraint(name) => Some(vec![named_arbiter(table, name)?]),
+            ConflictTarget::Constraint(name) => {
+                Some(vec![(named_arbiter(table, name)?, truth(true))])
+            }
         };
         let Some((set, filter)) = &conflict.update else {
             return Ok(PlannedConflict {
@@ -330,7 +337,7 @@ impl Binder<'_> {
         filter: Option<&Expr>,
         Written { table, named, .. }: &Written,
         place: Place,
-    ) -> Result<Vec<ObjectId>> {
+    ) -> Result<Vec<(ObjectId, Expression)>> {
         let mut ids: Vec<ColumnId> = Vec::with_capacity(columns.len());
         let mut expressions: Vec<Expression> = Vec::new();
         self.enter_clause(Clause::Index);
@@ -362,22 +369,19 @@ impl Binder<'_> {
             && expressions.is_empty()
             && same_set(key, &ids)
         {
-            found.push(*id);
+            found.push((*id, truth(true)));
         }
         for index in table.indexes.iter().filter(|index| index.unique) {
-            if self.infers(index, table, &ids, &expressions, filter.as_ref())? {
-                found.push(index.id);
-            }
+            let condition = self.infers(index, table, &ids, &expressions, filter.as_ref())?;
+            found.extend(condition.map(|it| (index.id, it)));
         }
         if found.is_empty() {
-            return Err(crate::error::Error::new(
-                SqlState::INVALID_COLUMN_REFERENCE,
-                "there is no unique or exclusion constraint matching the ON CONFLICT specification",
-            ));
+            return Err(PlannedConflict::no_arbiter());
         }
         Ok(found)
     }
 
+    /// The condition over the parameters under which the target means this index.
     fn infers(
         &mut self,
         index: &Index,
@@ -385,7 +389,7 @@ impl Binder<'_> {
         ids: &[ColumnId],
         expressions: &[Expression],
         filter: Option<&Expression>,
-    ) -> Result<bool> {
+    ) -> Result<Option<Expression>> {
         let mut columns = Vec::new();
         let mut others = Vec::new();
         let relation = self
@@ -407,13 +411,13 @@ impl Binder<'_> {
         };
         let expressions_match = covers(expressions, &others) && covers(&others, expressions);
         if !same_set(&columns, ids) || !expressions_match {
-            return Ok(false);
+            return Ok(None);
         }
         match &index.predicate {
-            None => Ok(true),
+            None => Ok(Some(truth(true))),
             Some(text) => {
                 let predicate = self.table_text(text, table, relation)?;
-                Ok(filter.is_some_and(|it| mean_the_same(it, &predicate)))
+                Ok(filter.and_then(|it| implication(it, &predicate)))
             }
         }
     }

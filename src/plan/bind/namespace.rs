@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::define::Definer;
 use super::drop::has_dependents;
 use super::scope::Clause;
-use crate::catalog::change::SchemaChange;
+use crate::catalog::change::{Remark, SchemaChange};
 use crate::catalog::schema::{CommentTarget, Namespace, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::names;
@@ -150,7 +150,7 @@ impl Definer<'_> {
             .cloned();
         self.change(SchemaChange::Comment {
             on: CommentTarget::of_namespace(new),
-            text,
+            remark: Remark::Text(text),
         })?;
         self.change(SchemaChange::DropNamespace(old))
     }

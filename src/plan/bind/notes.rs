@@ -7,7 +7,7 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use super::output::start;
-use crate::catalog::schema::{FIRST_USER_OID, PrimaryKey, Table};
+use crate::catalog::schema::{FIRST_USER_OID, PrimaryKey, Schema, Table};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
 use crate::plan::syntax::{Expr, FromItem, Node, Place};
@@ -28,6 +28,8 @@ pub(super) struct Notes {
     /// The tables of which columns are determined by a grouped primary key.
     pub(super) determined: RefCell<BTreeSet<RelationId>>,
     pub(super) operands: Operands,
+    /// See [`crate::catalog::schema::View::attributes`].
+    pub(super) attributes: BTreeSet<(u32, u16)>,
     pub(super) types: HashMap<Key, Type>,
     /// The domains that casts name.
     pub(super) domains: HashMap<Key, Type>,
@@ -90,7 +92,7 @@ impl Notes {
             self.domains
                 .extend(guard.declared.as_domain().map(|it| (key(expr), it)));
         }
-        let has_fields = matches!(&expr.node, Node::Cast { ty, .. } if ty.fields.is_some());
+        let has_fields = matches!(&expr.node, Node::Cast { ty, operand } if ty.fields.is_some() && matches!(operand.node, Node::String(_)));
         if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
             self.constants.insert(key(expr), bound.clone());
         }
@@ -159,7 +161,7 @@ impl Notes {
     }
 
     /// The oids of the users' types in the query.
-    pub(super) fn user_types(&self) -> BTreeSet<u32> {
+    pub(super) fn user_types(&self, schema: &Schema) -> BTreeSet<u32> {
         let oids = self
             .types
             .values()
@@ -169,7 +171,13 @@ impl Notes {
                 Type::Array(element) => element.oid(),
                 ty => ty.oid(),
             });
-        oids.filter(|oid| *oid >= FIRST_USER_OID).collect()
+        let named = self
+            .constants
+            .values()
+            .filter_map(|it| named_type(it, schema));
+        oids.chain(named.map(|it| it.element().oid()))
+            .filter(|oid| *oid >= FIRST_USER_OID)
+            .collect()
     }
 }
 
@@ -177,6 +185,16 @@ impl Notes {
 pub(super) fn named_relation(constant: &Expression) -> Option<u32> {
     match (&constant.kind, &constant.ty) {
         (ExpressionKind::Constant(Value::Int(oid)), Type::Regclass) => u32::try_from(*oid).ok(),
+        _ => None,
+    }
+}
+
+/// The type that a regtype constant names.
+pub(super) fn named_type(constant: &Expression, schema: &Schema) -> Option<Type> {
+    match (&constant.kind, &constant.ty) {
+        (ExpressionKind::Constant(Value::Int(oid)), Type::Regtype) => {
+            schema.type_with(u32::try_from(*oid).ok()?)
+        }
         _ => None,
     }
 }

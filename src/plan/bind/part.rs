@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Binder;
 use super::expression::subscripted;
-use super::scope::Clause;
+use super::scope::{Clause, Item, Scope};
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::returning::not_generated;
@@ -13,7 +13,9 @@ use crate::plan::coerce::{Strength, can_coerce};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::parts::OMITTED;
 use crate::plan::function::registry;
-use crate::plan::syntax::{Assignment, Expr, Insert, Name, Node, Step};
+use crate::plan::memory_table;
+use crate::plan::query::{Body, Query, RelationId};
+use crate::plan::syntax::{Assignment, Expr, Insert, Name, Node, Place, Step};
 use crate::types::{Type, Value};
 
 /// The maximum number of subscripts and fields on the left sides of one SET. Each may make an
@@ -78,6 +80,54 @@ impl Binder<'_> {
             .iter()
             .map(|name| self.written_column(table, name))
             .collect()
+    }
+
+    /// Lets the query of INSERT return each column that is listed in parts, in the place of
+    /// the first of them.
+    pub(super) fn assemble_parts(
+        &mut self,
+        insert: &Insert,
+        table: &Table,
+        targets: &[usize],
+        query: &mut Query,
+        places: &[Place],
+    ) -> Result<()> {
+        let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
+        let relation = RelationId(self.next_relation);
+        self.wrap(query, &types, Strength::Assignment, places)?;
+        let Body::Select(select) = &mut query.body else {
+            return Err(Error::internal("a wrapped query is no SELECT"));
+        };
+        let results = memory_table::table(table.id, types.iter());
+        self.scopes.push(Scope {
+            items: vec![Item::table(&results, relation, None)],
+            relations: vec![relation],
+            clause: Clause::Set,
+            ..Scope::default()
+        });
+        let listed = insert
+            .columns
+            .iter()
+            .flatten()
+            .zip(&insert.parts)
+            .enumerate();
+        for (at, (name, steps)) in listed.filter(|(_, (_, steps))| !steps.is_empty()) {
+            let (ty, place) = (&table.columns[targets[at]].ty, places[at]);
+            let first = targets
+                .iter()
+                .position(|it| *it == targets[at])
+                .unwrap_or(at);
+            let mut old = Expression::constant(Value::Null, ty.clone());
+            if first < at {
+                std::mem::swap(&mut old, &mut select.projection[first]);
+            }
+            let text = results.columns[at].name.clone();
+            let node = Node::Column(vec![Name { text, place }]);
+            select.projection[first] = self.with_part(old, steps, name, &Expr { place, node })?;
+            query.columns[first].ty = ty.clone();
+        }
+        self.scopes.pop();
+        Ok(())
     }
 
     /// Returns `old` with a new value for one of its parts. `name` is its column or field.
@@ -273,6 +323,30 @@ impl Binder<'_> {
         }
         Ok(bounds)
     }
+}
+
+/// The type of a part of a value. It is text if there is no such part, which the assignment
+/// then reports.
+pub(super) fn part_type(ty: &Type, steps: &[Step]) -> Type {
+    let (subscripts, rest) = steps.split_at(
+        steps
+            .iter()
+            .take_while(|it| !matches!(it, Step::Field(_)))
+            .count(),
+    );
+    let ty = match subscripts {
+        [] => ty,
+        _ if ty.is_hstore() => &Type::Text,
+        _ if subscripts.iter().any(|it| matches!(it, Step::Slice(..))) => ty,
+        _ => ty.element(),
+    };
+    let [Step::Field(name), rest @ ..] = rest else {
+        return ty.clone();
+    };
+    let field = ty
+        .fields()
+        .and_then(|all| all.iter().find(|it| it.0 == name.text));
+    field.map_or(Type::Text, |it| part_type(&it.1, rest))
 }
 
 fn number(number: i64) -> Expression {

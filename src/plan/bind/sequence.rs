@@ -179,6 +179,12 @@ impl Definer<'_> {
                 SequenceOption::Min(value) => min = Some(*value),
                 SequenceOption::Max(value) => max = Some(*value),
                 SequenceOption::Name(_) => named_by_identity(sequence)?,
+                SequenceOption::Cache(size) => {
+                    self.relation_properties(sequence.id.0).cache = cache(*size)?
+                }
+                SequenceOption::Unlogged(is) => {
+                    self.relation_properties(sequence.id.0).is_unlogged = *is
+                }
                 SequenceOption::Cycle(cycle) => sequence.cycle = *cycle,
                 SequenceOption::OwnedBy(owner) => {
                     sequence.owner = owner.as_ref().map(|path| self.owner(path)).transpose()?;
@@ -200,17 +206,12 @@ impl Definer<'_> {
             (Some(None), _) | (None, true) => sequence.max = if ascending { most } else { -1 },
             (None, false) => {}
         }
-        match start {
-            Some(value) => sequence.start = value,
-            None if new => {
-                sequence.start = if ascending {
-                    sequence.min
-                } else {
-                    sequence.max
-                }
-            }
-            None => {}
-        }
+        let first = if ascending {
+            sequence.min
+        } else {
+            sequence.max
+        };
+        sequence.start = start.unwrap_or(if new { first } else { sequence.start });
         check_bounds(sequence)?;
         if let Some(value) = restart {
             let value = value.unwrap_or(sequence.start);
@@ -282,6 +283,14 @@ fn named_by_identity(sequence: &Sequence) -> Result<()> {
             SqlState::SYNTAX_ERROR,
             "invalid sequence option SEQUENCE NAME",
         )),
+    }
+}
+
+/// Checks the size of CACHE. Returns `None` for the default.
+fn cache(size: i64) -> Result<Option<i64>> {
+    match size {
+        ..1 => Err(invalid(format!("CACHE ({size}) must be greater than zero"))),
+        _ => Ok((size > 1).then_some(size)),
     }
 }
 

@@ -1,12 +1,15 @@
 //! CREATE TABLE and CREATE TABLE AS.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::define::Definer;
 use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence, next_value_text};
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Identity, IndexKey, PrimaryKey, Sequence, Table};
+use crate::catalog::schema::{
+    Column, CommentTarget, Identity, IndexKey, PrimaryKey, Sequence, Table,
+};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::query::Query;
@@ -49,7 +52,7 @@ impl Definer<'_> {
             return self.already_there(name, create.if_not_exists, TAG);
         }
         let mut draft = self.draft(&name.text);
-        self.set_on_commit(draft.table.id, create.on_commit)?;
+        self.set_table_options(draft.table.id, &create.options)?;
         for element in &create.elements {
             match element {
                 TableElement::Column(definition) => self.draft_column(&mut draft, definition)?,
@@ -134,6 +137,11 @@ impl Definer<'_> {
             draft.defaults.push((column.id, expr.clone()));
         }
         self.column_constraints(draft, &mut column, definition)?;
+        self.set_column_properties(
+            CommentTarget::Column(draft.table.id, column.id),
+            &column.ty,
+            definition,
+        )?;
         draft.edit().columns.push(column);
         Ok(())
     }
@@ -225,7 +233,7 @@ impl Definer<'_> {
                         reference: reference.clone(),
                     })
                 }
-                ColumnConstraintKind::Collate(path) => self.collation(path).map(|()| None)?,
+                ColumnConstraintKind::Collate(_) | ColumnConstraintKind::Storage(_) => None,
             };
             if null && not_null {
                 let what = "conflicting NULL/NOT NULL declarations";
@@ -266,16 +274,6 @@ impl Definer<'_> {
         Ok(())
     }
 
-    pub(super) fn collation(&self, path: &Path) -> Result<()> {
-        match path.last().map(|name| name.text.as_str()) {
-            Some("C" | "POSIX" | "default" | "ucs_basic") => Ok(()),
-            _ => Err(Error::unsupported(format!(
-                "collation \"{}\"",
-                super::dotted(path)
-            ))),
-        }
-    }
-
     /// Returns the sequence of a serial or identity column.
     fn own_sequence(
         &mut self,
@@ -287,6 +285,8 @@ impl Definer<'_> {
         let name = self.identity_name(options, &draft.table.name, &column.name)?;
         let mut sequence = new_sequence(id, self.namespace, &name, column.ty.clone());
         sequence.owner = Some((draft.table.id, column.id));
+        self.relation_properties(id.0).is_unlogged =
+            self.relation_properties(draft.table.id.0).is_unlogged;
         self.set_options(&mut sequence, options, true)?;
         Ok(sequence)
     }
@@ -359,6 +359,12 @@ impl Definer<'_> {
             };
             draft.edit().next_column += 1;
             renumbered.push((original.id, column.id));
+            let from = CommentTarget::Column(source.id, original.id);
+            self.copy_remarks(
+                from,
+                CommentTarget::Column(draft.table.id, column.id),
+                options,
+            );
             if options.contains(&LikeOption::Defaults) {
                 column.default.clone_from(&original.default);
             }
@@ -394,7 +400,7 @@ impl Definer<'_> {
             }
         }
         if options.contains(&LikeOption::Indexes) {
-            self.like_indexes(draft, &source, &renumbered);
+            self.like_indexes(draft, &source, &renumbered, options);
         }
         Ok(())
     }
@@ -404,9 +410,13 @@ impl Definer<'_> {
         draft: &mut Draft,
         source: &Table,
         renumbered: &[(ColumnId, ColumnId)],
+        options: &[LikeOption],
     ) {
         if let PrimaryKey::Declared {
-            columns, include, ..
+            id,
+            columns,
+            include,
+            ..
         } = &source.key
         {
             let names = |ids: &[ColumnId]| {
@@ -424,6 +434,7 @@ impl Definer<'_> {
                     columns: names(columns),
                     options: KeyOptions {
                         include: names(include),
+                        parameters: self.schema.relation_properties(id.0).parameters,
                         ..KeyOptions::default()
                     },
                 },
@@ -443,6 +454,8 @@ impl Definer<'_> {
                     *id = *new;
                 }
             }
+            let [from, to] = [index.id, copy.id].map(CommentTarget::Relation);
+            self.copy_remarks(from, to, options);
             draft.copied.push(copy);
         }
     }
@@ -450,7 +463,7 @@ impl Definer<'_> {
     /// Adds the constraints, a hidden key if the table has no primary key, and
     /// the schema changes.
     fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
-        for constraint in std::mem::take(&mut draft.constraints) {
+        for constraint in in_order(std::mem::take(&mut draft.constraints)) {
             self.draft_constraint(&mut draft, &constraint)?;
         }
         for mut index in std::mem::take(&mut draft.copied) {
@@ -509,7 +522,7 @@ impl Definer<'_> {
             ));
         }
         let mut draft = self.draft(&name.text);
-        self.set_on_commit(draft.table.id, create.on_commit)?;
+        self.set_table_options(draft.table.id, &create.options)?;
         for (at, output) in query.columns.iter().enumerate() {
             let given = create.columns.get(at).map(|name| name.text.clone());
             let column = given.unwrap_or_else(|| output.name.clone());
@@ -522,9 +535,13 @@ impl Definer<'_> {
             self.not_system_column(&column)?;
             let table = draft.edit();
             table.columns.push(Column {
-                domain: self.domain_at(output.origin),
+                domain: self.domain_at(&query, at),
                 ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
             });
+            self.inherit_properties(
+                CommentTarget::Column(table.id, ColumnId(table.next_column)),
+                output.origin,
+            );
             table.next_column += 1;
         }
         self.finish_table(draft)?;
@@ -547,4 +564,35 @@ fn serial_type(path: &[String]) -> Option<Type> {
         "smallserial" | "serial2" => Some(Type::Int2),
         _ => None,
     }
+}
+
+/// Returns the constraints of a new table or column as PostgreSQL creates them: foreign keys
+/// come last, and a unique constraint that repeats a key only gives it its name.
+pub(super) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint> {
+    use TableConstraintKind::{Check, ForeignKey, PrimaryKey, Unique};
+    written.sort_by_key(|it| match it.kind {
+        Check(_) => 0,
+        PrimaryKey { .. } => 1,
+        ForeignKey { .. } => 3,
+        _ => 2,
+    });
+    let (mut kept, mut places) = (Vec::<TableConstraint>::new(), HashMap::new());
+    for constraint in written {
+        if let PrimaryKey { columns, options } | Unique { columns, options } = &constraint.kind {
+            let names = [columns, &options.include]
+                .map(|all| all.iter().map(|it| it.text.clone()).collect::<Vec<_>>());
+            let flags = [
+                options.nulls_not_distinct,
+                options.deferrable,
+                options.initially_deferred,
+            ];
+            let place = *places.entry((names, flags)).or_insert(kept.len());
+            if let (Some(first), Unique { .. }) = (kept.get_mut(place), &constraint.kind) {
+                first.name = first.name.take().or(constraint.name);
+                continue;
+            }
+        }
+        kept.push(constraint);
+    }
+    kept
 }

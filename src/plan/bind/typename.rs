@@ -1,9 +1,9 @@
 //! Type names.
 
 use super::Binder;
-use crate::catalog::schema::Namespace;
+use crate::catalog::properties::INTERVAL_FIELDS;
 use crate::error::{Error, Result, SqlState};
-use crate::plan::syntax::TypeName;
+use crate::plan::syntax::{Name, TypeName};
 use crate::types::Type;
 
 /// The maximum length of varchar and char, as in PostgreSQL.
@@ -84,13 +84,24 @@ impl Binder<'_> {
     }
 
     pub(super) fn declared_type(&self, name: &TypeName) -> Result<Type> {
+        interval_mask(name)?;
+        self.type_without_fields(name)
+    }
+
+    /// Like [`Binder::declared_type`], but leaves the fields of `interval` to the caller.
+    pub(super) fn type_without_fields(&self, name: &TypeName) -> Result<Type> {
         let mut ty = match self.defined_type(&name.path, name.place)? {
             Some(ty) if !name.modifiers.is_empty() => {
                 let message = format!("type modifier is not allowed for type \"{ty}\"");
                 return Err(self.error(SqlState::SYNTAX_ERROR, name.place, message));
             }
             Some(ty) => ty,
-            None => self.element_type(name)?,
+            None => match self.element_type(name) {
+                Err(error) if error.state() == SqlState::UNDEFINED_OBJECT => {
+                    self.table_type(name)?.ok_or(error)?
+                }
+                found => found?,
+            },
         };
         if name.dimensions > 0 {
             if matches!(ty.base(), Type::Array(_)) || ty.array_oid() == 0 {
@@ -101,21 +112,32 @@ impl Binder<'_> {
         Ok(ty)
     }
 
+    /// Finds the row type of a table or view.
+    fn table_type(&self, name: &TypeName) -> Result<Option<Type>> {
+        let (schema, place) = (self.binding.schema, name.place);
+        let path: Vec<_> = name
+            .path
+            .iter()
+            .cloned()
+            .map(|text| Name { text, place })
+            .collect();
+        let found = self
+            .locate(&path)?
+            .and_then(|(namespace, name)| schema.row_type_named(namespace, name));
+        // Definitions would not follow changes of the table.
+        if found.is_some() && (self.as_written || self.notes.is_some()) {
+            return self.unsupported("the row type of a table in a definition", place);
+        }
+        Ok(found)
+    }
+
     fn element_type(&self, name: &TypeName) -> Result<Type> {
-        let place = name.place;
         let unknown = || {
             if let [.., word] = name.path.as_slice()
                 && UNBUILT.contains(&word.trim_start_matches('_'))
             {
                 let position = self.position(name.place);
                 return Error::unsupported(format!("type {word}")).with_position(position);
-            }
-            if let [name] = name.path.as_slice()
-                && let Some(table) = self.binding.schema.table_named(Namespace::Public, name)
-            {
-                let what = format!("the row type of table \"{}\"", table.name);
-                let position = self.position(place);
-                return Error::unsupported(what).with_position(position);
             }
             self.error(
                 SqlState::UNDEFINED_OBJECT,
@@ -210,5 +232,16 @@ impl Binder<'_> {
             [digits] => Ok(Some((*digits).min(6) as u8)),
             _ => Err(self.invalid(name, "invalid type modifier".to_owned())),
         }
+    }
+}
+
+/// The mask of the fields of `interval` in a type name. Fails if they would restrict values.
+pub(super) fn interval_mask(name: &TypeName) -> Result<Option<i32>> {
+    let Some(fields) = &name.fields else {
+        return Ok(None);
+    };
+    match INTERVAL_FIELDS.iter().find(|it| it.0 == fields) {
+        Some((_, mask)) => Ok(Some(*mask)),
+        None => Err(Error::unsupported(format!("type interval {fields}"))),
     }
 }

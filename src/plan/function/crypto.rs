@@ -1,6 +1,6 @@
 //! The extension pgcrypto: hashes, HMAC and random bytes.
 //!
-//! Not handled: password hashes, ciphers and PGP.
+//! Not handled: ciphers and PGP.
 
 use hmac::Hmac;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
@@ -19,6 +19,8 @@ pub(super) const TABLE: &[Definition] = &[
     scalar("hmac", "text text text -> bytea", keyed),
     scalar("hmac", "bytea bytea text -> bytea", keyed),
     scalar("gen_random_bytes", "int4 -> bytea", random_bytes).volatile(),
+    // Its `gen_random_uuid`, which the built-in function hides unless it is qualified.
+    scalar("pyql_random_uuid", "-> uuid", super::digest::random_uuid).volatile(),
 ];
 
 /// The most bytes that one call draws, as in PostgreSQL.

@@ -7,7 +7,8 @@ use super::arguments::{boolean, int, text};
 use super::definition::{Definition, scalar};
 use super::string::{quote_identifier, quote_literal};
 use super::{Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, shown};
-use crate::catalog::index_method::{ChosenClass, IndexMethod};
+use crate::catalog::index_method::{ChosenClass, IndexMethod, Parameters};
+use crate::catalog::properties::Collation;
 use crate::catalog::schema::{
     Action, Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table,
 };
@@ -243,9 +244,9 @@ struct Shown<'a> {
     include: &'a [ColumnId],
     predicate: Option<String>,
     method: IndexMethod,
-    /// What follows each column for its operator class. May be empty.
+    /// What follows each column for its collation and operator class. May be empty.
     classes: Vec<String>,
-    parameters: &'a [(String, String)],
+    parameters: Parameters,
 }
 
 fn column_name(table: &Table, id: ColumnId) -> String {
@@ -288,7 +289,7 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
                 predicate: None,
                 method: IndexMethod::Btree,
                 classes: Vec::new(),
-                parameters: &[],
+                parameters: context.schema.relation_properties(id.0).parameters,
             });
         }
         let index = table.indexes.iter().find(|index| index.id == id)?;
@@ -324,13 +325,26 @@ fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bo
             parameter_list("", &chosen.parameters)
         )
     };
-    let classes = index.options.classes.iter();
+    let classes = index.columns.iter().enumerate().map(|(at, column)| {
+        let inherited = match column.key {
+            IndexKey::Column(id) => context.schema.column_collation(table, id),
+            IndexKey::Expression(..) => None,
+        };
+        let named = index
+            .options
+            .collations
+            .get(at)
+            .copied()
+            .flatten()
+            .filter(|it| *it != inherited.unwrap_or(Collation::Default));
+        let collate = named.map(|it| format!(" COLLATE {}", quote_identifier(it.name())));
+        let chosen = index.options.classes.get(at).and_then(Option::as_ref);
+        collate.into_iter().chain(chosen.map(class)).collect()
+    });
     Shown {
         method,
-        classes: classes
-            .map(|it| it.as_ref().map(class).unwrap_or_default())
-            .collect(),
-        parameters: &index.options.parameters,
+        classes: classes.collect(),
+        parameters: context.schema.relation_properties(index.id.0).parameters,
         table,
         name: &index.name,
         unique: index.unique,
@@ -398,7 +412,7 @@ impl Shown<'_> {
         if self.nulls_not_distinct {
             out.push_str(" NULLS NOT DISTINCT");
         }
-        out.push_str(&parameter_list(" WITH", self.parameters));
+        out.push_str(&parameter_list(" WITH", &self.parameters));
         if let Some(predicate) = &self.predicate {
             out.push_str(" WHERE ");
             out.push_str(predicate);

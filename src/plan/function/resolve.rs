@@ -62,7 +62,8 @@ pub fn operator_among(
     };
     match choose(candidates, &arguments, &assumed) {
         Choice::One(candidate) => finish(&candidate, &arguments),
-        Choice::None => Err(unknown_operator(
+        Choice::None if matches!((symbol, arguments.as_slice()), ("@?" | "@@", [Type::Jsonb, Type::Unknown])) => Err(Error::unsupported("jsonpath")),
+Choice::None if symbol == "@@" && assumed.iter().all(|it| it.is_string() || *it == Type::Unknown) => Err(Error::unsupported("full-text search")), Choice::None => Err(unknown_operator(
             "operator does not exist",
             SqlState::UNDEFINED_FUNCTION,
             symbol,

@@ -24,6 +24,10 @@ const INDENT: usize = 4;
 /// The indentation at which lines begin at the left again, as in PostgreSQL.
 const INDENT_MAX: usize = 40;
 
+/// Begins the text in `pg_attrdef` of an expression that is converted to its column's type.
+/// PostgreSQL prints it as the operand of an invisible cast. It is repeated for each cast.
+pub const CONVERTED: &str = "/* converted */ ";
+
 /// The printed form of a stored expression.
 pub struct Shown {
     pub text: String,
@@ -54,7 +58,11 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
         commons: Vec::new(),
         width: 0,
     };
+    let casts = (stored.len() - stored.trim_start_matches(CONVERTED).len()) / CONVERTED.len();
+    let depth = casts * usize::from(pretty && !is_simple(&expr, Around::Other));
+    printer.push(&"(".repeat(depth));
     printer.expression(&expr);
+    printer.push(&")".repeat(depth));
     match printer.failed {
         true => unchanged(),
         false => Shown {
@@ -66,14 +74,10 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
 
 fn is_call(expr: &Expr) -> bool {
     match &expr.node {
-        Node::Call(call) => !call.has_keywords || name_of(call) != "timezone",
+        Node::Call(call) => !call.has_keywords || call.registered_name() != "timezone",
         Node::Coalesce(_) | Node::Extreme { .. } | Node::NullIf(..) | Node::Special { .. } => true,
         _ => false,
     }
-}
-
-fn name_of(call: &Call) -> &str {
-    call.name.last().map_or("", |name| name.text.as_str())
 }
 
 /// What surrounds an operand, as far as its parentheses depend on it.
@@ -460,6 +464,13 @@ impl Printer<'_> {
                 _ => stored.to_owned(),
             };
         }
+        if *ty == Type::Regtype
+            && let Ok(name) = parse::parse_type(stored)
+            && let Some(named) = self.context.schema.stored_type(&name.path)
+        {
+            return super::type_names::shown(&named, self.context)
+                + &"[]".repeat(name.dimensions as usize);
+        }
         let settings = Settings::default();
         let io = Io {
             settings: &settings,
@@ -479,7 +490,7 @@ impl Printer<'_> {
         if !call.has_keywords {
             return self.plain_call(call);
         }
-        let name = name_of(call);
+        let name = call.registered_name();
         match (name, call.arguments.as_slice()) {
             ("timezone", [zone, time]) => {
                 self.push("(");
@@ -623,6 +634,7 @@ fn is_simple(expr: &Expr, around: Around<'_>) -> bool {
         // the parentheses that its operand needs.
         Node::Cast { operand, .. } => match &operand.node {
             Node::Operator { symbol, .. } => priority(symbol).is_some(),
+            Node::IsNull { .. } | Node::IsTruth { .. } => true,
             _ => is_simple(operand, Around::Other),
         },
         _ => true,

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::arguments::{boolean, int, numeric, text};
+use super::arguments::{array, boolean, int, numeric, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use super::type_names;
 use super::{Call, names};
+use crate::catalog::properties::INTERVAL_FIELDS;
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::cast::read_reg;
@@ -117,6 +118,12 @@ const TYPES: &[Definition] = &[
     scalar("format_type", "oid int4 -> text", format_type)
         .lenient()
         .stable(),
+    scalar("oidvectortypes", "oidvector -> text", |call, a| {
+        let oids = array(&a[0])?.values.iter();
+        let names = oids.map(|oid| Ok(type_names::of_oid(int(oid)?, call.context)));
+        Ok(Value::text(names.collect::<Result<Vec<_>>>()?.join(", ")))
+    })
+    .stable(),
     scalar("to_regclass", "text -> regclass", |call, a| {
         to_reg(call, a, &Type::Regclass)
     })
@@ -263,7 +270,17 @@ fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     Ok(Value::text(match modifier {
         None => type_names::of_oid(oid, call.context),
-        Some(modifier) => type_names::shown(&names::with_modifier(ty, modifier), call.context),
+        Some(modifier) => {
+            let is_interval = matches!(ty.element(), Type::Interval(_));
+            let shown = type_names::shown(&names::with_modifier(ty, modifier), call.context);
+            match INTERVAL_FIELDS
+                .iter()
+                .find(|it| is_interval && it.1 == modifier >> 16)
+            {
+                Some((fields, _)) => shown.replace("interval", &format!("interval {fields}")),
+                None => shown,
+            }
+        }
     }))
 }
 

@@ -5,6 +5,7 @@ use super::string::quote_identifier;
 use crate::error::Result;
 use crate::plan::context::Context;
 use crate::types::Type;
+use crate::types::id::TableId;
 
 pub(super) fn with_oid(oid: i64, context: &Context) -> Option<Type> {
     context.schema.type_with(u32::try_from(oid).ok()?)
@@ -15,6 +16,9 @@ pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
     let Type::Defined(defined) = ty.element() else {
         return true;
     };
+    if let Some(table) = context.schema.table_of_type(defined.oid) {
+        return names::is_visible(table.namespace, &table.name, context);
+    }
     let found = context
         .schema
         .find_type(&names::searched(context), &defined.name);
@@ -27,7 +31,10 @@ pub fn shown(ty: &Type, context: &Context) -> String {
         (Type::Array(element), _) => format!("{}[]", shown(element, context)),
         (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
         (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),
-        (_, None) => ty.to_string(),
+        (_, None) => match context.schema.table_of_type(ty.oid()) {
+            Some(table) => names::shown_name(table.namespace, &table.name, context),
+            None => ty.to_string(),
+        },
     }
 }
 
@@ -53,5 +60,11 @@ pub fn oid(text: &str, context: &Context) -> Result<u32> {
             ty.element().array_oid()
         })
     };
-    defined().map_or_else(|| names::type_oid(text), Ok)
+    let of_table = || {
+        let id = TableId(names::relation_oid(text, context).ok()??);
+        context.schema.heading(id)?.row_type_oid()
+    };
+    defined()
+        .map_or_else(|| names::type_oid(text), Ok)
+        .or_else(|error| of_table().ok_or(error))
 }

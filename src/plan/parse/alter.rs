@@ -2,7 +2,9 @@
 
 use super::Parser;
 use crate::error::Result;
-use crate::plan::syntax::{AlterAction, AlterTable, Drop, DropKind, Statement};
+use crate::plan::syntax::{
+    AlterAction, AlterTable, Drop, DropKind, SequenceOption, Statement, StorageAction,
+};
 
 impl Parser<'_> {
     pub(super) fn alter_table(&mut self) -> Result<Statement> {
@@ -44,6 +46,9 @@ impl Parser<'_> {
     }
 
     fn alter_action(&mut self) -> Result<AlterAction> {
+        if let Some(action) = self.storage_action()? {
+            return Ok(AlterAction::Storage(action));
+        }
         match self.word(0) {
             Some("add") => {
                 self.advance();
@@ -73,21 +78,14 @@ impl Parser<'_> {
                 self.label()?;
                 Ok(AlterAction::Nothing)
             }
-            Some("cluster") => {
-                self.expect_keywords(&["cluster", "on"])?;
-                self.name()?;
-                Ok(AlterAction::Nothing)
-            }
             Some("set") => {
                 self.advance();
                 if self.is_mark("(") {
                     return Ok(AlterAction::Options(self.parameters()?, true));
                 }
-                if self.take_keywords(&["without", "cluster"])
-                    || self.take_keywords(&["without", "oids"])
+                if self.take_keywords(&["without", "oids"])
                     || self.take_keywords(&["tablespace", "pg_default"])
                     || self.take_keywords(&["access", "method", "heap"])
-                    || self.take_one_of(&["logged", "unlogged"]).is_some()
                 {
                     return Ok(AlterAction::Nothing);
                 }
@@ -102,7 +100,7 @@ impl Parser<'_> {
             {
                 Ok(AlterAction::SetTriggers(verb == "enable"))
             }
-            _ if self.alters_nothing()? => Ok(AlterAction::Nothing),
+            _ if self.alters_nothing() => Ok(AlterAction::Nothing),
             Some(
                 "enable" | "disable" | "inherit" | "no" | "force" | "attach" | "detach" | "of"
                 | "not",
@@ -112,21 +110,12 @@ impl Parser<'_> {
     }
 
     /// Accepts forms of ALTER TABLE that have no effect here, since there are
-    /// no user-defined triggers, no row-level security and no row-based
-    /// replication.
-    fn alters_nothing(&mut self) -> Result<bool> {
-        if self.take_keywords(&["replica", "identity"]) {
-            if self.take_keywords(&["using", "index"]) {
-                self.name()?;
-            } else {
-                self.label()?;
-            }
-            return Ok(true);
-        }
-        Ok(self.take_keywords(&["enable", "trigger", "user"])
+    /// no user-defined triggers and no row-level security.
+    fn alters_nothing(&mut self) -> bool {
+        self.take_keywords(&["enable", "trigger", "user"])
             || self.take_keywords(&["disable", "trigger", "user"])
             || self.take_keywords(&["disable", "row", "level", "security"])
-            || self.take_keywords(&["no", "force", "row", "level", "security"]))
+            || self.take_keywords(&["no", "force", "row", "level", "security"])
     }
 
     fn alter_add(&mut self) -> Result<AlterAction> {
@@ -229,17 +218,8 @@ impl Parser<'_> {
                 options,
             });
         }
-        if self.take_keywords(&["set", "statistics"]) {
-            self.signed_integer()?;
-            return Ok(AlterAction::Nothing);
-        }
-        if self.take_keywords(&["set", "storage"]) || self.take_keywords(&["set", "compression"]) {
-            self.label()?;
-            return Ok(AlterAction::Nothing);
-        }
-        if self.mark_ahead(1, "(") && self.take_one_of(&["set", "reset"]).is_some() {
-            self.parameters()?;
-            return Ok(AlterAction::Nothing);
+        if let Some(storage) = self.column_storage()? {
+            return Ok(AlterAction::Storage(StorageAction::Column(column, storage)));
         }
         let (start, mut always, mut options) = (self.at, None, Vec::new());
         while self.is_keyword("restart") || self.take_keyword("set") {
@@ -276,14 +256,18 @@ impl Parser<'_> {
                 if_exists,
             });
         }
-        if self.take_keywords(&["set", "tablespace", "pg_default"]) {
-            return Ok(Statement::Nothing { tag: "ALTER INDEX" });
+        let actions = self.list(Self::alter_action)?;
+        match actions
+            .iter()
+            .all(|it| matches!(it, AlterAction::Nothing | AlterAction::Options(..)))
+        {
+            true => Ok(Statement::AlterIndex(Box::new(AlterTable {
+                path,
+                if_exists,
+                actions,
+            }))),
+            false => self.unsupported("this form of ALTER INDEX"),
         }
-        if self.take_one_of(&["set", "reset"]).is_some() && self.is_mark("(") {
-            self.parameters()?;
-            return Ok(Statement::Nothing { tag: "ALTER INDEX" });
-        }
-        self.unsupported("this form of ALTER INDEX")
     }
 
     pub(super) fn alter_sequence(&mut self) -> Result<Statement> {
@@ -298,6 +282,8 @@ impl Parser<'_> {
             rename = Some(self.name()?);
         } else if self.take_keywords(&["owner", "to"]) {
             self.label()?;
+        } else if let Some(is_unlogged) = self.set_unlogged() {
+            options.push(SequenceOption::Unlogged(is_unlogged));
         } else {
             options = self.sequence_options()?;
             if options.is_empty() {

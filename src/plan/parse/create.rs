@@ -47,10 +47,10 @@ impl Parser<'_> {
         if self.is_keyword("partition") {
             return self.unsupported("PARTITION BY");
         }
-        let on_commit = self.table_options()?;
+        let options = self.table_options()?;
         Ok(Statement::CreateTable(Box::new(CreateTable {
             path,
-            on_commit,
+            options,
             if_not_exists,
             elements,
         })))
@@ -83,7 +83,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        let on_commit = self.table_options()?;
+        let options = self.table_options()?;
         self.expect_keyword("as")?;
         if self.is_keyword("execute") {
             return self.unsupported("CREATE TABLE AS EXECUTE");
@@ -97,28 +97,12 @@ impl Parser<'_> {
         };
         Ok(Statement::CreateTableAs(Box::new(CreateTableAs {
             path,
-            on_commit,
+            options,
             if_not_exists,
             columns,
             query,
             with_data,
         })))
-    }
-
-    /// Parses WITH (fillfactor = 70), USING heap and TABLESPACE x, which have
-    /// no effect.
-    pub(super) fn storage_options(&mut self) -> Result<()> {
-        loop {
-            if self.is_keyword("with") && self.mark_ahead(1, "(") {
-                self.advance();
-                self.parameters()?;
-            } else if self.take_keywords(&["without", "oids"]) {
-            } else if self.take_one_of(&["using", "tablespace"]).is_some() {
-                self.name()?;
-            } else {
-                return Ok(());
-            }
-        }
     }
 
     fn table_element(&mut self) -> Result<TableElement> {
@@ -145,6 +129,8 @@ impl Parser<'_> {
             let part = self.label()?.text;
             let parts: &[LikeOption] = match part.as_str() {
                 "all" => &[
+                    LikeOption::Comments,
+                    LikeOption::Storage,
                     LikeOption::Defaults,
                     LikeOption::Generated,
                     LikeOption::Constraints,
@@ -155,7 +141,9 @@ impl Parser<'_> {
                 "constraints" => &[LikeOption::Constraints],
                 "identity" => &[LikeOption::Identity],
                 "indexes" => &[LikeOption::Indexes],
-                "comments" | "statistics" | "storage" | "compression" => &[],
+                "comments" => &[LikeOption::Comments],
+                "storage" => &[LikeOption::Storage],
+                "statistics" | "compression" => &[],
                 "generated" => &[LikeOption::Generated],
                 _ => return self.unexpected(),
             };
@@ -211,24 +199,26 @@ impl Parser<'_> {
             }
         } else if self.take_keyword("unique") {
             let nulls_not_distinct = self.nulls_not_distinct();
-            self.index_parameters()?;
             ColumnConstraintKind::Unique(KeyOptions {
+                parameters: self.storage_options()?,
                 nulls_not_distinct,
                 ..KeyOptions::default()
             })
         } else if self.take_keywords(&["primary", "key"]) {
-            self.index_parameters()?;
-            ColumnConstraintKind::PrimaryKey(KeyOptions::default())
+            ColumnConstraintKind::PrimaryKey(KeyOptions {
+                parameters: self.storage_options()?,
+                ..KeyOptions::default()
+            })
         } else if self.is_keyword("references") {
             ColumnConstraintKind::References(self.reference()?)
         } else if self.take_keyword("collate") {
             ColumnConstraintKind::Collate(self.path()?)
         } else if name.is_some() {
             return self.unexpected();
-        } else if matches!(self.word(0), Some("storage" | "compression")) {
-            self.advance();
-            self.label()?;
-            return self.column_constraint(before);
+        } else if self.take_keyword("storage") {
+            ColumnConstraintKind::Storage(self.storage()?)
+        } else if self.take_keyword("compression") {
+            ColumnConstraintKind::Storage(self.compression()?)
         } else {
             return Ok(None);
         };
@@ -298,18 +288,6 @@ impl Parser<'_> {
         }
         self.take_keywords(&["nulls", "distinct"]);
         false
-    }
-
-    /// Skips WITH (fillfactor) and USING INDEX TABLESPACE of a key.
-    fn index_parameters(&mut self) -> Result<()> {
-        if self.is_keyword("with") && self.mark_ahead(1, "(") {
-            self.advance();
-            self.parameters()?;
-        }
-        if self.take_keywords(&["using", "index", "tablespace"]) {
-            self.name()?;
-        }
-        Ok(())
     }
 
     /// Parses \[NOT\] DEFERRABLE \[INITIALLY DEFERRED | IMMEDIATE\].
@@ -448,8 +426,8 @@ impl Parser<'_> {
     fn key_columns(&mut self) -> Result<(Vec<Name>, KeyOptions)> {
         let columns = self.parenthesized(Self::name)?;
         let include = self.included_columns()?;
-        self.index_parameters()?;
         let options = KeyOptions {
+            parameters: self.storage_options()?,
             include,
             ..KeyOptions::default()
         };
@@ -549,11 +527,7 @@ impl Parser<'_> {
         let (columns, classes) = self.parenthesized(Self::index_column)?.into_iter().unzip();
         let include = self.included_columns()?;
         let nulls_not_distinct = self.nulls_not_distinct();
-        let parameters = match self.take_keyword("with") {
-            true => self.parameters()?,
-            false => Vec::new(),
-        };
-        self.storage_options()?;
+        let parameters = self.storage_options()?;
         let filter = self.where_clause()?;
         Ok(Statement::CreateIndex(Box::new(CreateIndex {
             name,
@@ -609,8 +583,7 @@ impl Parser<'_> {
                 }
                 "cache" => {
                     self.advance();
-                    self.signed_integer()?;
-                    continue;
+                    SequenceOption::Cache(self.signed_integer()?)
                 }
                 "cycle" => {
                     self.advance();

@@ -4,14 +4,14 @@
 use super::Parser;
 use crate::error::Result;
 use crate::plan::statement::AdminStatement;
-use crate::plan::syntax::{Path, Statement};
+use crate::plan::syntax::{Name, Path, Statement};
 
 /// The objects of a GRANT.
 enum On {
     Database(String),
     Relations(Vec<Path>),
-    /// A schema, or all objects of one.
-    Schemas,
+    /// Schemas, or all their objects of one kind.
+    Schemas(Vec<Name>),
 }
 
 impl Parser<'_> {
@@ -19,6 +19,29 @@ impl Parser<'_> {
     /// supported on their own; the session accepts those that a user already
     /// has.
     pub(super) fn grant(&mut self, revoke: bool) -> Result<Statement> {
+        self.grant_for(revoke, None)
+    }
+
+    /// Parses the rest of ALTER DEFAULT PRIVILEGES. Future objects have the same privileges as
+    /// present ones, whoever creates them.
+    pub(super) fn alter_default_privileges(&mut self) -> Result<Statement> {
+        self.expect_keywords(&["default", "privileges"])?;
+        let mut schemas = Vec::new();
+        loop {
+            if self.take_keywords(&["in", "schema"]) {
+                schemas = self.list(Self::name)?;
+            } else if self.take_keywords(&["for", "role"]) || self.take_keywords(&["for", "user"]) {
+                self.list(Self::label)?;
+            } else if let Some(verb @ ("grant" | "revoke")) = self.word(0) {
+                return self.grant_for(verb == "revoke", Some(schemas));
+            } else {
+                return self.unexpected();
+            }
+        }
+    }
+
+    /// `future` has the schemas of ALTER DEFAULT PRIVILEGES.
+    fn grant_for(&mut self, revoke: bool, future: Option<Vec<Name>>) -> Result<Statement> {
         self.advance();
         if self.are_keywords(&["grant", "option", "for"]) {
             return self.unsupported("GRANT OPTION");
@@ -35,7 +58,24 @@ impl Parser<'_> {
         if !self.is_keyword("on") {
             return self.unsupported(&format!("{verb} of a role"));
         }
-        let on = self.granted_on(verb)?;
+        let (on, tag) = match future {
+            None => (self.granted_on(verb)?, verb),
+            Some(schemas) => {
+                self.advance();
+                let kinds = [
+                    "tables",
+                    "sequences",
+                    "functions",
+                    "routines",
+                    "types",
+                    "schemas",
+                ];
+                if self.take_one_of(&kinds).is_none() {
+                    return self.unexpected();
+                }
+                (On::Schemas(schemas), "ALTER DEFAULT PRIVILEGES")
+            }
+        };
         self.expect_keyword(if revoke { "from" } else { "to" })?;
         let users = self.list(|parser| {
             parser.take_keyword("group");
@@ -45,28 +85,27 @@ impl Parser<'_> {
         if self.are_keywords(&["with", "grant", "option"]) {
             return self.unsupported("GRANT OPTION");
         }
-        Ok(Statement::Admin(match on {
+        let (relations, schemas) = match on {
             On::Database(database) => {
                 let whole = |right: &String| matches!(right.as_str(), "connect" | "all");
                 if !rights.iter().any(whole) {
                     return self.unsupported(&format!("{verb} other than CONNECT ON DATABASE"));
                 }
-                AdminStatement::Grant {
+                return Ok(Statement::Admin(AdminStatement::Grant {
                     database,
                     users,
                     revoke,
-                }
+                }));
             }
-            On::Relations(relations) => AdminStatement::GrantOnObjects {
-                relations: relations.iter().map(dotted).collect(),
-                users,
-                revoke,
-            },
-            On::Schemas => AdminStatement::GrantOnObjects {
-                relations: Vec::new(),
-                users,
-                revoke,
-            },
+            On::Relations(paths) => (paths.iter().map(dotted).collect(), Vec::new()),
+            On::Schemas(names) => (Vec::new(), names.into_iter().map(|it| it.text).collect()),
+        };
+        Ok(Statement::Admin(AdminStatement::GrantOnObjects {
+            tag,
+            schemas,
+            relations,
+            users,
+            revoke,
         }))
     }
 
@@ -84,14 +123,12 @@ impl Parser<'_> {
             if self.take_one_of(&objects).is_none() || !self.take_keywords(&["in", "schema"]) {
                 return self.unexpected();
             }
-            self.list(Self::name)?;
-            return Ok(On::Schemas);
+            return Ok(On::Schemas(self.list(Self::name)?));
         }
         match self.word(0) {
             Some("schema") => {
                 self.advance();
-                self.list(Self::name)?;
-                return Ok(On::Schemas);
+                return Ok(On::Schemas(self.list(Self::name)?));
             }
             Some("table" | "sequence") => self.advance(),
             Some(

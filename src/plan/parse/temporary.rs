@@ -7,7 +7,7 @@ use super::lexer::{Token, position};
 use crate::catalog::schema::Namespace;
 use crate::catalog::temporary::OnCommit;
 use crate::error::{Error, Result, SqlState};
-use crate::plan::syntax::{CreateTableAs, Name, Path, Place, Statement};
+use crate::plan::syntax::{CreateTableAs, Name, Path, Place, Statement, TableOptions};
 
 impl Parser<'_> {
     /// Consumes TEMP or TEMPORARY, with LOCAL or GLOBAL before it.
@@ -54,11 +54,14 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses the options of a new table, of which only ON COMMIT has an effect.
-    pub(super) fn table_options(&mut self) -> Result<Option<OnCommit>> {
-        self.storage_options()?;
+    /// Parses the options of a new table.
+    pub(super) fn table_options(&mut self) -> Result<TableOptions> {
+        let mut options = TableOptions {
+            parameters: self.storage_options()?,
+            ..TableOptions::default()
+        };
         if !self.take_keywords(&["on", "commit"]) {
-            return Ok(None);
+            return Ok(options);
         }
         let action = match self.take_one_of(&["preserve", "delete", "drop"]) {
             Some("preserve") => OnCommit::PreserveRows,
@@ -70,7 +73,8 @@ impl Parser<'_> {
             self.expect_keyword("rows")?;
         }
         self.storage_options()?;
-        Ok(Some(action))
+        options.on_commit = Some(action);
+        Ok(options)
     }
 
     /// Parses the rest of INTO after a select list, and keeps the table for
@@ -119,7 +123,7 @@ impl Parser<'_> {
             (Statement::Query(query), Some(path)) => {
                 Ok(Statement::CreateTableAs(Box::new(CreateTableAs {
                     path,
-                    on_commit: None,
+                    options: TableOptions::default(),
                     if_not_exists: false,
                     columns: Vec::new(),
                     query: *query,

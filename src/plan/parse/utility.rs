@@ -184,7 +184,9 @@ impl Parser<'_> {
         if self.take_temporary() {
             return self.create_temporary();
         }
-        self.take_keyword("unlogged");
+        if self.take_keyword("unlogged") {
+            return self.create_unlogged();
+        }
         self.create_object()
     }
 
@@ -236,7 +238,6 @@ impl Parser<'_> {
             Some("event") => "EVENT TRIGGER",
             Some("foreign") => "FOREIGN TABLE",
             Some("text") => "TEXT SEARCH",
-            Some("default") => "DEFAULT PRIVILEGES",
             Some(
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
                 | "domain" | "extension" | "rule" | "policy" | "aggregate" | "operator"
@@ -399,6 +400,7 @@ impl Parser<'_> {
             Some("extension") => self.alter_extension(),
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
+            Some("default") => self.alter_default_privileges(),
             Some("schema") => self.alter_schema(),
             Some(word @ ("type" | "domain")) => self.alter_type(word == "domain"),
             Some(_) => self.refused_object("ALTER"),

@@ -115,8 +115,8 @@ impl Parser<'_> {
     pub(super) fn parameters(&mut self) -> Result<Vec<(String, String)>> {
         self.parenthesized(|parser| {
             let mut name = parser.label()?.text;
-            while parser.take_mark(".") {
-                name = parser.label()?.text;
+            if parser.take_mark(".") {
+                name = format!("{name}.{}", parser.label()?.text);
             }
             if !parser.take_operator("=") {
                 return Ok((name, "true".to_owned()));

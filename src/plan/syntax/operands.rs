@@ -104,3 +104,15 @@ impl WindowSpec {
 fn present<const N: usize>(parts: [Option<&mut Box<Expr>>; N]) -> Vec<&mut Expr> {
     parts.into_iter().flatten().map(Box::as_mut).collect()
 }
+
+impl super::Call {
+    /// The name by which the function is registered, whatever its schema.
+    pub fn registered_name(&self) -> &str {
+        match self.name.as_slice() {
+            [schema, name] if name.text == "gen_random_uuid" && schema.text != "pg_catalog" => {
+                "pyql_random_uuid"
+            }
+            path => path.last().map_or("", |name| &name.text),
+        }
+    }
+}

@@ -5,6 +5,7 @@ use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::yes_or_no;
 use super::catalog;
+use crate::catalog::properties::Collation;
 use crate::catalog::schema::{Column, Identity};
 use crate::plan::function::names;
 use crate::types::ty::Shape;
@@ -43,6 +44,9 @@ const COLUMNS: &[&str] = &[
     "domain_catalog",
     "domain_schema",
     "domain_name",
+    "collation_catalog",
+    "collation_schema",
+    "collation_name",
 ];
 
 pub(crate) fn columns(view: &CatalogView) -> Rows {
@@ -92,6 +96,15 @@ pub(crate) fn columns(view: &CatalogView) -> Rows {
             row.insert(23, generated.map_or(Value::Null, Value::text));
 
             row.extend(domain.into_iter().flat_map(|it| type_path(view, &it.ty())));
+            let collation = view.schema.column_collation(shown.table, column.id);
+            if let Some(collation) = collation.filter(|it| *it != Collation::Default) {
+                row.resize(COLUMNS.len() - 3, Value::Null);
+                row.extend([
+                    catalog(view),
+                    Value::text("pg_catalog"),
+                    Value::text(collation.name()),
+                ]);
+            }
             rows.push(row);
         }
     }

@@ -2,12 +2,15 @@
 
 use super::super::CatalogView;
 use super::super::access;
-use super::super::object::{self, Shown};
+use super::super::object::{self, Shown, ShownIndex};
 use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
-use crate::catalog::schema::{Column, IndexKey, Namespace, Sequence};
+use crate::catalog::properties::Collation;
+use crate::catalog::schema::{Column, CommentTarget, IndexKey, Namespace, Sequence, Table};
 use crate::catalog::user_type::UserType;
+use crate::plan::bind::{self, Binding};
+use crate::plan::function::shown::CONVERTED;
 use crate::types::id::TEMPORARY_IDS;
 use crate::types::{Row, Type, Value};
 
@@ -19,7 +22,9 @@ const NEVER_ANALYZED: f64 = -1.0;
 pub(crate) fn classes(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view) {
-        rows.push(table_row(view, shown));
+        let mut row = with_properties(view, table_row(view, shown), shown.oid(), shown.oid());
+        row.extend(shown.table.row_type_oid().map(oid));
+        rows.push(row);
         for index in object::indexes(shown.table) {
             let natts = index.columns.len() as i64;
             let what = Class {
@@ -29,23 +34,8 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
                 method: index.method(),
                 natts,
             };
-            let mut row = what.row(shown.namespace(), shown.owner, 0.0, Value::Null);
-            if let Some(parameters @ [_, ..]) =
-                index.definition.map(|it| &it.options.parameters[..])
-            {
-                let options = parameters
-                    .iter()
-                    .map(|(name, value)| Value::text(format!("{name}={value}")));
-                let no = Value::Bool(false);
-                row.extend([
-                    no.clone(),
-                    no.clone(),
-                    Value::Int(0),
-                    no,
-                    list(Type::Text, options),
-                ]);
-            }
-            rows.push(row);
+            let row = what.row(shown.namespace(), shown.owner, 0.0, Value::Null);
+            rows.push(with_properties(view, row, index.id.0, shown.oid()));
         }
     }
     let sequence_access = access::relation(view, 'S');
@@ -57,12 +47,13 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             method: 0,
             natts: 3,
         };
-        rows.push(what.row(
+        let row = what.row(
             sequence.namespace.oid(),
             view.owner(),
             1.0,
             sequence_access.clone(),
-        ));
+        );
+        rows.push(with_properties(view, row, what.oid, what.oid));
     }
     rows.extend(
         view.schema
@@ -71,6 +62,41 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             .filter_map(|it| composite_row(view, it)),
     );
     Rows::new(CLASS_COLUMNS, rows)
+}
+
+/// Completes the row of a relation up to `reloptions`. It is logged if `logged_with` is.
+fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with: u32) -> Row {
+    let (properties, no) = (
+        view.schema.relation_properties(relation),
+        Value::Bool(false),
+    );
+    if view.schema.relation_properties(logged_with).is_unlogged {
+        row[7] = letter('u');
+    }
+    if let Some((identity, _)) = properties.replica_identity {
+        row[11] = letter(identity);
+    }
+    let rest = [
+        no.clone(),
+        no.clone(),
+        Value::Int(0),
+        no,
+        options(&properties.parameters),
+    ];
+    let present = rest.len() + row.len() + 1 - CLASS_COLUMNS.len();
+    row.extend(rest.into_iter().skip(present));
+    row
+}
+
+/// Parameters as an array of `name=value`, or NULL if there are none.
+fn options(parameters: &[(String, String)]) -> Value {
+    let texts = parameters
+        .iter()
+        .map(|(name, value)| Value::text(format!("{name}={value}")));
+    match parameters {
+        [] => Value::Null,
+        _ => list(Type::Text, texts),
+    }
 }
 
 fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
@@ -82,19 +108,13 @@ fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
         method: 0,
         natts,
     };
-    let mut row = what.row(
+    let row = what.row(
         user.namespace.oid(),
         view.owner(),
         NEVER_ANALYZED,
         Value::Null,
     );
-    row.extend([
-        Value::Bool(false),
-        Value::Bool(false),
-        Value::Int(0),
-        Value::Bool(false),
-    ]);
-    row.resize(CLASS_COLUMNS.len() - 1, Value::Null);
+    let mut row = with_properties(view, row, what.oid, what.oid);
     row.push(oid(user.defined.oid));
     Some(row)
 }
@@ -193,11 +213,7 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
     if let Some(defined) = view.schema.views.get(&table.id) {
         row[10] = Value::Bool(defined.is_populated());
         row.push(Value::Bool(true));
-        let options = defined
-            .options
-            .iter()
-            .map(|(name, value)| Value::text(format!("{name}={value}")));
-        row.extend((!defined.options.is_empty()).then(|| list(Type::Text, options)));
+        row.extend((!defined.options.is_empty()).then(|| options(&defined.options)));
     }
     row
 }
@@ -222,6 +238,8 @@ const ATTRIBUTE_COLUMNS: &[&str] = &[
     "attndims",
     "attisdropped",
     "attgenerated",
+    "attcompression",
+    "attoptions",
 ];
 
 pub(crate) fn attributes(view: &CatalogView) -> Rows {
@@ -235,7 +253,8 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             let mut row = attribute(shown.oid(), &column.name, column.declared(), column.id.0);
             row[9] = Value::Bool(column.not_null);
             row[10] = Value::Bool(column.default.is_some() || column.generated.is_some());
-            row.extend(column.generated.as_ref().map(|_| letter('s')));
+            row.push(Value::text(column.generated.as_ref().map_or("", |_| "s")));
+            add_column_properties(view, shown.table, column, &mut row);
             row[11] = Value::text(match identity {
                 None => "",
                 Some(true) => "a",
@@ -270,6 +289,24 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
         );
     }
     Rows::new(ATTRIBUTE_COLUMNS, rows)
+}
+
+fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row: &mut Row) {
+    let properties = view
+        .schema
+        .properties_of(CommentTarget::Column(table.id, column.id));
+    if let Some(mask) = properties.interval_fields {
+        row[5] = Value::Int(((mask << 16) | (column.ty.modifier() & 0xffff)).into());
+    }
+    if let Some(storage) = properties.storage {
+        row[8] = letter(storage);
+    }
+    if let Some(collation) = view.schema.column_collation(table, column.id) {
+        row[13] = oid(collation.oid());
+    }
+    row[14] = Value::Int(properties.statistics_target.unwrap_or(-1));
+    row.push(properties.compression.map_or(Value::text(""), letter));
+    row.push(options(&properties.parameters));
 }
 
 fn attribute(relation: u32, name: &str, ty: &Type, number: u16) -> Row {
@@ -322,12 +359,52 @@ pub(crate) fn defaults(view: &CatalogView) -> Rows {
                     oid(default_oid(shown.oid(), column)),
                     oid(shown.oid()),
                     Value::Int(column.id.0.into()),
-                    Value::text(text.as_str()),
+                    Value::text(
+                        CONVERTED.repeat(conversions(view, shown.table, column, text)) + text,
+                    ),
                 ]);
             }
         }
     }
     Rows::new(&["oid", "adrelid", "adnum", "adbin"], rows)
+}
+
+/// The number of casts to a column's type for which PostgreSQL encloses its expression, if
+/// that is an operation. A string gets one for its type and one for its length.
+fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -> usize {
+    let context = &view.context;
+    let binding = Binding {
+        schema: &view.schema,
+        system: &context.system,
+        context,
+    };
+    let table = view
+        .schema
+        .heading(table.id)
+        .filter(|_| text.starts_with('('));
+    let bound = table.and_then(|it| bind::table_expression(text, it, &binding).ok());
+    let to = column.declared();
+    match bound.map(|it| it.0.ty) {
+        Some(ty) if to.is_string() && to.modifier() >= 0 && !ty.same_base(to) => 2,
+        Some(ty) => usize::from(ty != *to && ty.without_modifier() != *to),
+        None => 0,
+    }
+}
+
+/// The collation of a key of an index, if it or its column names one.
+fn key_collation(
+    view: &CatalogView,
+    table: &Table,
+    index: &ShownIndex<'_>,
+    at: usize,
+) -> Option<Collation> {
+    let named = index
+        .definition
+        .and_then(|it| *it.options.collations.get(at)?);
+    match index.columns[at].key {
+        IndexKey::Column(id) => named.or(view.schema.column_collation(table, id)),
+        IndexKey::Expression(..) => named,
+    }
 }
 
 const INDEX_COLUMNS: &[&str] = &[
@@ -348,6 +425,8 @@ const INDEX_COLUMNS: &[&str] = &[
     "indoption",
     "indexprs",
     "indpred",
+    "indisclustered",
+    "indisreplident",
 ];
 
 pub(crate) fn indexes(view: &CatalogView) -> Rows {
@@ -366,6 +445,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
             let expressions = (!expressions.is_empty()).then(|| expressions.join(", "));
             let width = |columns: usize| Value::Int(columns as i64);
             let keys = index.columns.len();
+            let of_table = view.schema.relation_properties(shown.oid());
             rows.push(vec![
                 oid(index.id.0),
                 oid(shown.oid()),
@@ -379,11 +459,10 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                 Value::Bool(true),
                 Value::Bool(true),
                 int2_vector(index.all_numbers()),
-                oid_vector(
-                    types[..keys]
-                        .iter()
-                        .map(|(_, ty)| pg_type::described(ty).collation),
-                ),
+                oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
+                    key_collation(view, shown.table, &index, at)
+                        .map_or(pg_type::described(ty).collation, Collation::oid)
+                })),
                 oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
                     index
                         .class(shown.table, at)
@@ -392,6 +471,8 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                 int2_vector(index.columns.iter().map(option)),
                 optional(expressions.as_deref()),
                 optional(index.predicate),
+                Value::Bool(of_table.clustered_on == Some(index.id)),
+                Value::Bool(of_table.replica_identity == Some(('i', Some(index.id)))),
             ]);
         }
     }
@@ -418,7 +499,12 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
             Value::Int(sequence.increment),
             Value::Int(sequence.max),
             Value::Int(sequence.min),
-            Value::Int(1),
+            Value::Int(
+                view.schema
+                    .relation_properties(sequence.id.0)
+                    .cache
+                    .unwrap_or(1),
+            ),
             Value::Bool(sequence.cycle),
         ]
     };

@@ -254,6 +254,10 @@ fn view_dependencies(view: &CatalogView) -> Vec<Row> {
                 .chain(columns.is_empty().then_some(0));
             rows.extend(numbers.map(|number| on(CLASS, *oid, number, 'n')));
         }
+        rows.extend(defined.attributes.iter().filter_map(|(ty, number)| {
+            let user = view.schema.user_type(&view.schema.type_with(*ty)?)?;
+            Some(on(CLASS, user.relation()?, *number, 'n'))
+        }));
         rows.extend(defined.keys.iter().map(|id| on(CONSTRAINT, id.0, 0, 'n')));
         // pg_dump begins with this row when it orders REFRESH statements.
         let namespace = view.schema.heading(defined.id).map(|it| it.namespace.oid());

@@ -173,7 +173,12 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
             Value::Int(sequence.max),
             Value::Int(sequence.increment),
             Value::Bool(sequence.cycle),
-            Value::Int(1),
+            Value::Int(
+                view.schema
+                    .relation_properties(sequence.id.0)
+                    .cache
+                    .unwrap_or(1),
+            ),
             called.map_or(Value::Null, |counter| Value::Int(counter.last_value)),
         ]
     };

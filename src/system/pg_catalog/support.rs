@@ -7,6 +7,7 @@ use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
 use crate::catalog::index_method::IndexMethod;
+use crate::catalog::properties::Collation;
 use crate::catalog::schema::Namespace;
 use crate::plan::coerce::{self, Strength};
 use crate::plan::function::names::TABLESPACES;
@@ -87,15 +88,15 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
         "collcollate",
         "collctype",
     ];
-    let rows = [
-        (100, "default", 'd', None),
-        (950, "C", 'c', Some("C")),
-        (951, "POSIX", 'c', Some("POSIX")),
-        (12342, "ucs_basic", 'c', Some("C")),
-    ];
-    let row = |(number, name, provider, locale): (u32, &str, char, Option<&str>)| {
+    let row = |collation: Collation| {
+        let name = collation.name();
+        let (provider, locale) = match collation {
+            Collation::Default => ('d', None),
+            Collation::Posix => ('c', Some(name)),
+            Collation::C | Collation::UcsBasic => ('c', Some("C")),
+        };
         vec![
-            oid(number),
+            oid(collation.oid()),
             Value::text(name),
             oid(Namespace::PgCatalog.oid()),
             oid(SYSTEM_ROLE),
@@ -106,7 +107,7 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
             optional(locale),
         ]
     };
-    Rows::new(COLUMNS, rows.map(row).to_vec())
+    Rows::new(COLUMNS, Collation::ALL.map(row).to_vec())
 }
 
 /// Only `internal`, since all functions are built in.

@@ -2,7 +2,7 @@
 
 use super::{Rewriter, Style, binary, name, node, unresolved};
 use crate::error::Result;
-use crate::plan::bind::notes::{key, named_relation};
+use crate::plan::bind::notes::{key, named_relation, named_type};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::{Parameter, names, registry};
 use crate::plan::syntax::{Call, Expr, LikeOperator, Node, Quantified, Target, TypeName};
@@ -132,6 +132,9 @@ impl<'a> Rewriter<'a> {
     }
 
     fn constant(&self, literal: &Expr, constant: &Expression) -> Result<Expr> {
+        if let Some(ty) = named_type(constant, self.binding.schema) {
+            return self.cast(node(Node::String(ty.to_string())), &constant.ty);
+        }
         match named_relation(constant).and_then(|oid| self.relation(oid)) {
             Some(it) => self.cast(
                 node(Node::String(names::stored_name(*it.namespace, it.name))),

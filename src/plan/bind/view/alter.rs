@@ -50,6 +50,7 @@ impl Definer<'_> {
             return match action {
                 AlterAction::Nothing
                 | AlterAction::Options(..)
+                | AlterAction::Storage(_)
                 | AlterAction::RenameTable(_)
                 | AlterAction::RenameColumn { .. } => Ok(false),
                 _ => Err(self.not_for_views(&*self.current(id)?, action)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Namespace;
-use crate::catalog::schema::{Table, View, ViewBase, ViewKind};
+use crate::catalog::schema::{CommentTarget, Table, View, ViewBase, ViewKind};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::canonical::Analysed;
 use crate::plan::bind::define::Definer;
@@ -122,13 +122,12 @@ impl Definer<'_> {
         let names: Vec<_> = heading.visible().map(|(_, it)| it.name.clone()).collect();
         let query = query.canonical(&names, &self.schema, &self.binding)?;
         if let ViewKind::Plain(heading) = &mut kind {
-            for (column, output) in Arc::make_mut(heading)
-                .columns
-                .iter_mut()
-                .zip(&query.bound.columns)
-            {
+            let id = heading.id;
+            let columns = Arc::make_mut(heading).columns.iter_mut();
+            for (at, (column, output)) in columns.zip(&query.bound.columns).enumerate() {
                 column.ty = output.ty.clone();
-                column.domain = self.domain_at(output.origin);
+                column.domain = self.domain_at(&query.bound, at);
+                self.inherit_properties(CommentTarget::Column(id, column.id), output.origin);
             }
         }
         let old = self
@@ -144,8 +143,9 @@ impl Definer<'_> {
             kind,
             options,
             uses: query.notes.uses(),
-            types: query.notes.user_types(),
+            types: query.notes.user_types(&self.schema),
             keys: query.notes.keys(),
+            attributes: query.notes.attributes.clone(),
             base: base.map_err(|which| format!("Views {which} are not automatically updatable.")),
             query: query.text,
         })

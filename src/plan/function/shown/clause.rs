@@ -1,6 +1,6 @@
 //! Prints calls with their clauses, windows, sort keys and subqueries.
 
-use super::{Around, Form, Printer, name_of, type_named};
+use super::{Around, Form, Printer, type_named};
 use crate::plan::expression::Exclusion;
 use crate::plan::function::string::quote_identifier;
 use crate::plan::function::{names, registry};
@@ -110,7 +110,9 @@ impl Printer<'_> {
             Node::Collate { operand, collation } => self.enclosed(!self.pretty, |it| {
                 it.operand(operand, Around::Other);
                 it.push(" COLLATE ");
-                it.separated(collation, ".", Self::name);
+                if let Some(name) = collation.last() {
+                    it.name(name);
+                }
             }),
             Node::InList {
                 operand,
@@ -173,8 +175,13 @@ impl Printer<'_> {
 
     /// Prints a call that has no syntax of its own.
     pub(super) fn plain_call(&mut self, call: &Call) {
-        let name = name_of(call);
-        if self.form != Form::Stored {
+        let mut name = call.registered_name();
+        if self.form != Form::Stored && name == "pyql_random_uuid" {
+            name = "gen_random_uuid";
+            if let Some(namespace) = self.context.schema.namespace_of(Some("pgcrypto")) {
+                self.push(&format!("{}.", quote_identifier(namespace.name())));
+            }
+        } else if self.form != Form::Stored {
             let extension = registry::named(name).next().and_then(|it| it.extension);
             self.push(&names::extension_prefix(extension, self.context));
         }
