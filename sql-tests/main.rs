@@ -121,6 +121,11 @@ async fn the_rest_program_over_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rest_program_over_mysql() {
+    report(&standalone::over_mysql().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_join_data_clusters() {
     report(&endpoints::databases_join().await);
 }

@@ -1,4 +1,4 @@
-//! The program `pyql rest`: the same requests over SQLite and PostgreSQL, which
+//! The program `pyql rest`: the same requests over SQLite, PostgreSQL and MariaDB, which
 //! must give the same answers.
 
 use std::io::{BufRead, BufReader};
@@ -10,6 +10,7 @@ use reqwest::{Client, Method};
 use serde_json::{Value, json};
 
 use crate::isolation::postgres::Postgres;
+use crate::mysql::Mysql;
 use crate::rest;
 
 /// The time limit for an answer.
@@ -19,7 +20,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const EXISTING: &str = "CREATE TABLE old (id integer PRIMARY KEY, made timestamp, day date,
     amount numeric(20, 5), doc json, name varchar(20) UNIQUE)";
 
-/// One request per line, with its status and either its answer or a member that the
+/// One request per line, with its status and its answer, its SQLSTATE or a member that the
 /// answer must have. Paths are those under `/db/company`.
 const REQUESTS: &str = r#"
 GET /tables => 200 tables
@@ -67,6 +68,10 @@ POST /table/create {"made": {"columns": [{"name": "id", "type": "str", "mods": "
 POST /table/made {"id": "a/b", "bin": "AQI="} => 200 {"message": "items added"}
 GET /table/made/a%2Fb => 200 {"data": [{"id": "a/b", "ok": true, "bin": "AQI="}]}
 GET /table/made/config => 200 {"made": {"columns": [{"name": "id", "type": "str", "mods": "NOT NULL"}, {"name": "ok", "type": "bool", "mods": "NOT NULL DEFAULT true"}, {"name": "bin", "type": "blob", "mods": "UNIQUE"}], "primary_key": "id", "foreign_keys": null}}
+POST /table/made {"id": "\\' OR 1 -- $1 public.%"} => 200 {"message": "items added"}
+POST /table/made/select {"select": ["id"], "where": [["id", "like", "\\'*.%"]]} => 200 {"data": [{"id": "\\' OR 1 -- $1 public.%"}]}
+POST /table/made/select {"select": ["id"], "where": [["id", "like", "a_b"]]} => 200 {"data": []}
+POST /table/made/select {"select": ["id"], "where": [["id", "in", ["A/B", "a/b ", "\\", ") OR (1"]]]} => 200 {"data": []}
 POST /table/create {"made": {"columns": [{"name": "id", "type": "int", "mods": ""}], "primary_key": "id"}} => 400 error
 POST /table/create {"made2": {"columns": [{"name": "id", "type": "int", "mods": ""}], "primary_key": "id", "foreign_keys": {"id": {"table": "nope", "ref": "id", "mods": ""}}}} => 400 error
 POST /table/stocks/sync {"data": []} => 501 error
@@ -80,6 +85,34 @@ POST /cache/stocks/txn/cancel {"txn": "00000000-0000-0000-0000-000000000003"} =>
 GET /table/stocks/50 => 200 data
 POST /cache/stocks/insert/5 {"txn": {}, "time": 2} => 400 error
 "#;
+
+/// A table with what only MySQL has, on a server that is not in UTC.
+const OF_MYSQL: &str = "SET GLOBAL time_zone = '-03:30'; SET sql_mode = '';
+    CREATE TABLE Own (Id int unsigned AUTO_INCREMENT PRIMARY KEY, big bigint unsigned, flag bit(1),
+        f float, day date, at timestamp NULL, size enum('s', 'l'), made datetime DEFAULT now(),
+        name varchar(5) CHARACTER SET latin1 CHECK (name <> 'it''s'));
+    INSERT INTO Own (day) VALUES ('0000-00-00')";
+
+const OF_MYSQL_REQUESTS: &str = r#"
+POST /table/Own {"big": 18446744073709551615, "flag": true, "f": 1234567.5, "at": "2024-01-31T10:00:00+01:00", "size": "l", "name": "é"} => 200 message
+POST /table/Own/select {"select": ["Id", "big", "flag", "f", "at", "size", "name"], "where": {"name": "É"}} => 200 {"data": [{"Id": 2, "big": 18446744073709551615, "flag": true, "f": 1234567.5, "at": "2024-01-31T09:00:00+00:00", "size": "l", "name": "é"}]}
+POST /table/Own/select {"select": ["Id"], "where": {"big": 18446744073709551614}} => 200 {"data": []}
+POST /table/Own/select {"select": ["day"], "where": {"Id": 1}} => 200 {"data": [{"day": "0000-00-00"}]}
+POST /table/Own {} => 200 message
+POST /table/Own {"Id": 1} => 400 23505
+POST /table/Own {"Id": -1} => 400 22003
+POST /table/Own {"f": "NaN"} => 400 22003
+POST /table/Own {"size": "m"} => 400 22P02
+POST /table/Own {"name": "longer"} => 400 22001
+POST /table/Own {"name": "it's"} => 400 23514
+POST /table/create {"a\\\"`": {"columns": [{"name": "$1\\", "type": "int"}], "primary_key": "$1\\", "foreign_keys": {"$1\\": {"table": "Own", "ref": "Id"}}}} => 200 message
+POST /table/a%5C%22%60 {"$1\\": 9} => 400 23503
+POST /table/a%5C%22%60 {"$1\\": 1} => 200 message
+GET /table/a%5C%22%60/1 => 200 {"data": [{"$1\\": 1}]}
+"#;
+
+/// The flags that set the user of a [`Program`].
+pub(crate) const USER: [&str; 4] = ["--user", "demo", "--password", "demo1234"];
 
 /// Runs all requests on an SQLite file.
 pub(crate) async fn over_sqlite() -> Vec<String> {
@@ -119,12 +152,29 @@ pub(crate) async fn over_postgresql() -> Vec<String> {
     .await
 }
 
+/// Runs all requests on a MariaDB database.
+pub(crate) async fn over_mysql() -> Vec<String> {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let server = Mysql::start();
+    server.create("company", &EXISTING.replace("timestamp", "datetime"));
+    let url = server.url("company");
+    let mut wrong = run(&url, directory.path(), async || {
+let sql = "SELECT concat('KILL ', id, ';') FROM information_schema.processlist WHERE db = 'company'";
+server.run("mysql", &server.run("mysql", sql));
+}).await;
+    server.run("company", OF_MYSQL);
+    let program = Program::start(&url, &directory.path().join("data"), &[]);
+    wrong.extend(program.check_all(OF_MYSQL_REQUESTS).await);
+    let ahead = server.run("company", "SELECT made > now() FROM Own WHERE Id = 2");
+    assert_eq!(ahead, "0", "a default has the server's time zone");
+    wrong
+}
+
 /// Sends all requests to a new program, and some more after `disconnect`, which may
 /// end its connections, and after a restart. Returns the differences.
 async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<String> {
     let data = directory.join("data");
-    let user = ["--user", "demo", "--password", "demo1234"];
-    let mut program = Program::start(url, &data, &user);
+    let mut program = Program::start(url, &data, &USER);
     let mut wrong = Vec::new();
     for table in rest::tables() {
         let answer = program
@@ -143,9 +193,7 @@ async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<Str
             }
         }
     }
-    for line in REQUESTS.lines().filter(|line| !line.is_empty()) {
-        wrong.extend(program.check(line).await);
-    }
+    wrong.extend(program.check_all(REQUESTS).await);
     wrong.extend(program.joins().await);
     wrong.extend(program.authentication().await);
     let uuid = program.send("GET", "//pyql/node", None).await;
@@ -166,7 +214,7 @@ async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<Str
     wrong
 }
 
-struct Program {
+pub(crate) struct Program {
     child: Child,
     client: Client,
     base: String,
@@ -174,7 +222,7 @@ struct Program {
 }
 
 impl Program {
-    fn start(url: &str, data: &Path, extra: &[&str]) -> Program {
+    pub(crate) fn start(url: &str, data: &Path, extra: &[&str]) -> Program {
         let mut child = Command::new(env!("CARGO_BIN_EXE_pyql"))
             .args(["rest", "--db", url, "--http", "127.0.0.1:0", "--data"])
             .arg(data)
@@ -229,11 +277,20 @@ impl Program {
         let (status, expected) = expected.split_once(' ').expect("a status and an answer");
         let answer = self.send(method, path, Some(body.to_owned())).await;
         let right = match serde_json::from_str::<Value>(expected) {
+            _ if answer.1["code"] == expected => true,
             Ok(expected) => rest::normal(&expected) == rest::normal(&answer.1),
             Err(_) => answer.1.get(expected).is_some(),
         };
         let right = right && answer.0.to_string() == status;
         (!right).then(|| format!("{line}\n  got {answer:?}"))
+    }
+
+    pub(crate) async fn check_all(&self, lines: &str) -> Vec<String> {
+        let mut wrong = Vec::new();
+        for line in lines.lines().filter(|line| !line.is_empty()) {
+            wrong.extend(self.check(line).await);
+        }
+        wrong
     }
 
     /// Repeats the recorded joins of the original.

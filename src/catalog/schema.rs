@@ -342,6 +342,19 @@ pub struct Relation<'a> {
     pub name: &'a str,
 }
 
+impl Action {
+    /// The action in SQL.
+    pub fn words(self) -> &'static str {
+        match self {
+            Action::NoAction => "NO ACTION",
+            Action::Restrict => "RESTRICT",
+            Action::Cascade => "CASCADE",
+            Action::SetNull => "SET NULL",
+            Action::SetDefault => "SET DEFAULT",
+        }
+    }
+}
+
 impl Sequence {
     /// Its quoted name with that of its namespace.
     pub fn qualified(&self) -> String {

@@ -17,7 +17,8 @@ const HTTP: &str = "127.0.0.1:8080";
 
 #[derive(Args)]
 pub(super) struct Rest {
-    /// The database: sqlite:PATH or postgres://user:password@host:5432/name. The
+    /// The database: sqlite:PATH, postgres://user:password@host:5432/name, or
+    /// mysql://user:password@host:3306/name for MariaDB and MySQL. The
     /// original's DB_TYPE, DB_HOST, DB_PORT, DB_USER, DB_PASSWORD (or the name of a
     /// file in DB_PASSWORD_FILE) and DB_NAMES can be set instead
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
@@ -80,7 +81,7 @@ struct Cluster {
     )]
     tables: String,
     /// Moves tables that have the name of one of the data cluster's to the schema
-    /// pyql_kept, or renames them in a SQLite file, instead of refusing to join
+    /// pyql_kept, or renames them in SQLite and MySQL, instead of refusing to join
     #[arg(long)]
     replace: bool,
     /// The data cluster lives on joined databases alone: nodes keep no copies of its
@@ -196,26 +197,25 @@ fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Place> {
             "DB_NAMES must have one name: start one program for each database",
         ));
     }
-    match kind.as_str() {
-        "sqlite" | "sqlite3" => Ok(Place::Sqlite(PathBuf::from(name))),
-        "postgres" | "postgresql" => {
-            let host = variable("DB_HOST").unwrap_or("localhost".to_owned());
-            let port = variable("DB_PORT").unwrap_or("5432".to_owned());
-            let user = variable("DB_USER").ok_or_else(|| wrong("DB_USER is missing"))?;
-            let mut login = encoded(&user);
-            let file = variable("DB_PASSWORD_FILE").map(PathBuf::from);
-            if let Some(password) = secret(variable("DB_PASSWORD"), file.as_deref())? {
-                login.push(':');
-                login.push_str(&encoded(&password));
-            }
-            Ok(Place::Postgres(format!(
-                "postgres://{login}@{host}:{port}/{}",
-                encoded(&name)
-            )))
-        }
-        "mysql" | "mariadb" => Err(Error::unsupported("a MySQL database")),
-        _ => Err(wrong("DB_TYPE must be sqlite3 or postgres")),
+    let port = match kind.as_str() {
+        "sqlite" | "sqlite3" => return Ok(Place::Sqlite(PathBuf::from(name))),
+        "postgres" | "postgresql" => "5432",
+        "mysql" | "mariadb" => "3306",
+        _ => return Err(wrong("DB_TYPE must be sqlite3, postgres or mysql")),
+    };
+    let host = variable("DB_HOST").unwrap_or("localhost".to_owned());
+    let port = variable("DB_PORT").unwrap_or(port.to_owned());
+    let user = variable("DB_USER").ok_or_else(|| wrong("DB_USER is missing"))?;
+    let mut login = encoded(&user);
+    let file = variable("DB_PASSWORD_FILE").map(PathBuf::from);
+    if let Some(password) = secret(variable("DB_PASSWORD"), file.as_deref())? {
+        login.push(':');
+        login.push_str(&encoded(&password));
     }
+    Place::parse(&format!(
+        "{kind}://{login}@{host}:{port}/{}",
+        encoded(&name)
+    ))
 }
 
 /// Encodes a part of a URL.
@@ -258,6 +258,9 @@ mod tests {
         .concat();
         let expected = "postgres://a%40b:c%3A%2Fd@h:5432/x".to_owned();
         assert!(place(&postgres) == Ok(Place::Postgres(expected)));
+        let mysql = [[("DB_TYPE", "mysql"), ("DB_NAMES", "x")].as_slice(), &login].concat();
+        let expected = "mysql://a%40b:c%3A%2Fd@h:3306/x".to_owned();
+        assert!(place(&mysql) == Ok(Place::Mysql(expected)));
         let refused = [
             (vec![], "--db is missing"),
             (vec![("DB_TYPE", "sqlite")], "DB_NAMES is missing"),
@@ -267,7 +270,7 @@ mod tests {
             ),
             (
                 vec![("DB_TYPE", "mysql"), ("DB_NAMES", "a")],
-                "a MySQL database is not supported",
+                "DB_USER is missing",
             ),
         ];
         for (variables, expected) in refused {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::Fault;
-use super::message::PATH;
+use super::message::{self, Answer, Call, Outcome, PATH, Request};
+use super::reads::Reads;
 use crate::peer::Peers;
 use crate::types::id::NodeId;
 pub use program::{ProgramLine, is_address};
@@ -18,6 +19,8 @@ pub enum Line {
     Node { peers: Arc<Peers>, node: NodeId },
     /// The program beside a database. It has no log.
     Program(ProgramLine),
+    /// This process itself, which only fetches rows.
+    Own(Arc<Reads>),
 }
 
 impl Line {
@@ -29,7 +32,7 @@ impl Line {
     /// The uuid of the database that the program must serve.
     pub(super) fn database(&self) -> Option<Uuid> {
         match self {
-            Line::Node { .. } => None,
+            Line::Node { .. } | Line::Own(_) => None,
             Line::Program(line) => line.database,
         }
     }
@@ -42,13 +45,21 @@ impl Line {
                 answer.map_err(|error| Fault::Unreachable(error.to_string()))
             }
             Line::Program(line) => line.post(bytes).await,
+            Line::Own(reads) => {
+                let outcome: Outcome = match message::decode::<Call>(&bytes)?.request {
+                    // No call is lost within a process.
+                    Request::Progress(_) => Ok(Answer::Progress(0, 0)),
+                    request => Box::pin(reads.answer(request)).await,
+                };
+                message::encode(&outcome)
+            }
         }
     }
 
     /// Like [`Line::call`], but faster for a short call that changes nothing.
     pub(super) async fn exchange(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
         match self {
-            Line::Node { .. } => Box::pin(self.call(bytes)).await,
+            Line::Node { .. } | Line::Own(_) => Box::pin(self.call(bytes)).await,
             Line::Program(line) => line.exchange(bytes).await,
         }
     }
@@ -58,6 +69,7 @@ impl Line {
         match self {
             Line::Node { node, .. } => format!("node {node}"),
             Line::Program(line) => line.address(),
+            Line::Own(_) => "the database".to_owned(),
         }
     }
 }

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::answer::Called;
 use super::directory::failed;
+use super::fetching::Fetching;
 use super::message::{
     self, Answer, Call, Content, Description, Order, OrderedEntry, Outcome, PieceOf, Request,
 };
@@ -54,6 +55,8 @@ pub struct Program {
     running: Running,
     /// The replica as one of this data cluster.
     open: Mutex<Option<(ClusterId, Opened)>>,
+    /// The rows that were fetched from it for the program's own queries.
+    fetching: Mutex<Option<Arc<Fetching>>>,
     calls: Arc<Semaphore>,
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
@@ -87,6 +90,7 @@ impl Program {
             directory,
             running: Running::default(),
             open: Mutex::new(None),
+            fetching: Mutex::new(None),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
@@ -259,6 +263,7 @@ impl Program {
         }
         let copies = copies(&self.directory);
         let opened = self.database.open(cluster, copies, &self.runtime).await?;
+        *self.fetching.lock().await = None;
         *open = Some((cluster, opened.clone()));
         Ok(opened)
     }
@@ -321,6 +326,7 @@ impl Program {
     /// Ends the work of the replica, and unlocks tables.
     pub async fn close(&self) {
         self.bringing.close().await;
+        *self.fetching.lock().await = None;
         if let Some((_, opened)) = self.open.lock().await.take() {
             opened.replica.close().await;
         }

@@ -1,17 +1,20 @@
 //! A database as the REST API of `pyql rest` uses it: with the tables and data
 //! of other programs, which may use it at the same time.
 
+use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::mpsc::Receiver;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
 use super::existing::Existing;
 use crate::catalog::schema::Schema;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::pyql::Translation;
-use crate::runtime::Task;
+use crate::runtime::{Runtime, Task};
 use crate::types::{Row, Type, row_bytes};
 
 /// The time limit of a statement, until its last row is sent.
@@ -26,6 +29,34 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The number of batches that wait for a slow client. Smaller results do not keep
 /// the database's locks.
 pub(super) const BATCHES: usize = 32;
+
+/// The maximum number of connections for statements.
+const CONNECTIONS: usize = 16;
+
+/// The time that a request waits for a free connection.
+const CONNECTION_WAIT: Duration = Duration::from_secs(3);
+
+/// Limits the number of statements that run at the same time.
+pub(super) struct Places {
+    free: Arc<Semaphore>,
+    runtime: Runtime,
+}
+
+impl Places {
+    pub(super) fn new(runtime: &Runtime) -> Places {
+        Places {
+            free: Arc::new(Semaphore::new(CONNECTIONS)),
+            runtime: runtime.clone(),
+        }
+    }
+
+    pub(super) async fn take(&self) -> Result<OwnedSemaphorePermit> {
+        let free = self.free.clone().acquire_owned();
+        let free = self.runtime.timeout(CONNECTION_WAIT, free).await;
+        let busy = || Error::unavailable("all connections to the database are busy");
+        free.map_err(|_| busy())?.map_err(|_| busy())
+    }
+}
 
 /// The result of a query.
 pub struct Selected {
@@ -64,6 +95,38 @@ pub(super) fn too_slow() -> Error {
     let limit = STATEMENT_LIMIT.as_secs();
     let message = format!("the result was not read within {limit} seconds");
     Error::new(SqlState::QUERY_CANCELED, message)
+}
+
+/// The error for a write without an answer.
+pub(super) fn outcome_unknown(reason: impl Display) -> Error {
+    tracing::warn!(%reason, "the outcome of a write is unknown");
+    let message = "the connection broke off; the write may have taken effect";
+    Error::new(SqlState::OUTCOME_UNKNOWN, message)
+}
+
+/// The error of [`Database::existing`].
+pub(super) fn unreadable(error: impl Display) -> Error {
+    tracing::warn!(%error, "cannot read the tables of the database");
+    Error::unavailable("the database's tables cannot be read")
+}
+
+/// Reads the uuid that a database has stored in a table.
+pub(super) fn stored_uuid(found: &str, table: &str) -> Result<Uuid> {
+    let damaged = |_| Error::new(SqlState::DATA_CORRUPTED, format!("{table} holds no uuid"));
+    Uuid::parse_str(found).map_err(damaged)
+}
+
+/// Changes all but the names in a statement of [`crate::plan::pyql`]. They are its only quoted
+/// parts.
+pub(super) fn between_names(sql: &str, mut change: impl FnMut(&str) -> String) -> String {
+    let parts = sql
+        .split('"')
+        .enumerate()
+        .map(|(place, part)| match place % 2 {
+            0 => change(part),
+            _ => part.to_owned(),
+        });
+    parts.collect::<Vec<_>>().join("\"")
 }
 
 /// A database and its connections, which are opened when they are needed.

@@ -10,6 +10,7 @@ use crate::endpoint::directory::{failed, keep};
 use crate::endpoint::program::Program as Replica;
 use crate::endpoint::user_database::{SqliteFile, UserDatabase};
 use crate::engine::database::Database;
+use crate::engine::mysql::{self, database::MysqlDatabase};
 use crate::engine::postgres;
 use crate::engine::postgres::database::PostgresDatabase;
 use crate::engine::sqlite::database::SqliteDatabase;
@@ -35,6 +36,7 @@ pub struct Config {
 pub enum Place {
     Sqlite(PathBuf),
     Postgres(String),
+    Mysql(String),
 }
 
 impl Config {
@@ -50,6 +52,7 @@ impl Config {
                 Box::new(file.map_err(|error| failed("use", path, &error))?)
             }
             Place::Postgres(url) => Box::new(url.parse::<postgres::Config>().map_err(wrong)?),
+            Place::Mysql(url) => Box::new(mysql::Config::parse(url)?),
         };
         Replica::start(runtime, database, uuid, self.data.join("replica")).await
     }
@@ -83,6 +86,10 @@ impl Config {
                     .to_string_lossy()
                     .into_owned(),
             ),
+            Place::Mysql(url) => {
+                let server = mysql::Config::parse(url).ok()?;
+                Some(format!("{} {}", server.address(), server.database()))
+            }
             Place::Postgres(url) => {
                 let server: postgres::Config = url.parse().ok()?;
                 let name = server.get_dbname().or(server.get_user())?;
@@ -97,7 +104,7 @@ impl Config {
 }
 
 impl Place {
-    /// Parses `sqlite:PATH` or `postgres://…`.
+    /// Parses `sqlite:PATH`, `postgres://…` or `mysql://…`.
     pub fn parse(text: &str) -> Result<Place> {
         let (scheme, rest) = text.split_once(':').unwrap_or_default();
         match scheme {
@@ -106,9 +113,10 @@ impl Place {
                 Ok(Place::Sqlite(PathBuf::from(path)))
             }
             "postgres" | "postgresql" => Ok(Place::Postgres(text.to_owned())),
-            "mysql" | "mariadb" => Err(Error::unsupported("a MySQL database")),
+            "mysql" | "mariadb" => Ok(Place::Mysql(text.to_owned())),
             _ => {
-                let message = "the database must be sqlite:PATH or postgres://user@host:5432/name";
+                let message = "the database must be sqlite:PATH, postgres://user@host:5432/name \
+                               or mysql://user@host:3306/name";
                 Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
             }
         }
@@ -119,6 +127,10 @@ impl Place {
         Ok(match self {
             Place::Sqlite(path) => {
                 let (database, name) = SqliteDatabase::at(path, runtime)?;
+                (Arc::new(database), name)
+            }
+            Place::Mysql(url) => {
+                let (database, name) = MysqlDatabase::at(url, runtime)?;
                 (Arc::new(database), name)
             }
             Place::Postgres(url) => {

@@ -1,22 +1,29 @@
-//! Runs queries on a replica whose tables only pyql can read: those of a SQLite
-//! file. They see the last applied entry, without asking a node.
+//! Runs queries on a replica whose exact values only pyql can read: one in SQLite or
+//! MySQL. They see the last applied entry, without asking a node.
 
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::Program;
+use super::{Program, pieces};
 use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
+use crate::endpoint::calls::Calls;
+use crate::endpoint::fetching::Fetching;
+use crate::endpoint::line::Line;
+use crate::endpoint::reads::Reads;
+use crate::endpoint::user_database::Opened;
 use crate::endpoint::{Fault, Level, Read, ReadError, RowStream};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::constant_context;
 use crate::error::{Error, Result};
+use crate::limits::NodeLimits;
 use crate::plan::bind::{self, Binding};
 use crate::plan::parse;
 use crate::plan::pyql::Translation;
 use crate::plan::statement::Statement;
 use crate::types::Type;
+use crate::types::id::{ClusterId, ReplicaId};
 
 impl Program {
     /// The schema of the replica; `None` if the database is no replica.
@@ -33,7 +40,8 @@ impl Program {
     /// Runs a query, and returns its rows with their types. `None` if other programs
     /// can read the tables.
     pub async fn select(&self, statement: &Translation) -> Result<Option<(Vec<Type>, RowStream)>> {
-        if self.database.engine() != EngineKind::Sqlite {
+        let engine = self.database.engine();
+        if engine == EngineKind::Postgres || engine == EngineKind::Mysql && !self.is_replica() {
             return Ok(None);
         }
         let found = self.database.replica_schema(&self.runtime).await;
@@ -54,12 +62,12 @@ impl Program {
             return Err(Error::internal("a request to read is no query"));
         };
         let replica = self.replica(cluster).await;
-        let replica = replica.map_err(|fault: Fault| unavailable(&fault))?.replica;
+        let Opened { replica, reads } = replica.map_err(|fault: Fault| unavailable(&fault))?;
         let position = replica.position().await;
         let position = position.map_err(|fault| unavailable(&fault))?;
-        let rows = replica.read(Read {
+        let read = Read {
             incarnation: position.incarnation,
-            level: Level::Any,
+            level: Level::Session(position.applied),
             schema: schema.version,
             query: Arc::new(*query),
             parameters: statement.parameters.clone().into(),
@@ -67,13 +75,36 @@ impl Program {
             overlay: None,
             snapshot: None,
             cancel: CancellationToken::new(),
-        });
-        let rows = rows.await.map_err(|error| match error {
+        };
+        let rows = match engine {
+            EngineKind::Sqlite => replica.read(read).await,
+            _ => self.fetching(cluster, reads).await.read(read).await,
+        };
+        let rows = rows.map_err(|error| match error {
             ReadError::Statement(error) => error,
             other => unavailable(&other),
         })?;
         let types = plan.columns.into_iter().map(|column| column.ty);
         Ok(Some((types.collect(), rows.stream)))
+    }
+
+    /// Runs queries on fetched rows, as a node does. Their files are removed with the pieces.
+    async fn fetching(&self, cluster: ClusterId, reads: Arc<Reads>) -> Arc<Fetching> {
+        let new = || {
+            let calls = Calls {
+                line: Line::Own(reads),
+                runtime: self.runtime.clone(),
+                cluster,
+                replica: ReplicaId(0),
+            };
+            let limits = Arc::new(NodeLimits::new(None, &self.directory));
+            Arc::new(Fetching::new(
+                &Arc::new(calls),
+                pieces(&self.directory),
+                &limits,
+            ))
+        };
+        self.fetching.lock().await.get_or_insert_with(new).clone()
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) const ORDER: &str = "_pyql_order";
 pub(super) const HASH_BYTES: usize = 16;
 
 /// InnoDB's limits: the bytes and columns of an index, and the indexes and columns of a table.
-const KEY_BYTES_MAX: usize = 3072;
+pub(super) const KEY_BYTES_MAX: usize = 3072;
 const KEY_PARTS_MAX: usize = 16;
 const INDEXES_MAX: usize = 63;
 const COLUMNS_MAX: usize = 950;
@@ -42,7 +42,7 @@ const DECLARED_BYTES_MAX: usize = 48_000;
 const LONG_BYTES: (usize, usize) = (255, 42);
 
 /// The number of characters that are indexed of a column without a limit.
-const PREFIX_CHARACTERS: usize = 191;
+pub(super) const PREFIX_CHARACTERS: usize = 191;
 
 /// The columns and indexes of a table on the server.
 #[derive(Clone)]

@@ -14,14 +14,17 @@
 mod alter;
 mod config;
 mod copy;
+pub mod database;
 mod edits;
 mod entries;
 mod fetch;
 mod layout;
 mod names;
 mod native;
+mod ordinary;
 mod position;
 mod reading;
+mod release;
 pub mod room;
 mod rows;
 pub mod session;
@@ -71,6 +74,17 @@ impl Server for Config {
             writing::Writer::connect(self, runtime, born).await?,
         ))
     }
+}
+
+/// The number of an error that the server has sent.
+fn error_number(error: &StorageError) -> Option<u16> {
+    let message = error.to_string();
+    message
+        .strip_suffix(')')?
+        .rsplit_once("(MySQL error ")?
+        .1
+        .parse()
+        .ok()
 }
 
 /// The server's message and error number, for operators and logs.

@@ -15,7 +15,7 @@ use crate::types::{Numeric, Type, Value, text};
 const DAYS: (i64, i64) = (-730_119, 2_921_939);
 
 /// The largest precision and scale of DECIMAL in both servers.
-const DECIMAL_MAX: (u16, i16) = (65, 30);
+pub(super) const DECIMAL_MAX: (u16, i16) = (65, 30);
 
 /// The maximum number of characters in a name or the label of an enum.
 const LABEL_CHARACTERS: u32 = 64;

@@ -98,6 +98,17 @@ impl Session {
         }
     }
 
+    /// What follows the columns in CREATE TABLE.
+    pub(super) fn table_options(&self) -> String {
+        let collation = self.collation();
+        format!("ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE {collation}")
+    }
+
+    /// The connection itself, for a caller with its own time limit.
+    pub(super) fn connection(&mut self) -> Result<&mut Conn> {
+        self.connection.as_mut().ok_or_else(closed)
+    }
+
     /// Adds statements to those that are sent together.
     pub(super) async fn queue(&mut self, sql: &str) -> Result<()> {
         if self.queue.len() >= QUEUE_BYTES {

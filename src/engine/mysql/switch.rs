@@ -230,10 +230,9 @@ pub(super) async fn end_snapshots(session: &mut Session) -> Result<()> {
 
 /// Creates an empty table under a spare name. It is dropped unless a switch renames it.
 pub(super) async fn create_spare(session: &mut Session, layout: Layout) -> Result<Layout> {
-    let (name, collation) = (spare_name(session), session.collation());
+    let (name, options) = (spare_name(session), session.table_options());
     let sql = format!(
-        "CREATE TABLE {name} ({}) ENGINE = InnoDB ROW_FORMAT = DYNAMIC \
-         CHARACTER SET utf8mb4 COLLATE {collation} COMMENT '{}'",
+        "CREATE TABLE {name} ({}) {options} COMMENT '{}'",
         layout.definition(),
         comment(&name)
     );
@@ -254,7 +253,7 @@ fn comment(spare: &str) -> String {
 
 /// Drops the spare tables. Those to which foreign keys of other programs refer are kept, and
 /// those that are being read are left for the next time.
-async fn drop_spares(session: &mut Session) -> Result<()> {
+pub(super) async fn drop_spares(session: &mut Session) -> Result<()> {
     let mut taken = room::tables(session).await?;
     for name in taken.clone() {
         let Some(number) = name.strip_prefix(SPARE) else {

@@ -13,7 +13,7 @@ use super::position::{self, Document, STATE, State};
 use super::session::Session;
 use super::stage::Stage;
 use super::switch::Switch;
-use super::{copy, edits, entries};
+use super::{copy, edits, entries, release};
 use crate::catalog::Counters;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Schema, Table};
@@ -107,6 +107,7 @@ impl Writing for Writer {
         session.clear_queue();
         session.run("ROLLBACK").await?;
         let found = async {
+            release::drop_drafts(session).await?;
             Switch::resume(session).await?;
             Ok((
                 State::load(session).await?.position,
@@ -312,10 +313,8 @@ impl Writing for Writer {
         copy::replace(&mut self.session, old, source, tell).await
     }
 
-    async fn release(&mut self, _: &Arc<Schema>, _: &Counters) -> Result<()> {
-        Err(StorageError::failed(
-            "a MySQL database cannot leave its data cluster yet",
-        ))
+    async fn release(&mut self, _: &Arc<Schema>, counters: &Counters) -> Result<()> {
+        release::release(&mut self.session, counters).await
     }
 
     async fn lock_holders(&mut self) -> Result<Vec<String>> {

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::BytesMut;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
 use tokio_postgres::{Client, Config, RowStream, Statement};
 use uuid::Uuid;
@@ -22,7 +22,10 @@ use super::existing::{self, with_modifier};
 use super::session::Session;
 use super::values::receive;
 use crate::catalog::schema::Schema;
-use crate::engine::database::{BATCHES, Batch, Database, STATEMENT_LIMIT, Selected, too_slow};
+use crate::engine::database::{
+    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, outcome_unknown, stored_uuid,
+    too_slow, unreadable,
+};
 use crate::engine::existing::Existing;
 use crate::engine::sqlite::StorageError;
 use crate::error::{Error, Result, SqlState};
@@ -31,11 +34,7 @@ use crate::runtime::Runtime;
 use crate::types::settings::{Io, Settings};
 use crate::types::{Row, Type, Value, text};
 
-/// The maximum number of connections, besides one that reads the schema.
-const CONNECTIONS: usize = 16;
-
-/// The time limit for a connection, and for waiting until one is free. Requests
-/// fail after it while the server is away.
+/// The time limit for a connection. Requests fail after it while the server is away.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 /// The time limit for an answer of the server, which is longer than the one that the
@@ -69,7 +68,7 @@ RESET client_min_messages";
 pub struct PostgresDatabase {
     config: Config,
     runtime: Runtime,
-    places: Arc<Semaphore>,
+    places: Places,
     idle: Arc<Mutex<Vec<Connection>>>,
     /// Reads the schema. It has other settings than the other connections.
     schema: tokio::sync::Mutex<Option<Session>>,
@@ -97,7 +96,7 @@ impl PostgresDatabase {
         let database = PostgresDatabase {
             config,
             runtime: runtime.clone(),
-            places: Arc::new(Semaphore::new(CONNECTIONS)),
+            places: Places::new(runtime),
             idle: Arc::default(),
             schema: tokio::sync::Mutex::default(),
         };
@@ -106,12 +105,7 @@ impl PostgresDatabase {
 
     /// Returns an idle connection, or opens one.
     async fn lend(&self) -> Result<Lent> {
-        let free = self.places.clone().acquire_owned();
-        let Ok(Ok(place)) = self.runtime.timeout(CONNECT_MAX, free).await else {
-            return Err(Error::unavailable(
-                "all connections to the database are busy",
-            ));
-        };
+        let place = self.places.take().await?;
         loop {
             let idle = self.idle.lock().pop();
             match idle {
@@ -194,8 +188,7 @@ impl Database for PostgresDatabase {
         };
         let found = found.await.map_err(reported)?;
         self.release(lent);
-        let damaged = || Error::new(SqlState::DATA_CORRUPTED, "pyql.identity holds no uuid");
-        Uuid::parse_str(&found).map_err(|_| damaged())
+        stored_uuid(&found, "pyql.identity")
     }
 
     async fn existing(&self) -> Result<Existing> {
@@ -209,12 +202,9 @@ impl Database for PostgresDatabase {
             Ok::<_, StorageError>((session, found))
         };
         let read = self.runtime.timeout(2 * CONNECT_MAX, read).await;
-        let failed = |error: String| {
-            tracing::warn!(error, "cannot read the tables of the database");
-            Error::unavailable("the database's tables cannot be read")
-        };
-        let read = read.map_err(|_| failed("no answer".to_owned()))?;
-        let (session, found) = read.map_err(|error| failed(error.to_string()))?;
+        let (session, found) = read
+            .map_err(|_| unreadable("no answer"))?
+            .map_err(unreadable)?;
         *kept = Some(session);
         Ok(found)
     }
@@ -260,19 +250,14 @@ impl Database for PostgresDatabase {
         let (lent, prepared) = self.prepare(&statement).await?;
         let client = &lent.connection.client;
         let done = client.execute_raw(&prepared, parameters(&statement));
-        let unknown = |reason: String| {
-            tracing::warn!(reason, "the outcome of a write is unknown");
-            let message = "the connection broke off; the write may have taken effect";
-            Err(Error::new(SqlState::OUTCOME_UNKNOWN, message))
-        };
         match self.runtime.timeout(ANSWER_MAX, done).await {
-            Err(_) => unknown(NO_ANSWER.to_owned()),
+            Err(_) => Err(outcome_unknown(NO_ANSWER)),
             Ok(Ok(_)) => {
                 self.release(lent);
                 Ok(())
             }
             Ok(Err(error)) if error.as_db_error().is_none() => {
-                unknown(StorageError::from(error).to_string())
+                Err(outcome_unknown(StorageError::from(error)))
             }
             Ok(Err(error)) => {
                 self.release(lent);

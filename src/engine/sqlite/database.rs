@@ -16,12 +16,15 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, Statement, params_from_iter};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::existing::{self, column_type};
 use crate::catalog::schema::Schema;
-use crate::engine::database::{BATCHES, Batch, Database, STATEMENT_LIMIT, Selected, too_slow};
+use crate::engine::database::{
+    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, between_names, stored_uuid,
+    too_slow, unreadable,
+};
 use crate::engine::existing::{Existing, unknown_type};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::pyql::Translation;
@@ -31,12 +34,6 @@ pub(super) use define::create_table;
 use failure::reported;
 use value::{bound, received};
 pub(super) use value::{numeric as exact_number, of_type, ordinary};
-
-/// The maximum number of connections, and so of concurrent statements.
-const CONNECTIONS: usize = 16;
-
-/// The time that a request waits for a connection.
-const CONNECTION_WAIT: Duration = Duration::from_secs(3);
 
 /// The time that a statement waits for the locks of other programs.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,7 +49,7 @@ const CREATE_IDENTITY: &str = "CREATE TABLE IF NOT EXISTS _pyql_identity (id INT
 /// An SQLite file with a limited number of connections.
 pub struct SqliteDatabase {
     runtime: Runtime,
-    places: Arc<Semaphore>,
+    places: Places,
     file: Arc<File>,
 }
 
@@ -79,7 +76,7 @@ impl SqliteDatabase {
         let name = name.to_owned();
         let database = SqliteDatabase {
             runtime: runtime.clone(),
-            places: Arc::new(Semaphore::new(CONNECTIONS)),
+            places: Places::new(runtime),
             file: Arc::new(File {
                 path: path.to_owned(),
                 idle: Mutex::default(),
@@ -88,19 +85,12 @@ impl SqliteDatabase {
         Ok((database, name))
     }
 
-    async fn place(&self) -> Result<OwnedSemaphorePermit> {
-        let free = self.places.clone().acquire_owned();
-        let free = self.runtime.timeout(CONNECTION_WAIT, free).await;
-        let busy = || Error::unavailable("all connections to the database are busy");
-        free.map_err(|_| busy())?.map_err(|_| busy())
-    }
-
     /// Calls a function with a connection, on a thread for blocking calls.
     async fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let place = self.place().await?;
+        let place = self.places.take().await?;
         let file = self.file.clone();
         let call = move || {
             let _place = place;
@@ -187,17 +177,11 @@ impl Database for SqliteDatabase {
             found().map_err(|error| reported(&error))
         };
         let found = self.run(identify).await?;
-        let damaged = || Error::new(SqlState::DATA_CORRUPTED, "_pyql_identity holds no uuid");
-        Uuid::parse_str(&found).map_err(|_| damaged())
+        stored_uuid(&found, "_pyql_identity")
     }
 
     async fn existing(&self) -> Result<Existing> {
-        let read = |connection: &Connection| {
-            existing::read(connection, "main").map_err(|error| {
-                tracing::warn!(%error, "cannot read the tables of the database");
-                Error::unavailable("the database's tables cannot be read")
-            })
-        };
+        let read = |connection: &Connection| existing::read(connection, "main").map_err(unreadable);
         self.run(read).await
     }
 
@@ -211,7 +195,7 @@ impl Database for SqliteDatabase {
     }
 
     async fn select(&self, statement: Translation) -> Result<Selected> {
-        let place = self.place().await?;
+        let place = self.places.take().await?;
         let file = self.file.clone();
         let (types_sender, types) = tokio::sync::oneshot::channel();
         let (sender, rows) = mpsc::channel(BATCHES);
@@ -309,15 +293,9 @@ fn parameters(statement: &Translation) -> Result<Vec<rusqlite::types::Value>> {
         .collect()
 }
 
-/// Translates a statement of [`crate::plan::pyql`], whose only quoted parts are
-/// names. SQLite converts the operands of LIKE itself, and has no default for
-/// ESCAPE.
+/// SQLite converts the operands of LIKE itself, and has no default for ESCAPE.
 fn in_dialect(sql: &str) -> String {
-    let parts = sql.split('"').enumerate().map(|(place, part)| {
-        // Every second part is within quotes.
-        if place % 2 == 1 {
-            return part.to_owned();
-        }
+    between_names(sql, |part| {
         let part = part.replace("public.", "main.").replace("::text", "");
         let Some((before, pattern)) = part.split_once("LIKE $") else {
             return part;
@@ -325,8 +303,7 @@ fn in_dialect(sql: &str) -> String {
         let end = pattern.find(|c: char| !c.is_ascii_digit());
         let (number, after) = pattern.split_at(end.unwrap_or(pattern.len()));
         format!("{before}LIKE ${number} ESCAPE '\\'{after}")
-    });
-    parts.collect::<Vec<_>>().join("\"")
+    })
 }
 
 #[cfg(test)]

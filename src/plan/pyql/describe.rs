@@ -122,19 +122,9 @@ fn foreign_keys(schema: &Schema, table: &Table) -> Json {
 fn key_mods(key: &ForeignKey) -> String {
     let mut mods = String::new();
     for (event, action) in [("DELETE", key.on_delete), ("UPDATE", key.on_update)] {
-        if let Some(words) = action_words(action) {
-            mods.push_str(&format!(" ON {event} {words}"));
+        if action != Action::NoAction {
+            mods.push_str(&format!(" ON {event} {}", action.words()));
         }
     }
     mods
-}
-
-fn action_words(action: Action) -> Option<&'static str> {
-    match action {
-        Action::NoAction => None,
-        Action::Restrict => Some("RESTRICT"),
-        Action::Cascade => Some("CASCADE"),
-        Action::SetNull => Some("SET NULL"),
-        Action::SetDefault => Some("SET DEFAULT"),
-    }
 }

@@ -39,6 +39,8 @@ pub struct Translation {
     pub parameters: Vec<Value>,
     /// The keys under which the result columns are returned to the client.
     pub keys: Vec<String>,
+    /// The result columns as the SQL names them, with their types.
+    pub selected: Vec<(String, Type)>,
 }
 
 impl Translation {
@@ -226,7 +228,9 @@ fn render_select(
         if number > 0 {
             translation.sql.push_str(", ");
         }
-        translation.sql.push_str(&scope.name(table, column));
+        let (name, ty) = (scope.name(table, column), &scope.column(table, column).ty);
+        translation.sql.push_str(&name);
+        translation.selected.push((name, ty.clone()));
         translation.keys.push(key);
     }
     translation.sql.push_str(" FROM ");

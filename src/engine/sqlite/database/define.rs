@@ -1,6 +1,6 @@
 //! Generates CREATE TABLE as other programs would write it for SQLite.
 
-use crate::catalog::schema::{Action, Column, ForeignKey, IndexKey, Schema, Table};
+use crate::catalog::schema::{Column, ForeignKey, IndexKey, Schema, Table};
 use crate::engine::sqlite::quote;
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
@@ -95,24 +95,14 @@ fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> Option<Strin
         names(table, &key.columns),
         quote(&parent.flat_name()),
         names(parent, &key.parent_columns),
-        words(key.on_delete),
-        words(key.on_update),
+        key.on_delete.words(),
+        key.on_update.words(),
         if key.initially_deferred {
             " DEFERRABLE INITIALLY DEFERRED"
         } else {
             ""
         }
     ))
-}
-
-fn words(action: Action) -> &'static str {
-    match action {
-        Action::NoAction => "NO ACTION",
-        Action::Restrict => "RESTRICT",
-        Action::Cascade => "CASCADE",
-        Action::SetNull => "SET NULL",
-        Action::SetDefault => "SET DEFAULT",
-    }
 }
 
 fn names(table: &Table, columns: &[ColumnId]) -> String {
