@@ -1,5 +1,5 @@
-//! Mixed data clusters, with an embedded replica, a PostgreSQL database and a SQLite
-//! file. A query has the same answer on each of them.
+//! Mixed data clusters, with an embedded replica, a PostgreSQL and a MariaDB database
+//! and a SQLite file. A query has the same answer on each of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::alone::{consists_of, run_scripts};
-use super::{Place, Program, answer, check, rows, run};
+use super::{Engine, Place, Program, answer, check, rows, run};
 use crate::property;
 use crate::replicas;
 use crate::scripts::{Connection, Protocol};
 
 /// The replicas of the data cluster, in the order of their ids.
-const IN_SYNC: &str = "sqlite in_sync postgres in_sync sqlite in_sync";
+const IN_SYNC: &str = "sqlite in_sync postgres in_sync mysql in_sync sqlite in_sync";
 
 /// How long clients write in the test of random transactions.
 const WRITING: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ const ALWAYS: [&str; 7] = [
 /// A data cluster of this name with one replica of each kind.
 struct Mixed {
     place: Place,
-    programs: [Program; 2],
+    programs: [Program; 3],
 }
 
 impl Mixed {
@@ -48,11 +48,12 @@ impl Mixed {
         run(&admin, "CREATE DATABASE mixed").await;
         place.create("mixed", "").await;
         let server = place.join("mixed", &[]).await?;
+        let mysql = place.join_new(Engine::Mysql, "mixed", "mixed", &[]).await?;
         place.create_file("mixed", "");
         let url = format!("sqlite:{}", place.file("mixed").display());
         let file = place.join_at(&url, "file", "mixed", &[]).await?;
         run(&admin, "ALTER DATABASE mixed OWNER TO demo").await;
-        let programs = [server, file];
+        let programs = [server, mysql, file];
         let mixed = Mixed { place, programs };
         consists_of(&mixed.client().await, IN_SYNC).await;
         Ok(mixed)
@@ -96,13 +97,14 @@ pub(crate) async fn replicas_agree() -> Vec<String> {
         queries, compared, ..
     } = found;
     println!("{compared} answers compared, {queries} queries");
-    // Each of three replicas answers most queries.
+    // Each replica answers most queries.
     if compared < queries {
         wrong.push(format!(
             "only {compared} answers to {queries} queries were compared"
         ));
     }
     wrong.extend(found.wrong);
+    wrong.extend(super::mysql::has_not_failed().err());
     wrong
 }
 
@@ -268,7 +270,7 @@ async fn choose(mixed: &Mixed) -> Vec<String> {
         (by_endpoint.as_str(), "n7"),
     ];
     check(&client, &refused, &mut wrong).await;
-    for (replica, engine) in ["sqlite", "postgres", "sqlite"].iter().enumerate() {
+    for (replica, engine) in ["sqlite", "postgres", "mysql", "sqlite"].iter().enumerate() {
         run(&client, &format!("SET pyql.replica = {replica}")).await;
         let shown = answer(&client, "EXPLAIN SELECT name FROM chosen").await;
         if !shown.contains(&format!("Replica: {replica} ({engine})")) {
@@ -295,12 +297,12 @@ async fn choose(mixed: &Mixed) -> Vec<String> {
         check(&client, &statements, &mut wrong).await;
     }
     // The program beside the file, which is the last replica, does not answer any more.
-    mixed.programs[1].signal("-STOP");
+    mixed.programs[2].signal("-STOP");
     let other = mixed.client().await;
     run(&other, "INSERT INTO chosen VALUES (0, 'without it')").await;
     let count = [("SELECT count(*) FROM chosen", "55000")];
     check(&client, &count, &mut wrong).await;
-    mixed.programs[1].signal("-CONT");
+    mixed.programs[2].signal("-CONT");
     consists_of(&other, IN_SYNC).await;
     check(
         &client,

@@ -1,7 +1,7 @@
 //! Runs the scripts in `objects/` with psql, on a real PostgreSQL and on a data cluster with
-//! a SQLite and a PostgreSQL replica. Both must print the same, and no replica may fail.
+//! a replica of each engine. Both must print the same, and no replica may fail.
 //!
-//! With `PYQL_TEST_ALL`, they also run on a PostgreSQL replica alone, what they leave is
+//! With `PYQL_TEST_ALL`, they also run on PostgreSQL and MariaDB alone, what they leave is
 //! copied to a SQLite file, and its dump is restored. `SLT` selects scripts by name.
 //! Migrations run twice, and then once more on the restored dump.
 
@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::alone::consists_of;
-use super::{Place, answer, run};
+use super::{Engine, Place, answer, run};
 use crate::nodes::PASSWORD;
 
 /// The number of lines that are shown of a difference.
@@ -63,21 +63,40 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     );
     place.create(&replica, "").await;
     let _program = place.join_as(&replica, name, &[]).await?;
+    let _program = place.join_new(Engine::Mysql, name, name, &[]).await?;
     place.is_in_sync(name).await?;
     same(place, "mixed", &expected, &printed(node, name, script))?;
-    let failed = "SELECT reason FROM pyql.replicas WHERE state <> 'in_sync'";
-    same(
-        place,
-        "replicas",
-        "",
-        &answer(&place.client(name).await, failed).await,
-    )?;
+    // On a busy machine, a replica may fall behind. It must not fail or be outvoted.
+    place.is_in_sync(name).await?;
+    super::mysql::has_not_failed()?;
+    let client = place.client(name).await;
+    for id in answer(&client, "SELECT id FROM pyql.replicas")
+        .await
+        .split(' ')
+    {
+        let lost = place
+            .node
+            .metric(&format!("pyql_replica_lost_votes{{replica=\"{id}\"}}"))
+            .await;
+        same(place, "lost votes", "Some(0)", &format!("{lost:?}"))?;
+    }
     if crate::cluster::has_logged("SQLSTATE") {
         return Err("the PostgreSQL replica has failed".to_owned());
     }
     if std::env::var_os("PYQL_TEST_ALL").is_none() {
         return Ok(());
     }
+    let on_mysql = format!("{name}_on_mysql");
+    let _program = place
+        .join_new(Engine::Mysql, &on_mysql, &on_mysql, &["--no-embedded"])
+        .await?;
+    consists_of(&place.client(&on_mysql).await, "mysql in_sync").await;
+    same(
+        place,
+        "on MySQL",
+        &expected,
+        &printed(node, &on_mysql, script),
+    )?;
     place.create(&alone, "").await;
     let _program = place.join(&alone, &["--no-embedded"]).await?;
     consists_of(&place.client(&alone).await, "postgres in_sync").await;
