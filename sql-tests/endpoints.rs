@@ -7,6 +7,7 @@ mod again;
 mod alone;
 mod called;
 mod contract;
+mod doctor;
 mod faults;
 mod files;
 mod joining;

@@ -22,11 +22,12 @@ const EXCEPTIONS: [(&str, &str, &str); 2] = [
 const FILE_LINES_MAX: usize = 700;
 
 /// Crates and the only places that may name them.
-const CONFINED: [(&str, &[&str]); 6] = [
+const CONFINED: [(&str, &[&str]); 7] = [
     ("pgwire::", &["frontend/pg"]),
     ("openraft::", &["log", "runtime"]),
     ("rusqlite::", &["engine/sqlite", "system", "log/store"]),
     ("axum::", &["frontend/http", "frontend/peer", "rest"]),
+    ("sqlparser::", &["engine/existing/expression"]),
     ("mysql_async::", &["engine/mysql"]),
     ("tokio_postgres::", &["engine/postgres"]),
 ];

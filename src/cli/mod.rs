@@ -1,5 +1,6 @@
 //! The command line: subcommands, their flags and environment variables.
 
+mod doctor;
 mod listen;
 mod node;
 mod rest;
@@ -34,6 +35,8 @@ enum Command {
     Rest(rest::Rest),
     /// Shows the nodes, data clusters and replicas.
     Status(status::Status),
+    /// Tells what a data cluster would carry, limit, alter or refuse of a database. Changes nothing.
+    Doctor(doctor::Doctor),
 }
 
 /// Runs the command that the arguments select and returns the exit code of the
@@ -50,6 +53,7 @@ pub fn run() -> ExitCode {
                 Command::Sandbox(sandbox) => sandbox.run(runtime).await,
                 Command::Node(node) => node.run(runtime).await,
                 Command::Rest(rest) => rest.run(runtime).await,
+                Command::Doctor(doctor) => doctor.run(runtime).await,
                 Command::Status(status) => status.run(runtime).await,
             }
         }

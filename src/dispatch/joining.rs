@@ -122,8 +122,8 @@ impl Dispatch {
                 );
                 let error = Error::new(SqlState::OBJECT_IN_USE, message);
                 let identity = match found.engine {
-                    EngineKind::Sqlite => "table _pyql_identity",
-                    _ => "schema pyql",
+                    EngineKind::Sqlite | EngineKind::Mysql => "table _pyql_identity",
+                    EngineKind::Postgres => "schema pyql",
                 };
                 Err(error.hint(format!(
                     "If this database is a copy of that one, drop its {identity} before it joins."
@@ -270,8 +270,8 @@ pub fn refuse_clash(cluster: &Cluster, found: &Description) -> Result<()> {
         return Ok(());
     }
     let moved = match found.engine {
-        EngineKind::Sqlite => "renamed, with _pyql_kept_ before their names",
-        _ => "moved to the schema pyql_kept",
+        EngineKind::Sqlite | EngineKind::Mysql => "renamed, with _pyql_kept_ before their names",
+        EngineKind::Postgres => "moved to the schema pyql_kept",
     };
     let message = format!(
         "the database has tables of its own named {}; with the option replace they are {moved}",

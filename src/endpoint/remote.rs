@@ -44,6 +44,9 @@ const DESCRIBE_MAX: Duration = Duration::from_secs(15);
 /// The time limit for locking tables and for reading some of their rows.
 const SEED_MAX: Duration = Duration::from_secs(60);
 
+/// The time limit for opening the tables of a MySQL database, all of whose rows are examined.
+const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
+
 /// The time limit for hashing a part of a table.
 const HASH_MAX: Duration = Duration::from_secs(60);
 
@@ -111,8 +114,12 @@ impl Remote {
 
     /// Sends a request about the tables that the database brings.
     pub async fn seed(&self, id: SeedId, request: SeedRequest) -> Outcome {
+        let limit = match (&request, self.engine) {
+            (SeedRequest::Open(..), EngineKind::Mysql) => EXAMINE_MAX,
+            _ => SEED_MAX,
+        };
         self.calls
-            .ask_for_rows(SEED_MAX, Request::Seed(id, request))
+            .ask_for_rows(limit, Request::Seed(id, request))
             .await
     }
 

@@ -13,6 +13,7 @@ use super::{Endpoint, Fault};
 use crate::catalog::EngineKind;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::Existing;
+use crate::engine::mysql::{self, existing::Examined};
 use crate::engine::postgres::session::Session;
 use crate::engine::postgres::{self, Config};
 use crate::engine::server::connection::Server;
@@ -44,6 +45,10 @@ pub trait UserDatabase: Send + Sync {
         &self,
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError>;
+
+    /// Describes all tables but the replica's `own` as [`UserDatabase::open_seed`] would, without
+    /// locking or changing anything.
+    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError>;
 
     /// Locks the tables with these names, or all if there are no names, and
     /// describes them.
@@ -128,6 +133,13 @@ impl UserDatabase for Config {
         postgres::describe(self, runtime).await
     }
 
+    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
+        let mut found =
+            postgres::existing::read(&mut Session::connect(self, runtime).await?).await?;
+        found.leave_out_tables(own);
+        Ok(found)
+    }
+
     async fn replica_schema(
         &self,
         runtime: &Runtime,
@@ -165,6 +177,72 @@ impl Seed for postgres::seed::Seed {
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
         postgres::seed::Seed::finish(*self).await
+    }
+}
+
+#[async_trait]
+impl UserDatabase for mysql::Config {
+    fn engine(&self) -> EngineKind {
+        EngineKind::Mysql
+    }
+
+    async fn open(
+        &self,
+        cluster: ClusterId,
+        copies: PathBuf,
+        runtime: &Runtime,
+    ) -> Result<Opened, Fault> {
+        let server = Arc::new(self.clone());
+        Ok(Opened::in_server(server, cluster, copies, runtime))
+    }
+
+    async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
+        mysql::room::describe(self, runtime).await
+    }
+
+    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
+        Ok(Examined::new(self, runtime, |it| !own.contains(it))
+            .await?
+            .describe())
+    }
+
+    async fn replica_schema(
+        &self,
+        runtime: &Runtime,
+    ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
+        mysql::room::replica(&mut mysql::session::Session::connect(self, runtime).await?).await
+    }
+
+    async fn open_seed(
+        &self,
+        names: &[String],
+        runtime: &Runtime,
+    ) -> Result<(Box<dyn Seed>, Existing), StorageError> {
+        let (seed, existing) = mysql::seed::Seed::open(self, runtime, names).await?;
+        Ok((Box::new(seed), existing))
+    }
+}
+
+#[async_trait]
+impl Seed for mysql::seed::Seed {
+    async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
+        mysql::seed::Seed::begin(self, place).await
+    }
+
+    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
+        mysql::seed::Seed::next(self).await
+    }
+
+    async fn seal(&mut self) -> Result<(), StorageError> {
+        self.ping().await
+    }
+
+    async fn is_lost(&mut self) -> bool {
+        self.ping().await.is_err()
+    }
+
+    async fn finish(self: Box<Self>) -> Result<(), StorageError> {
+        mysql::seed::Seed::finish(*self).await
     }
 }
 
@@ -225,6 +303,13 @@ impl UserDatabase for SqliteFile {
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
         let path = self.path.clone();
         runtime.blocking(move || user_file::describe(&path)).await
+    }
+
+    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
+        let (path, own) = (self.path.clone(), own.to_vec());
+        runtime
+            .blocking(move || user_file::examine(&path, &own))
+            .await
     }
 
     async fn replica_schema(

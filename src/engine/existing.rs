@@ -1,12 +1,14 @@
 //! The schema of a database whose tables were created by other programs.
 //!
-//! The engines read it (`postgres::existing`, `sqlite::existing`) into one
+//! The engines read it (each in its module `existing`) into one
 //! plain form, from which the REST API describes tables, and [`Existing::ddl`]
 //! creates the same tables in a data cluster. What a data cluster cannot have
 //! is listed by [`Existing::refusals`].
 
+mod build;
 mod catalog;
 mod ddl;
+pub mod expression;
 mod types;
 
 use std::fmt;
@@ -17,6 +19,9 @@ use crate::types::name::quote;
 pub use catalog::unknown_type;
 pub use ddl::applied;
 pub use types::TypeDefinition;
+
+/// The maximum length of a name in PostgreSQL.
+pub(super) const MAX_NAME_BYTES: usize = 63;
 
 /// The tables and sequences of a database, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -33,8 +38,7 @@ pub struct Existing {
     /// What the engine found that a data cluster cannot have. See
     /// [`Existing::refusals`] for the complete list.
     pub unsupported: Vec<Refusal>,
-    /// Objects that a data cluster does not need, such as views. They are
-    /// ignored.
+    /// Sentences about what is limited, altered or ignored.
     pub notes: Vec<String>,
 }
 
@@ -46,6 +50,21 @@ pub struct Refusal {
     pub reason: String,
     /// What the database's owner can do about it.
     pub advice: String,
+}
+
+/// Advice that ends with a statement for the database which removes the obstacle.
+pub(super) fn mending(advice: &str, statement: &str) -> String {
+    format!("{advice} Run: {statement};")
+}
+
+impl Refusal {
+    fn long_name(name: &str, advice: String) -> Refusal {
+        Refusal {
+            object: format!("name {name}"),
+            reason: format!("it has more than {MAX_NAME_BYTES} bytes"),
+            advice,
+        }
+    }
 }
 
 impl fmt::Display for Refusal {
@@ -202,6 +221,32 @@ impl Existing {
                     .sequence_named(Namespace::Public, &sequence.name)
                     .is_none()
         });
+    }
+
+    /// Leaves out the tables with these names, which are those of a replica.
+    pub fn leave_out_tables(&mut self, names: &[String]) {
+        if !names.is_empty() {
+            let all = self.tables.iter().map(|it| it.name.clone());
+            self.choose(&all.filter(|it| !names.contains(it)).collect::<Vec<_>>());
+        }
+    }
+
+    /// Says how an object is `limited` or `altered`, or why it is `ignored`.
+    pub(super) fn note(&mut self, object: &str, fate: &str, text: &str) {
+        self.notes.push(format!("{object} is {fate}: {text}"));
+    }
+
+    pub(super) fn refuse_long_name(&mut self, name: &str, advice: String) {
+        self.unsupported.push(Refusal::long_name(name, advice));
+    }
+
+    pub(super) fn refuse_trigger(&mut self, object: String, quoted: &str) {
+        let advice = "Drop it, and do its work in the programs that write.";
+        self.refuse(
+            object,
+            "it would change or refuse rows in this database only",
+            mending(advice, &format!("DROP TRIGGER {quoted}")),
+        );
     }
 
     /// Adds something that a data cluster cannot have.

@@ -42,18 +42,7 @@ pub enum Place {
 impl Config {
     /// Returns the database as a replica, which it may become.
     pub(super) async fn replica(&self, uuid: Uuid, runtime: &Runtime) -> Result<Arc<Replica>> {
-        let wrong = |_| {
-            let message = "the address of the database is not valid";
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        };
-        let database: Box<dyn UserDatabase> = match &self.place {
-            Place::Sqlite(path) => {
-                let file = SqliteFile::new(path);
-                Box::new(file.map_err(|error| failed("use", path, &error))?)
-            }
-            Place::Postgres(url) => Box::new(url.parse::<postgres::Config>().map_err(wrong)?),
-            Place::Mysql(url) => Box::new(mysql::Config::parse(url)?),
-        };
+        let database = self.place.user_database()?;
         Replica::start(runtime, database, uuid, self.data.join("replica")).await
     }
 
@@ -104,6 +93,22 @@ impl Config {
 }
 
 impl Place {
+    /// The database as one that can join a data cluster. Nothing is opened yet.
+    pub fn user_database(&self) -> Result<Box<dyn UserDatabase>> {
+        let wrong = |_| {
+            let message = "the address of the database is not valid";
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        };
+        Ok(match self {
+            Place::Sqlite(path) => {
+                let file = SqliteFile::new(path);
+                Box::new(file.map_err(|error| failed("use", path, &error))?)
+            }
+            Place::Postgres(url) => Box::new(url.parse::<postgres::Config>().map_err(wrong)?),
+            Place::Mysql(url) => Box::new(mysql::Config::parse(url)?),
+        })
+    }
+
     /// Parses `sqlite:PATH`, `postgres://…` or `mysql://…`.
     pub fn parse(text: &str) -> Result<Place> {
         let (scheme, rest) = text.split_once(':').unwrap_or_default();

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Column, Comment, Constraint, ConstraintKind, Existing, Refusal, Sequence, Table};
+use super::{
+    Column, Comment, Constraint, ConstraintKind, Existing, MAX_NAME_BYTES, Refusal, Sequence, Table,
+};
 use crate::catalog::schema::{Namespace, Schema};
 use crate::engine::sqlite::apply::constant_context;
 use crate::error::Result;
@@ -11,9 +13,6 @@ use crate::plan::function::string::quote_literal;
 use crate::plan::parse;
 use crate::plan::statement::Statement;
 use crate::types::name::{public, quote};
-
-/// The maximum length of a name in PostgreSQL.
-const MAX_NAME_BYTES: usize = 63;
 
 /// When a statement runs if rows are copied, too.
 #[derive(Clone, Copy, PartialEq)]
@@ -144,11 +143,8 @@ impl Existing {
         let columns = self.tables.iter().flat_map(|table| &table.columns);
         let names = tables.chain(columns.map(|column| &column.name));
         let long = names.filter(|name| name.len() > MAX_NAME_BYTES);
-        long.map(|name| Refusal {
-            object: format!("name {name}"),
-            reason: format!("it has more than {MAX_NAME_BYTES} bytes"),
-            advice: "Rename the table or column.".to_owned(),
-        })
+        long.map(|name| Refusal::long_name(name, "Rename the table or column.".to_owned()))
+            .filter(|new| self.unsupported.iter().all(|it| it.object != new.object))
     }
 
     fn steps(&self) -> Vec<Step> {

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::config::Config;
-use super::names::{OWN, folded, is_table_name, table_name};
-use super::position;
+use super::names::{NAME_CHARACTERS_MAX, OWN, folded, is_table_name, table_name};
 use super::session::Session;
+use super::{position, requirements};
 use crate::catalog::schema::Schema;
 use crate::engine::server::connection::{Result, unless_damaged};
 use crate::runtime::Runtime;
@@ -27,19 +27,34 @@ pub(super) async fn tables(session: &mut Session) -> Result<Vec<String>> {
         .collect()
 }
 
+/// The name for a table that is in the way for the first, second or a later time.
+fn numbered(name: &str, number: u64) -> String {
+    let mut kept = if number == 1 {
+        format!("{KEPT}{name}")
+    } else {
+        format!("{KEPT}{number}_{name}")
+    };
+    // The server renames constraints that it has named after the table.
+    while !is_table_name(&kept) || kept.chars().count() + "_ibfk_999".len() > NAME_CHARACTERS_MAX {
+        kept.pop();
+    }
+    kept
+}
+
+/// Whether a table has a name that [`kept_name`] gives for the other.
+pub(super) fn is_kept_name(kept: &str, name: &str) -> bool {
+    kept.strip_prefix(KEPT).is_some_and(|rest| {
+        let number = rest.split('_').next().and_then(|it| it.parse().ok());
+        number
+            .into_iter()
+            .chain([1])
+            .any(|number| numbered(name, number) == kept)
+    })
+}
+
 /// Returns a new name for a table that is in the way, and adds it to those that are `taken`.
 pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
-    let names = (1_u64..).map(|number| {
-        let mut kept = if number == 1 {
-            format!("{KEPT}{name}")
-        } else {
-            format!("{KEPT}{number}_{name}")
-        };
-        while !is_table_name(&kept) {
-            kept.pop();
-        }
-        kept
-    });
+    let names = (1_u64..).map(|number| numbered(name, number));
     let is_free = |kept: &String| {
         !taken
             .iter()
@@ -67,13 +82,18 @@ pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Sch
         .map(|cluster| (cluster, schema.unwrap_or_default())))
 }
 
-/// The data cluster whose rows a database has, and the tables of other programs.
+/// The data cluster whose rows a database has, and the tables of other programs. Fails if it
+/// cannot become a replica.
 pub async fn describe(
     config: &Config,
     runtime: &Runtime,
 ) -> Result<(Option<ClusterId>, Vec<String>)> {
     let mut session = Session::connect(config, runtime).await?;
     let (cluster, schema) = replica(&mut session).await?.unzip();
+    // A replica must be recognized whatever has become of its server.
+    if cluster.is_none() {
+        requirements::check(&mut session).await?;
+    }
     let own = schema.iter().flat_map(|schema| schema.tables.values());
     let own: Vec<String> = own.map(|table| folded(&table_name(table))).collect();
     let mut others = tables(&mut session).await?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
+use tokio::sync::mpsc;
 
 use super::config::{Config, SessionName};
 use crate::engine::server::connection::Result;
@@ -37,6 +38,10 @@ const SOCKET_BYTES: usize = 1 << 20;
 
 /// Queued statements of this size are sent before more are added.
 pub(super) const QUEUE_BYTES: usize = 256 << 10;
+
+/// The maximum number of rows, and about the number of bytes, in a page of a long result.
+const PAGE_ROWS: usize = 4096;
+const PAGE_BYTES: usize = 4 << 20;
 
 /// Settings of every session. Times are in seconds: locks are not waited for long, and the
 /// locks of a program that has disappeared are released.
@@ -146,6 +151,41 @@ impl Session {
     pub(super) async fn fetch(&mut self, sql: &str) -> Result<Vec<Record>> {
         self.queue(sql).await?;
         Ok(self.send().await?.pop().unwrap_or_default())
+    }
+
+    /// Runs a query, and passes its rows on in pages as they are received. The rest is skipped
+    /// if the receiver is dropped. An error closes the connection.
+    pub(super) async fn stream(
+        &mut self,
+        sql: &str,
+        pages: mpsc::Sender<Vec<Record>>,
+    ) -> Result<()> {
+        self.send().await?;
+        let mut connection = self.connection.take().ok_or_else(closed)?;
+        let mut answer = self.wait(sql.len(), connection.query_iter(sql)).await??;
+        loop {
+            let reading = async {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                while page.len() < PAGE_ROWS
+                    && bytes < PAGE_BYTES
+                    && let Some(row) = answer.next().await?.map(Record)
+                {
+                    bytes += (0..row.0.len())
+                        .filter_map(|it| row.bytes(it))
+                        .map(<[u8]>::len)
+                        .sum::<usize>();
+                    page.push(row);
+                }
+                mysql_async::Result::Ok(page)
+            };
+            let page = self.wait(PAGE_BYTES, reading).await??;
+            if page.is_empty() {
+                break;
+            }
+            let _ = pages.send(page).await;
+        }
+        self.connection = Some(connection);
+        Ok(())
     }
 
     /// Returns the first value of a query; `None` if it has no row or the value is NULL.

@@ -13,10 +13,11 @@ use super::session::Session;
 use crate::catalog::schema::Action;
 use crate::engine::existing::{
     Column, Comment, Constraint, ConstraintKind, Existing, Identity, Index, Sequence, Table,
+    mending,
 };
 use crate::engine::sqlite::StorageError;
 use crate::types::Type;
-use crate::types::name::quote;
+use crate::types::name::{public, quote};
 pub(super) use types::read_types;
 use unsupported::find_unsupported;
 
@@ -176,7 +177,14 @@ fn add_column(
         found.refuse(
             format!("column {name} of table {table}"),
             format!("a data cluster does not have the type {declared}"),
-            "Change its type, for example to text, or drop it.",
+            mending(
+                "Drop it, or change its type.",
+                &format!(
+                    "ALTER TABLE {} ALTER COLUMN {} TYPE text",
+                    public(&table),
+                    quote(&name)
+                ),
+            ),
         );
     }
     let (generation, expression): (&str, Option<String>) = (row.try_get(7)?, row.try_get(8)?);

@@ -6,15 +6,15 @@
 //! Not handled: values that do not have the type of their column, which SQLite
 //! accepts. Whoever copies the rows finds them.
 
-mod expression;
+mod clauses;
 mod token;
 
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::{StorageError, quote};
-use crate::catalog::schema::Action;
+use crate::engine::existing::expression::{self, Dialect};
 use crate::engine::existing::{
-    Column, Constraint, ConstraintKind, Existing, Identity, Index, Sequence, Table,
+    Column, Constraint, ConstraintKind, Existing, Identity, Index, Table, mending,
 };
 use crate::plan::pyql::RESERVED_PREFIX;
 use crate::types::Type;
@@ -121,27 +121,13 @@ impl Reader<'_> {
             column.not_null = true;
             column.identity = Some(self.numbering(name, only)?);
         }
-        for condition in expression::checks(&definition, &columns) {
-            match condition {
-                Some(condition) => table.constraints.push(Constraint {
-                    name: None,
-                    kind: ConstraintKind::Check,
-                    columns: Vec::new(),
-                    definition: format!("CHECK ({condition})"),
-                }),
-                None => found.refuse(
-                    format!("table {name}"),
-                    "it has a CHECK constraint that may mean something else in PostgreSQL",
-                    "Create the table again without it, or with a simple comparison.",
-                ),
-            }
-        }
         if !key.is_empty() {
             table
                 .constraints
-                .insert(0, key_constraint(ConstraintKind::PrimaryKey, key));
+                .insert(0, Constraint::key(ConstraintKind::PrimaryKey, key));
         }
         table.columns = columns;
+        clauses::add_expressions(&definition, &mut table, found);
         self.add_indexes(&mut table, found)?;
         self.add_foreign_keys(&mut table, &definition, found)?;
         Ok(table)
@@ -153,7 +139,7 @@ impl Reader<'_> {
         table: &str,
         found: &mut Existing,
     ) -> Result<(Vec<Column>, Vec<String>), StorageError> {
-        let sql = "SELECT name, type, \"notnull\", dflt_value, pk, hidden \
+        let sql = "SELECT name, type, \"notnull\", dflt_value, pk \
                    FROM pragma_table_xinfo(?1, ?2) ORDER BY cid";
         let read = self.rows(sql, params![table, self.schema], |row| {
             let declared: String = row.get(1)?;
@@ -166,15 +152,11 @@ impl Reader<'_> {
                 identity: None,
                 generated: None,
             };
-            Ok((column, row.get::<_, i64>(4)?, row.get::<_, i64>(5)?))
+            Ok((column, row.get::<_, i64>(4)?))
         })?;
         let (mut columns, mut key) = (Vec::new(), Vec::new());
-        for (mut column, place, hidden) in read {
+        for (mut column, place) in read {
             let object = format!("column {} of table {table}", column.name);
-            if hidden != 0 {
-                let reason = "it is generated from other columns";
-                found.refuse(&object, reason, "Make it an ordinary column.");
-            }
             if place > 0 {
                 key.push((place, column.name.clone()));
             }
@@ -188,13 +170,15 @@ impl Reader<'_> {
                 }
                 Some(ty) => {
                     let default = column.default.take();
-                    let translated = default.as_ref().map(|sql| expression::default(sql, ty));
+                    let translated = default
+                        .as_ref()
+                        .map(|sql| expression::value(sql, Dialect::Sqlite, &[], ty));
                     if translated == Some(None) {
                         let sql = default.unwrap_or_default();
                         let reason = format!("its default {sql} may differ in PostgreSQL");
                         found.refuse(&object, reason, "Create the table again with a constant.");
                     }
-                    column.default = translated.flatten().filter(|text| !text.is_empty());
+                    column.default = translated.flatten().filter(|text| text != "NULL");
                 }
             }
             columns.push(column);
@@ -219,22 +203,13 @@ impl Reader<'_> {
             }
             false => None,
         };
-        let last = last.max(drawn).filter(|last| *last > 0);
-        Ok(Identity {
-            always: false,
-            sequence: Sequence {
-                name: format!("{table}_{column}_seq"),
-                ty: Type::Int8,
-                start: 1,
-                increment: 1,
-                min: 1,
-                max: i64::MAX,
-                cycle: false,
-                last: last.unwrap_or(1),
-                called: last.is_some(),
-                owner: Some((table.to_owned(), column.to_owned())),
-            },
-        })
+        let name = format!("{table}_{column}_seq");
+        Ok(Identity::counting(
+            name,
+            (table, column),
+            Type::Int8,
+            last.max(drawn),
+        ))
     }
 
     fn add_indexes(&self, table: &mut Table, found: &mut Existing) -> Result<(), StorageError> {
@@ -261,22 +236,30 @@ impl Reader<'_> {
             let Some(columns) = named.filter(|_| binary && !index.partial) else {
                 let reason = "it has expressions, a condition or a collation";
                 match index.unique {
+                    true if index.origin == "c" => {
+                        let advice = "Drop it, and create one in the data cluster later.";
+                        found.refuse(
+                            object,
+                            reason,
+                            mending(advice, &format!("DROP INDEX {}", quote(&index.name))),
+                        );
+                    }
                     true => found.refuse(object, reason, "Replace it by an index over columns."),
                     false => found.notes.push(format!("{object} is ignored: {reason}")),
                 }
                 continue;
             };
             if index.origin == "u" {
-                let constraint = key_constraint(ConstraintKind::Unique, columns);
+                let constraint = Constraint::key(ConstraintKind::Unique, columns);
                 table.constraints.push(constraint);
                 continue;
             }
             let descending = parts.iter().map(|(_, descending, _)| *descending);
+            let parts = columns.iter().map(|it| quote(it)).zip(descending);
+            let index = Index::over(&table.name, index.name, index.unique, parts);
             table.indexes.push(Index {
-                definition: create_index(&table.name, &index, &columns, descending),
-                name: index.name,
-                unique: index.unique,
                 columns: Some(columns),
+                ..index
             });
         }
         Ok(())
@@ -317,30 +300,16 @@ impl Reader<'_> {
             let (parent, parent_columns) = self.parent(parts)?;
             let parent = self.successor(parent)?;
             let columns: Vec<String> = parts.iter().map(|part| part.from.clone()).collect();
-            let (on_delete, on_update) = (action(&first.on_delete), action(&first.on_update));
-            table.constraints.push(Constraint {
-                name: None,
-                definition: format!(
-                    "FOREIGN KEY ({}) REFERENCES public.{} ({}) ON DELETE {} ON UPDATE {}{}",
-                    quoted(&columns),
-                    quote(&parent),
-                    quoted(&parent_columns),
-                    first.on_delete,
-                    first.on_update,
-                    if deferred > 0 {
-                        " DEFERRABLE INITIALLY DEFERRED"
-                    } else {
-                        ""
-                    }
-                ),
+            let mut key = Constraint::foreign_key(
                 columns,
-                kind: ConstraintKind::ForeignKey {
-                    parent,
-                    parent_columns,
-                    on_delete,
-                    on_update,
-                },
-            });
+                (parent, parent_columns),
+                &first.on_delete,
+                &first.on_update,
+            );
+            if deferred > 0 {
+                key.definition += " DEFERRABLE INITIALLY DEFERRED";
+            }
+            table.constraints.push(key);
         }
         Ok(())
     }
@@ -387,11 +356,7 @@ impl Reader<'_> {
             Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?))
         })?;
         for (name, table) in triggers {
-            found.refuse(
-                format!("trigger {name} of table {table}"),
-                "it would change or refuse rows in this database only",
-                "Drop it, and do its work in the programs that write.",
-            );
+            found.refuse_trigger(format!("trigger {name} of table {table}"), &quote(&name));
         }
         Ok(())
     }
@@ -484,54 +449,6 @@ pub(super) fn column_type(declared: &str) -> Option<Type> {
         _ if ["REAL", "FLOA", "DOUB"].iter().any(|it| name.contains(it)) => Type::Float8,
         _ => return None,
     })
-}
-
-fn key_constraint(kind: ConstraintKind, columns: Vec<String>) -> Constraint {
-    let words = match kind {
-        ConstraintKind::PrimaryKey => "PRIMARY KEY",
-        _ => "UNIQUE",
-    };
-    Constraint {
-        name: None,
-        kind,
-        definition: format!("{words} ({})", quoted(&columns)),
-        columns,
-    }
-}
-
-fn create_index(
-    table: &str,
-    index: &ListedIndex,
-    columns: &[String],
-    descending: impl Iterator<Item = bool>,
-) -> String {
-    let parts = columns.iter().zip(descending).map(|(name, descending)| {
-        let order = if descending { " DESC" } else { "" };
-        format!("{}{order}", quote(name))
-    });
-    format!(
-        "CREATE {}INDEX {} ON public.{} ({})",
-        if index.unique { "UNIQUE " } else { "" },
-        quote(&index.name),
-        quote(table),
-        parts.collect::<Vec<_>>().join(", ")
-    )
-}
-
-/// Quoted names, separated by commas.
-fn quoted(names: &[String]) -> String {
-    let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
-    names.join(", ")
-}
-
-fn action(words: &str) -> Action {
-    match words {
-        "RESTRICT" => Action::Restrict,
-        "CASCADE" => Action::Cascade,
-        "SET NULL" => Action::SetNull,
-        "SET DEFAULT" => Action::SetDefault,
-        _ => Action::NoAction,
-    }
 }
 
 #[cfg(test)]

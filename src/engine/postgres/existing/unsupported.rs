@@ -12,12 +12,12 @@ FROM pg_class c
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'p' AND NOT c.relispartition
 UNION ALL
 SELECT 'table ' || c.relname, 'it inherits from another table',
-    'End the inheritance: ALTER TABLE … NO INHERIT ….'
+    format('End the inheritance. Run: ALTER TABLE %s NO INHERIT %s;', c.oid::regclass, i.inhparent::regclass)
 FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND NOT c.relispartition
 UNION ALL
 SELECT 'table ' || c.relname, 'it is unlogged and would lose its rows in a crash',
-    'Make it an ordinary table: ALTER TABLE … SET LOGGED.'
+    format('Make it an ordinary table. Run: ALTER TABLE %s SET LOGGED;', c.oid::regclass)
 FROM pg_class c
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND c.relpersistence = 'u'
 UNION ALL
@@ -29,35 +29,39 @@ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND NOT pg_has
         AND e.objid = c.oid AND e.deptype = 'e')
 UNION ALL
 SELECT 'publication ' || p.pubname || ' of table ' || c.relname, 'it would go on to publish the old table',
-    'Remove the table from it, and add it again after the join.'
+    format('Remove the table from it, and add it again after the join. Run: ALTER PUBLICATION %I DROP TABLE %s;',
+        p.pubname, c.oid::regclass)
 FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid
 WHERE c.relnamespace = 'public'::regnamespace
 UNION ALL
 SELECT 'foreign table ' || c.relname, 'its rows are in another database',
-    'Drop it, or copy its rows into an ordinary table.'
+    format('Copy its rows into an ordinary table, or drop it. Run: DROP FOREIGN TABLE %s;', c.oid::regclass)
 FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'f'
 UNION ALL
 SELECT 'row security of table ' || c.relname, 'it hides rows from some users',
-    'Disable it: ALTER TABLE … DISABLE ROW LEVEL SECURITY.'
+    format('Disable it. Run: ALTER TABLE %s DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY;', c.oid::regclass)
 FROM pg_class c
 WHERE c.relnamespace = 'public'::regnamespace AND (c.relrowsecurity OR c.relforcerowsecurity)
 UNION ALL
 SELECT 'trigger ' || t.tgname || ' of table ' || c.relname,
     'it would change or refuse rows in this database only',
-    'Drop it, and do its work in the programs that write.'
+    format('Drop it, and do its work in the programs that write. Run: DROP TRIGGER %I ON %s;', t.tgname, c.oid::regclass)
 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p') AND NOT t.tgisinternal
     AND t.tgparentid = 0 AND t.tgenabled <> 'D'
 UNION ALL
 SELECT 'rule ' || r.rulename || ' of table ' || c.relname,
-    'it would rewrite statements in this database only', 'Drop it.'
+    'it would rewrite statements in this database only',
+    format('Drop it. Run: DROP RULE %I ON %s;', r.rulename, c.oid::regclass)
 FROM pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p') AND r.ev_enabled <> 'D'
 UNION ALL
 SELECT DISTINCT CASE v.relkind WHEN 'v' THEN 'view ' ELSE 'materialized view ' END
         || CASE n.nspname WHEN 'public' THEN '' ELSE n.nspname || '.' END || v.relname
         || ' of table ' || c.relname,
-    'it would go on to show the old table', 'Drop it, and create it again after the join.'
+    'it would go on to show the old table',
+    format('Drop it, and create it again after the join. Run: DROP %sVIEW IF EXISTS %s;',
+        CASE v.relkind WHEN 'm' THEN 'MATERIALIZED ' END, v.oid::regclass)
 FROM pg_depend d
 JOIN pg_class c ON c.oid = d.refobjid
 JOIN pg_rewrite r ON r.oid = d.objid
@@ -69,7 +73,8 @@ WHERE d.classid = 'pg_rewrite'::regclass AND d.refclassid = 'pg_class'::regclass
 UNION ALL
 SELECT 'foreign key ' || k.conname || ' in ' || n.nspname || '.' || t.relname || ' of table '
         || c.relname,
-    'it would go on to refer to the old table', 'Drop it, and add it again after the join.'
+    'it would go on to refer to the old table',
+    format('Drop it, and add it again after the join. Run: ALTER TABLE %s DROP CONSTRAINT %I;', t.oid::regclass, k.conname)
 FROM pg_constraint k
 JOIN pg_class c ON c.oid = k.confrelid
 JOIN pg_class t ON t.oid = k.conrelid
@@ -77,13 +82,14 @@ JOIN pg_namespace n ON n.oid = t.relnamespace
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname <> 'public'
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname,
-    'a data cluster has no exclusion constraints', 'Drop it, or replace it by a unique constraint.'
+    'a data cluster has no exclusion constraints',
+    format('Replace it by a unique constraint, or drop it. Run: ALTER TABLE %s DROP CONSTRAINT %I;', c.oid::regclass, k.conname)
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'x'
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname,
     'its parent is the table ' || p.relname || ' in the schema ' || n.nspname,
-    'Move the parent to the schema public, or drop the constraint.'
+    format('Drop the constraint, or move the parent. Run: ALTER TABLE IF EXISTS %s SET SCHEMA public;', p.oid::regclass)
 FROM pg_constraint k
 JOIN pg_class c ON c.oid = k.conrelid
 JOIN pg_class p ON p.oid = k.confrelid
@@ -91,13 +97,14 @@ JOIN pg_namespace n ON n.oid = p.relnamespace
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname NOT IN ('public', 'pyql_kept')
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname, 'existing rows were not checked',
-    'Check them: ALTER TABLE … VALIDATE CONSTRAINT ….'
+    format('Check them. Run: ALTER TABLE %s VALIDATE CONSTRAINT %I;', c.oid::regclass, k.conname)
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
 WHERE c.relnamespace = 'public'::regnamespace AND NOT k.convalidated
 UNION ALL
 SELECT 'column ' || a.attname || ' of table ' || c.relname,
     'its collation ' || l.collname || ' considers different texts equal',
-    'Change its collation: ALTER TABLE … ALTER COLUMN … TYPE text COLLATE \"C\".'
+    format('Change its collation. Run: ALTER TABLE %s ALTER COLUMN %I TYPE %s COLLATE \"C\";',
+        c.oid::regclass, a.attname, format_type(a.atttypid, a.atttypmod))
 FROM pg_attribute a
 JOIN pg_class c ON c.oid = a.attrelid
 JOIN pg_collation l ON l.oid = a.attcollation

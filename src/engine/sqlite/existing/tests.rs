@@ -56,12 +56,12 @@ fn refusals_name_their_object() {
             "column a of table t: a data cluster does not have the type GEOMETRY",
         ),
         (
-            "CREATE TABLE t (a INT, b INT AS (a + 1))",
-            "column b of table t: it is generated from other columns",
+            "CREATE TABLE t (a INT, b INT AS (1 / a))",
+            "column b of table t: its expression 1 / a may differ in PostgreSQL",
         ),
         (
-            "CREATE TABLE t (a TEXT DEFAULT (lower('A')))",
-            "column a of table t: its default lower('A') may differ in PostgreSQL",
+            "CREATE TABLE t (a TEXT DEFAULT (hex('A')))",
+            "column a of table t: its default hex('A') may differ in PostgreSQL",
         ),
         (
             "CREATE TABLE t (a TEXT COLLATE NOCASE)",
@@ -72,8 +72,8 @@ fn refusals_name_their_object() {
             "table t: it has the clause ON CONFLICT REPLACE",
         ),
         (
-            "CREATE TABLE t (a TEXT CHECK (a LIKE 'b%'))",
-            "table t: it has a CHECK constraint that may mean something else in PostgreSQL",
+            "CREATE TABLE t (a TEXT CHECK (a GLOB 'b*'))",
+            "table t: its check a GLOB 'b*' may differ in PostgreSQL",
         ),
         (
             "CREATE TABLE t (a INT); CREATE UNIQUE INDEX i ON t (a) WHERE a > 0",

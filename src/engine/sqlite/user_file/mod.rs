@@ -27,7 +27,7 @@ use crate::catalog::schema::Schema;
 use crate::types::id::ClusterId;
 pub use load::load;
 pub(super) use room::make_room_for;
-pub use seed::Seed;
+pub use seed::{Seed, examine};
 
 /// The tables that are not the replica's. They stay when it ends or is replaced.
 const IDENTITY: &str = "_pyql_identity";

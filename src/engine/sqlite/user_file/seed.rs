@@ -28,6 +28,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The time limit for programs that write to the file to finish.
 const LOCK_MAX: Duration = Duration::from_secs(10);
 
+const CORRECT: &str = "Correct the value first.";
+
 /// An open transaction that reads tables, on a thread of its own.
 pub struct Seed {
     commands: mpsc::Sender<Command>,
@@ -155,15 +157,58 @@ fn lock(path: &Path, names: &[String]) -> Result<(Connection, Existing), Storage
     Ok((connection, found))
 }
 
+/// Describes all tables but the replica's `own`, and refuses those with rows at which a join
+/// would fail. Changes nothing.
+pub fn examine(path: &Path, own: &[String]) -> Result<Existing, StorageError> {
+    let connection = open(path)?;
+    let mut found = existing::read(&connection, "main")?;
+    found.leave_out_tables(own);
+    for table in found.tables.clone() {
+        let object = format!("table {}", table.name);
+        if let Some(reason) = wrong_value(&connection, &table)? {
+            found.refuse(&object, reason, CORRECT);
+        }
+        // This fails for a foreign key without a unique parent, which is refused anyway. The data
+        // cluster has the current rows of a kept table.
+        let sql = "SELECT parent FROM pragma_foreign_key_check(?1) WHERE instr(parent, ?2) <> 1";
+        if let Ok(parent) = connection.query_row(sql, [&table.name, existing::KEPT], |row| {
+            row.get::<_, String>(0)
+        }) {
+            let advice = "Add the parents, or delete the rows that PRAGMA foreign_key_check lists.";
+            found.refuse(
+                object,
+                format!("rows have no parent in table {parent}"),
+                advice,
+            );
+        }
+    }
+    Ok(found)
+}
+
+/// Describes the first value that is not of its column's type, if all types are known.
+fn wrong_value(connection: &Connection, table: &Table) -> Result<Option<String>, StorageError> {
+    if table.columns.iter().any(|it| it.ty.is_none()) {
+        return Ok(None);
+    }
+    let mut statement = connection.prepare(&select(table))?;
+    let wrong = statement
+        .query_map([], |row| Ok(received(row, table).err()))?
+        .find_map(Result::transpose);
+    Ok(wrong.transpose()?)
+}
+
+fn select(table: &Table) -> String {
+    let columns: Vec<String> = table.columns.iter().map(|it| quote(&it.name)).collect();
+    format!("SELECT {} FROM {}", columns.join(", "), quote(&table.name))
+}
+
 /// Sends all rows. Stops if nobody receives them.
 fn send_rows(
     connection: &Connection,
     table: &Table,
     pages: &mpsc::Sender<Page>,
 ) -> Result<(), StorageError> {
-    let columns: Vec<String> = table.columns.iter().map(|it| quote(&it.name)).collect();
-    let (columns, from) = (columns.join(", "), quote(&table.name));
-    let mut statement = connection.prepare(&format!("SELECT {columns} FROM {from}"))?;
+    let mut statement = connection.prepare(&select(table))?;
     let mut rows = statement.query([])?;
     loop {
         let (mut page, mut bytes) = (Vec::new(), 0);
@@ -171,7 +216,8 @@ fn send_rows(
             && bytes < PAGE_BYTES
             && let Some(row) = rows.next()?
         {
-            let row = received(row, table)?;
+            let row = received(row, table)
+                .map_err(|reason| StorageError::failed(format!("{reason}. {CORRECT}")))?;
             bytes += row_bytes(&row);
             page.push(row);
         }
@@ -183,10 +229,10 @@ fn send_rows(
 
 /// Reads a row. Fails if SQLite has stored a value that is not of its column's
 /// type.
-fn received(row: &rusqlite::Row<'_>, table: &Table) -> Result<Row, StorageError> {
+fn received(row: &rusqlite::Row<'_>, table: &Table) -> Result<Row, String> {
     let columns = table.columns.iter().enumerate();
     let values = columns.map(|(place, column)| {
-        let stored = row.get_ref(place)?;
+        let stored = row.get_ref(place).map_err(|error| error.to_string())?;
         let value = column.ty.as_ref().and_then(|ty| of_type(stored, ty));
         let value = value.filter(|value| match value {
             Value::Text(text) => !text.contains('\0'),
@@ -197,13 +243,12 @@ fn received(row: &rusqlite::Row<'_>, table: &Table) -> Result<Row, StorageError>
                 "" => "no type",
                 declared => declared,
             };
-            StorageError::failed(format!(
-                "column {} of table {} has the type {declared}, but one of its values is {}. \
-                 Correct the value first.",
+            format!(
+                "column {} of table {} has the type {declared}, but one of its values is {}",
                 column.name,
                 table.name,
                 shown(stored)
-            ))
+            )
         })
     });
     values.collect()

@@ -1,0 +1,103 @@
+//! `pyql doctor`: tells what would become of a database's tables in a data cluster.
+
+use std::io::Write;
+
+use clap::Args;
+
+use crate::catalog::schema::Schema;
+use crate::engine::existing::{Existing, Table};
+use crate::engine::sqlite::StorageError;
+use crate::error::{Error, Result, SqlState};
+use crate::rest::Place;
+use crate::runtime::Runtime;
+
+#[derive(Args)]
+pub(super) struct Doctor {
+    /// The database: sqlite:PATH, postgres://user@host:5432/name or mysql://user@host:3306/name
+    #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
+    db: String,
+}
+
+impl Doctor {
+    /// Prints the report. Fails if something is refused.
+    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let database = Place::parse(&self.db)?.user_database()?;
+        let unread = |error: StorageError| {
+            Error::new(
+                SqlState::CONNECTION_FAILURE,
+                format!("the database cannot be examined: {error}"),
+            )
+        };
+        let replica = database.replica_schema(&runtime).await.map_err(unread)?;
+        let known = replica.map_or_else(|| Schema::empty().into(), |(_, schema)| schema);
+        let own: Vec<String> = known
+            .tables
+            .values()
+            .map(|it| it.flat_name().into_owned())
+            .collect();
+        let mut found = database.examine(&own, &runtime).await.map_err(unread)?;
+        found.leave_out_sequences_of(&known);
+        found.leave_out_types_of(&known);
+        let mut refused: Vec<String> = found
+            .refusals_beside(&known)
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        if let Err(unmet) = database.describe(&runtime).await {
+            refused.extend(
+                unmet
+                    .to_string()
+                    .lines()
+                    .map(|it| format!("the database: {it}")),
+            );
+        }
+        // The exit code tells the outcome even if nobody reads the report.
+        let _ = std::io::stdout().write_all(report(&own, &found, &refused).as_bytes());
+        match refused.len() {
+            0 => Ok(()),
+            count => Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("the database cannot join as it is: {count} refused"),
+            )),
+        }
+    }
+}
+
+fn report(own: &[String], found: &Existing, refused: &[String]) -> String {
+    let tables: Vec<String> = found.tables.iter().map(carried).collect();
+    let sections = [
+        ("In its data cluster already", own),
+        (
+            if refused.is_empty() {
+                "Carried"
+            } else {
+                "Carried, once nothing is refused"
+            },
+            &tables,
+        ),
+        ("Limited, altered or ignored", &found.notes),
+        ("Refused", refused),
+    ];
+    let sections = sections.iter().filter(|(_, lines)| !lines.is_empty());
+    let text: String = sections
+        .map(|(title, lines)| format!("{title}:\n  {}\n\n", lines.join("\n  ")))
+        .collect();
+    text + if refused.is_empty() {
+        "Nothing is refused.\n"
+    } else {
+        ""
+    }
+}
+
+/// A table with the types that its columns will have.
+fn carried(table: &Table) -> String {
+    let columns = table.columns.iter().map(|column| match &column.ty {
+        Some(ty) => format!("{} {ty}", column.name),
+        None => format!("{} {}", column.name, column.declared),
+    });
+    format!(
+        "table {} ({})",
+        table.name,
+        columns.collect::<Vec<_>>().join(", ")
+    )
+}

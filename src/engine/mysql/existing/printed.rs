@@ -1,0 +1,77 @@
+//! Reads literals and expressions as the catalogs of the two servers print them.
+
+use super::listed::{Field, Initial};
+
+/// The labels in `enum('a','b')` or `set('a','b')`.
+pub(super) fn labels(declared: &str) -> Vec<String> {
+    let mut rest = declared.split_once('(').unwrap_or_default().1;
+    let mut labels = Vec::new();
+    while let Some((label, after)) = literal(rest) {
+        labels.push(label);
+        rest = after.trim_start_matches(',');
+    }
+    labels
+}
+
+/// The text in quotes at the beginning, and what follows it.
+fn literal(sql: &str) -> Option<(String, &str)> {
+    let (mut rest, mut text) = (sql.strip_prefix('\'')?.chars(), String::new());
+    loop {
+        text.push(match rest.next()? {
+            '\'' if rest.as_str().starts_with('\'') => rest.next()?,
+            '\'' => return Some((text, rest.as_str())),
+            '\\' => match rest.next()? {
+                '0' => '\0',
+                'n' => '\n',
+                'r' => '\r',
+                'Z' => '\x1a',
+                other => other,
+            },
+            other => other,
+        });
+    }
+}
+
+/// MySQL escapes an expression like a text, and shows each of its bytes as a character.
+pub(super) fn expression(printed: &str, is_mariadb: bool) -> String {
+    let quoted = format!("'{printed}'");
+    let Some((text, "")) = literal(&quoted).filter(|_| !is_mariadb) else {
+        return printed.to_owned();
+    };
+    let bytes: Option<Vec<u8>> = text.chars().map(|it| u8::try_from(it).ok()).collect();
+    bytes
+        .and_then(|it| String::from_utf8(it).ok())
+        .unwrap_or(text)
+}
+
+/// Whether an expression is shown completely. MariaDB has `????` for a character of four bytes.
+pub(super) fn is_complete(expression: &str) -> bool {
+    !expression.contains("????")
+}
+
+/// MariaDB prints a default as an expression; MySQL prints a constant without quotes.
+pub(super) fn default(printed: &str, field: &Field, is_mariadb: bool) -> Option<Initial> {
+    let quoted = |prefix: &str| printed.strip_prefix(prefix)?.strip_suffix('\'');
+    let bits = quoted("b'").and_then(|it| u64::from_str_radix(it, 2).ok());
+    let bytes = quoted("x'")
+        .or(printed.strip_prefix("0x"))
+        .and_then(hexadecimal);
+    let is_computed = field.extra.contains("default_generated")
+        || (field.is_date() && printed.starts_with("CURRENT_TIMESTAMP"));
+    Some(Initial::Constant(match (bits, bytes, literal(printed)) {
+        (Some(number), ..) if field.base == "bit" => number.to_string().into(),
+        _ if is_computed => return Some(Initial::Expression(expression(printed, is_mariadb))),
+        (_, Some(bytes), _) if field.is_bytes() => bytes,
+        _ if !is_mariadb || printed.parse::<f64>().is_ok() => printed.into(),
+        (.., Some((text, ""))) => text.into(),
+        _ if printed == "NULL" => return None,
+        _ => return Some(Initial::Expression(printed.to_owned())),
+    }))
+}
+
+fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
+    let places = (0..digits.len()).step_by(2);
+    places
+        .map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok())
+        .collect()
+}
