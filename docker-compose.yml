@@ -1,6 +1,6 @@
-# The sandbox of containers: three nodes, a PostgreSQL database that brings the sample
-# tables and stays a replica of them, and a SQLite file as another replica. See "docker
-# compose" in README.md.
+# The sandbox of containers: three nodes, a MariaDB that brings the sample tables and stays
+# a replica of them, and a PostgreSQL database and a SQLite file as further replicas. See
+# "docker compose" in README.md.
 
 x-pyql: &pyql
   image: pyql
@@ -40,6 +40,7 @@ services:
         keep admin "$${PYQL_ADMIN_PASSWORD:-}"
         keep demo "$${PYQL_DEMO_PASSWORD:-}"
         keep company-db ""
+        keep company-postgres-db ""
 
   node1:
     <<: *node
@@ -84,20 +85,24 @@ services:
       node1: {condition: service_healthy}
 
   company-db:
-    image: postgres:15
+    image: mariadb:10.11
     restart: unless-stopped
     environment:
-      POSTGRES_DB: company
-      POSTGRES_PASSWORD_FILE: /run/pyql/company-db
+      MARIADB_ROOT_PASSWORD_FILE: /run/pyql/company-db
+      MARIADB_ROOT_HOST: localhost
+      MARIADB_INITDB_SKIP_TZINFO: "yes"
+      MARIADB_DATABASE: company
+      MARIADB_USER: company
+      MARIADB_PASSWORD_FILE: /run/pyql/company-db
     volumes:
-      - company-db:/var/lib/postgresql/data
+      - company-db:/var/lib/mysql
       - passwords:/run/pyql:ro
-      - ./src/sandbox/tables.sql:/docker-entrypoint-initdb.d/1-tables.sql:ro
+      - ./src/sandbox/tables-mysql.sql:/docker-entrypoint-initdb.d/1-tables.sql:ro
       - ./src/sandbox/rows.sql:/docker-entrypoint-initdb.d/2-rows.sql:ro
     depends_on:
       passwords: {condition: service_completed_successfully}
 
-  # Serves the database to the nodes. Its tables found the data cluster `company`.
+  # Serves the MariaDB to the nodes. Its tables found the data cluster `company`.
   company:
     <<: *pyql
     command: ["rest", "--cluster-svc", "node1:8080", "--cluster", "company", "--action", "init"]
@@ -105,15 +110,43 @@ services:
       PYQL_ADVERTISE: company:8080
       PYQL_USER: demo
       PYQL_PASSWORD_FILE: /run/pyql/demo
-      DB_TYPE: postgres
+      DB_TYPE: mysql
       DB_HOST: company-db
       DB_NAMES: company
-      DB_USER: postgres
+      DB_USER: company
       DB_PASSWORD_FILE: /run/pyql/company-db
     volumes: ["company:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
       company-db: {condition: service_started}
       users: {condition: service_completed_successfully}
+
+  company-postgres-db:
+    image: postgres:15
+    restart: unless-stopped
+    environment:
+      POSTGRES_DB: company
+      POSTGRES_PASSWORD_FILE: /run/pyql/company-postgres-db
+    volumes: ["company-postgres-db:/var/lib/postgresql/data", "passwords:/run/pyql:ro"]
+    depends_on:
+      passwords: {condition: service_completed_successfully}
+
+  # Serves the PostgreSQL database to the nodes. It receives all tables.
+  company-postgres:
+    <<: *pyql
+    command: ["rest", "--cluster-svc", "node1:8080", "--cluster", "company"]
+    environment:
+      PYQL_ADVERTISE: company-postgres:8080
+      PYQL_USER: demo
+      PYQL_PASSWORD_FILE: /run/pyql/demo
+      DB_TYPE: postgres
+      DB_HOST: company-postgres-db
+      DB_NAMES: company
+      DB_USER: postgres
+      DB_PASSWORD_FILE: /run/pyql/company-postgres-db
+    volumes: ["company-postgres:/var/lib/pyql", "passwords:/run/pyql:ro"]
+    depends_on:
+      company-postgres-db: {condition: service_started}
+      company: {condition: service_healthy}
 
   # Serves a SQLite file to the nodes. It receives all tables.
   company-file:
@@ -134,4 +167,6 @@ volumes:
   node3:
   company-db:
   company:
+  company-postgres-db:
+  company-postgres:
   company-file:
