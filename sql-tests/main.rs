@@ -126,6 +126,12 @@ async fn the_rest_program_over_mysql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mysql_database_leaves_and_returns() {
+    let wrong = endpoints::mysql::leave_and_return().await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_join_data_clusters() {
     report(&endpoints::databases_join().await);
 }

@@ -91,13 +91,13 @@ const OF_MYSQL: &str = "SET GLOBAL time_zone = '-03:30'; SET sql_mode = '';
     CREATE TABLE Own (Id int unsigned AUTO_INCREMENT PRIMARY KEY, big bigint unsigned, flag bit(1),
         f float, day date, at timestamp NULL, size enum('s', 'l'), made datetime DEFAULT now(),
         name varchar(5) CHARACTER SET latin1 CHECK (name <> 'it''s'));
-    INSERT INTO Own (day) VALUES ('0000-00-00')";
+    INSERT INTO Own (day, big) VALUES ('0000-00-00', 18446744073709551615)";
 
 const OF_MYSQL_REQUESTS: &str = r#"
-POST /table/Own {"big": 18446744073709551615, "flag": true, "f": 1234567.5, "at": "2024-01-31T10:00:00+01:00", "size": "l", "name": "é"} => 200 message
-POST /table/Own/select {"select": ["Id", "big", "flag", "f", "at", "size", "name"], "where": {"name": "É"}} => 200 {"data": [{"Id": 2, "big": 18446744073709551615, "flag": true, "f": 1234567.5, "at": "2024-01-31T09:00:00+00:00", "size": "l", "name": "é"}]}
+POST /table/Own {"flag": true, "f": 1234567.5, "at": "2024-01-31T10:00:00+01:00", "size": "l", "name": "é"} => 200 message
+POST /table/Own/select {"select": ["Id", "flag", "f", "at", "size", "name"], "where": {"name": "É"}} => 200 {"data": [{"Id": 2, "flag": true, "f": 1234567.5, "at": "2024-01-31T09:00:00+00:00", "size": "l", "name": "é"}]}
 POST /table/Own/select {"select": ["Id"], "where": {"big": 18446744073709551614}} => 200 {"data": []}
-POST /table/Own/select {"select": ["day"], "where": {"Id": 1}} => 200 {"data": [{"day": "0000-00-00"}]}
+POST /table/Own/select {"select": ["day", "big"], "where": {"Id": 1}} => 200 {"data": [{"day": "0000-00-00", "big": 18446744073709551615}]}
 POST /table/Own {} => 200 message
 POST /table/Own {"Id": 1} => 400 23505
 POST /table/Own {"Id": -1} => 400 22003

@@ -1,6 +1,7 @@
 //! MariaDB as a replica: clients of a data cluster that lives on it, and its faults.
 
 mod killed;
+mod leaving;
 mod moving;
 
 use std::io::{BufRead, BufReader, Write};
@@ -12,6 +13,7 @@ use super::faults::{self, Load, changed, found, leaves, repaired};
 use super::{Engine, Place, becomes, check, run};
 use crate::{cluster, property};
 pub(crate) use killed::killed_at_each_step;
+pub(crate) use leaving::leave_and_return;
 pub(crate) use moving::move_and_return;
 
 /// How long clients write in the test of random transactions.

@@ -52,7 +52,7 @@ const CREATE_IDENTITY: &str = "CREATE TABLE IF NOT EXISTS _pyql_identity \
 /// A MariaDB or MySQL database with a limited number of connections.
 pub struct MysqlDatabase {
     pool: Arc<Pool>,
-    /// Reads the schema. It has other settings than the connections of the pool.
+    /// Reads the schema. It does not wait for the connections of the pool.
     schema: tokio::sync::Mutex<Option<Session>>,
     /// The statements that run. They outlive their requests, until the server has ended them.
     tasks: TaskSet,
@@ -122,6 +122,12 @@ impl Pool {
             .await
     }
 
+    async fn connect_as_others(&self) -> Result<Session, StorageError> {
+        let mut session = self.connect().await?;
+        session.run(SETTINGS).await?;
+        Ok(session)
+    }
+
     /// Connects for the first time, and removes what a killed program has left. Unlike later
     /// errors, those of this login are for the operator.
     async fn prepare(&self) -> Result<()> {
@@ -146,8 +152,8 @@ impl Pool {
                     return Ok(session);
                 }
             }
-            let mut session = self.connect().await?;
-            session.run(&format!("{SETTINGS}; {zone}")).await?;
+            let mut session = self.connect_as_others().await?;
+            session.run(zone).await?;
             Ok(session)
         });
         Ok(Lent {
@@ -237,7 +243,7 @@ impl Database for MysqlDatabase {
             {
                 return Ok(session);
             }
-            self.pool.connect().await
+            self.pool.connect_as_others().await
         });
         let mut session = session.await.map_err(unreadable)?;
         let read = self

@@ -59,6 +59,7 @@ pub(super) async fn release(session: &mut Session, counters: &Counters) -> Resul
     report(&tables, &schema);
     exchange(session, old, &tables).await?;
     finish(session).await;
+    tracing::warn!("the database is no replica any more: the tables are ordinary ones");
     Ok(())
 }
 

@@ -100,8 +100,8 @@ fn value(bytes: &[u8], ty: &Type) -> Value {
         .unwrap_or_else(|| {
             let json = match std::str::from_utf8(bytes) {
                 Ok(text) => text
-                    .parse::<i64>()
-                    .map_or_else(|_| text.into(), serde_json::Value::from),
+                    .parse()
+                    .map_or_else(|_| text.into(), serde_json::Value::Number),
                 Err(_) => {
                     base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes).into()
                 }

@@ -1,0 +1,165 @@
+//! A MariaDB leaves its data cluster, and is an ordinary database again.
+
+use super::super::{Engine, Place, answer, check, run};
+use crate::standalone::{Program, USER};
+
+const TABLES: &str = r#"
+CREATE TYPE size AS ENUM ('s', 'l');
+CREATE TABLE shops (id bigserial PRIMARY KEY, name text NOT NULL UNIQUE, size size DEFAULT 'l',
+    note text DEFAULT 'new', sign varchar(9) DEFAULT 'it''s\', open bool DEFAULT true, doc jsonb DEFAULT '{}',
+    made timestamptz DEFAULT now(), day date DEFAULT current_date, key uuid DEFAULT gen_random_uuid(),
+    CHECK (length(name) > 0 AND sign NOT IN ('x', 'y')), CONSTRAINT regular CHECK (name !~ '^z'));
+CREATE TABLE items (code text PRIMARY KEY, shop int REFERENCES shops ON DELETE CASCADE,
+    price numeric CHECK (price BETWEEN -1 AND 99), until date, ratio float8, tags int[], "A" int DEFAULT -1, a bytea);
+CREATE INDEX ON items (tags);
+CREATE TABLE sales (item text REFERENCES items, n int);
+COMMENT ON TABLE shops IS 'it''s'; COMMENT ON COLUMN shops.name IS 'legal';
+INSERT INTO shops (name) VALUES ('a'), ('A'), ('gone'); DELETE FROM shops WHERE id = 3;
+INSERT INTO items VALUES ('x', 1, 9.5, 'infinity', 'NaN', '{1}', 1, '\xff'), ('x ', 2, 10.25, '2024-02-29', 0.1, NULL, 2, NULL);
+INSERT INTO sales VALUES ('x', -1), ('x', -1);
+ALTER TABLE sales ADD CONSTRAINT later CHECK (n > 0) NOT VALID"#;
+
+/// The native columns alone would give other answers.
+const READS: &str = r#"
+POST /table/items/select {"select": ["until", "ratio", "a"], "where": [["price", "<", 10]]} => 200 {"data": [{"until": "infinity", "ratio": "NaN", "a": "/w=="}]}
+POST /table/items/select {"select": ["items.code"], "join": "shops", "where": [["shops.size", ">", "s"], ["shops.name", "like", "A"]]} => 200 {"data": [{"items.code": "x "}]}
+POST /table/sales {"n": 1} => 409 error"#;
+
+const ALL_ROWS: &str = "SELECT * FROM shops ORDER BY id; SELECT * FROM sales;
+    SELECT code, shop, round(price, 5), until, ratio, tags, \"A\" FROM items ORDER BY code";
+
+/// The names of pyql's tables, columns and triggers, other than the tables that stay.
+const TRACES: &str = "SELECT name FROM (
+    SELECT concat(table_name, '.', column_name) AS name FROM information_schema.columns WHERE table_schema = database()
+    ) AS c WHERE locate('_pyql_', name) AND name NOT RLIKE '^_pyql_(identity|kept)'; SHOW TRIGGERS";
+
+/// Statements of a MySQL application, with their values or the beginning of their error.
+const USES: [(&str, &str); 12] = [
+    (TRACES, ""),
+    ("INSERT INTO shops (name) VALUES ('b');
+        SELECT id > 3, size + 0, note, sign, open, doc, made >= day, length(`key`) FROM shops WHERE name = 'b'", "1 2 new it's\\ 1 {} 1 36"),
+    ("SELECT price, until, ratio, hex(pyql_column_8) FROM items ORDER BY price", "9.50 infinity NaN FF 10.25 2024-02-29 0.1 NULL"),
+    ("DELETE FROM shops WHERE id = 2; INSERT INTO items (code) VALUES ('y'); SELECT A FROM items ORDER BY A", "-1 1"),
+    ("SELECT table_comment FROM information_schema.tables WHERE table_name = 'shops';
+        SELECT column_comment FROM information_schema.columns WHERE table_name = 'shops' AND column_name = 'name'", "it's legal"),
+    ("INSERT INTO items (code) VALUES ('x')", "ERROR 1062"),
+    ("UPDATE shops SET name = 'a'", "ERROR 1062"),
+    ("UPDATE shops SET name = NULL", "ERROR 1048"),
+    ("INSERT INTO sales VALUES ('X', 1)", "ERROR 1452"),
+    ("UPDATE shops SET sign = 'x'", "ERROR 4025|ERROR 3819"),
+    ("UPDATE items SET price = 100", "ERROR 4025|ERROR 3819"),
+    ("UPDATE shops SET doc = '{'", "ERROR 4025|ERROR 3140"),
+];
+
+/// A release of two tables needs fewer statements that change something.
+const STEPS_MAX: u32 = 100;
+
+pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
+    let (place, mut wrong) = (Place::with(Engine::Mysql).await, Vec::new());
+    let program = place
+        .join_new(Engine::Mysql, "company", "first", &[])
+        .await?;
+    let client = place.client("first").await;
+    place.is_in_sync("first").await?;
+    run(&client, TABLES).await;
+    let rows = answer(&client, ALL_ROWS).await;
+    drop(program);
+    let reader = Program::start(
+        &place.mysql().url("company"),
+        &place.directory.path().join("reader"),
+        &USER,
+    );
+    wrong.extend(reader.check_all(READS).await);
+    drop(reader);
+    // It leaves, joins again, and founds another data cluster, whose kept tables have constraints.
+    for (cluster, flag) in [
+        ("first", "--action=join"),
+        ("first", "--replace"),
+        ("second", "--action=init"),
+    ] {
+        let mut program = place.join_as("company", cluster, &[flag]).await?;
+        place.is_in_sync(cluster).await?;
+        let client = place.client(cluster).await;
+        check(&client, &[(ALL_ROWS, &rows)], &mut wrong).await;
+        let endpoint = answer(
+            &client,
+            "SELECT endpoint FROM pyql.replicas WHERE engine = 'mysql'",
+        )
+        .await;
+        run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
+        program.says("the tables are ordinary ones").await?;
+        if cluster == "first" {
+            for logged in [
+                "check regular",
+                "\"later\"",
+                "column until becomes LONGTEXT",
+            ] {
+                program.says(logged).await?;
+            }
+        }
+        wrong.extend(
+            USES.iter()
+                .filter_map(|(sql, expected)| differs(&place, "company", sql, expected)),
+        );
+    }
+    wrong.extend(interrupted(&place).await?);
+    Ok(wrong)
+}
+
+/// Runs statements in the database, without committing them.
+fn differs(place: &Place, database: &str, sql: &str, expected: &str) -> Option<String> {
+    match place.mysql().rows(database, &format!("BEGIN; {sql}")) {
+        Ok(rows) if rows.concat().join(" ") == expected => None,
+        Err(error)
+            if expected
+                .split('|')
+                .any(|it| it.starts_with("ERROR") && error.contains(it)) =>
+        {
+            None
+        }
+        other => Some(format!("{sql}: {other:?}, not {expected}")),
+    }
+}
+
+/// The server cuts `--release` off after one change, then after two, and so on.
+async fn interrupted(place: &Place) -> Result<Vec<String>, String> {
+    let (server, mut wrong) = (place.mysql(), Vec::new());
+    let program = place.join_new(Engine::Mysql, "cut", "cut", &[]).await?;
+    place.is_in_sync("cut").await?;
+    let tables = "CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE u (t int REFERENCES t);
+        INSERT INTO t VALUES (7); INSERT INTO u VALUES (7)";
+    run(&place.client("cut").await, tables).await;
+    drop(program);
+    for steps in 1..=STEPS_MAX {
+        server.run("cut", &format!("CREATE USER u{steps}@'127.0.0.1' WITH MAX_UPDATES_PER_HOUR {steps}; GRANT ALL ON cut.* TO u{steps}@'127.0.0.1'"));
+        let url = server.url("cut").replace("root", &format!("u{steps}"));
+        let has_left = place
+            .serve(&url, "cut", &["--release"])
+            .says("is ready")
+            .await
+            .is_ok();
+        wrong.extend(differs(place, "cut", "SELECT id, t FROM t, u", "7 7"));
+        if has_left {
+            break;
+        }
+        assert!(steps < STEPS_MAX, "the database leaves");
+    }
+    assert!(
+        server.run("cut", TRACES).contains("_pyql_spare_"),
+        "the last try was cut off, too"
+    );
+    place
+        .serve(&server.url("cut"), "cut", &["--release"])
+        .says("is ready")
+        .await?;
+    let uses = [
+        ("SHOW TABLES; SHOW TRIGGERS", "_pyql_identity t u"),
+        ("INSERT INTO t VALUES (); SELECT max(id) FROM t", "8"),
+        ("DELETE FROM t", "ERROR 1451"),
+    ];
+    wrong.extend(
+        uses.iter()
+            .filter_map(|(sql, expected)| differs(place, "cut", sql, expected)),
+    );
+    Ok(wrong)
+}
