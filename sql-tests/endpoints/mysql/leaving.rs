@@ -9,7 +9,7 @@ CREATE TABLE shops (id bigserial PRIMARY KEY, name text NOT NULL UNIQUE, size si
     note text DEFAULT 'new', sign varchar(9) DEFAULT 'it''s\', open bool DEFAULT true, doc jsonb DEFAULT '{}',
     made timestamptz DEFAULT now(), day date DEFAULT current_date, key uuid DEFAULT gen_random_uuid(),
     CHECK (length(name) > 0 AND sign NOT IN ('x', 'y')), CONSTRAINT regular CHECK (name !~ '^z'));
-CREATE TABLE items (code text PRIMARY KEY, shop int REFERENCES shops ON DELETE CASCADE,
+CREATE TABLE items (code text PRIMARY KEY, shop int REFERENCES shops ON DELETE CASCADE ON UPDATE CASCADE CHECK (shop > 0),
     price numeric CHECK (price BETWEEN -1 AND 99), until date, ratio float8, tags int[], "A" int DEFAULT -1, a bytea);
 CREATE INDEX ON items (tags);
 CREATE TABLE sales (item text REFERENCES items, n int);

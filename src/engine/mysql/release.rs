@@ -50,11 +50,14 @@ pub(super) async fn release(session: &mut Session, counters: &Counters) -> Resul
     for table in tables.values_mut() {
         let mut clauses = create(session, table).await?;
         copy_rows(session, table).await?;
-        clauses.extend(completion(table, &schema, counters, &mut names));
+        clauses.extend(table.indexes().iter().map(|it| format!("ADD {it}")));
         alter(session, table, &clauses).await?;
     }
     for table in tables.values() {
         alter(session, table, &foreign_keys(table, &tables, &mut names)).await?;
+        // A column that a foreign key changes cannot have a check. The key matters more.
+        let clauses = completion(table, &schema, counters, &mut names);
+        alter(session, table, &clauses).await?;
     }
     report(&tables, &schema);
     exchange(session, old, &tables).await?;
@@ -204,18 +207,14 @@ fn others(table: &Ordinary, row: &Row) -> Literal<'static> {
     Literal::Text(members.collect::<serde_json::Value>().to_string().into())
 }
 
-/// The clauses for indexes, checks, the next number and the comment.
+/// The clauses for checks, the next number and the comment.
 fn completion(
-    table: &mut Ordinary,
+    table: &Ordinary,
     schema: &Schema,
     counters: &Counters,
     names: &mut ConstraintNames,
 ) -> Vec<String> {
-    let mut clauses: Vec<String> = table
-        .indexes()
-        .iter()
-        .map(|it| format!("ADD {it}"))
-        .collect();
+    let mut clauses = Vec::new();
     for check in &table.table.checks {
         match table.check(check) {
             Some(sql) => clauses.push(format!("ADD CONSTRAINT {} {sql}", names.take(&check.name))),
