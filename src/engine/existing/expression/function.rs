@@ -89,6 +89,8 @@ fn without_columns(
         (Mysql, "current_timestamp" | "now", [_]) => ("now()", Kind::Instant),
         (Mysql, "curdate", []) => ("CURRENT_DATE", Date),
         (Mysql, "curtime", []) => ("date_trunc('second', LOCALTIMESTAMP)::time", Kind::Time),
+        (Mysql, "curtime", [_]) => ("LOCALTIME", Kind::Time),
+        (Mysql, "utc_timestamp", [_]) => ("timezone('UTC', now())", Timestamp),
         (Mysql, "uuid", []) => ("gen_random_uuid()", Kind::Uuid),
         (Mysql, "rand", []) => ("random()", Float),
         (_, "json_array", []) => ("'[]'", Kind::Json),
