@@ -106,12 +106,12 @@ fn add_columns(
 }
 
 fn add_generated(listed: &Listed, table: &mut Table, found: &mut Existing) {
-    // In PostgreSQL, one generated column cannot use another.
+    // In PostgreSQL, a generated column can use neither another one nor the text of an enum.
     let plain = table
         .columns
         .iter()
         .zip(&listed.fields)
-        .filter(|(_, it)| it.generated.is_none());
+        .filter(|(column, it)| it.generated.is_none() && column.ty.is_some());
     let plain: Vec<_> = plain.map(|(column, _)| column.clone()).collect();
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
         let (Some(sql), Some(ty)) = (&field.generated, &column.ty) else {
