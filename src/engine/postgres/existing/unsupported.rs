@@ -29,7 +29,7 @@ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind = 'r' AND NOT pg_has
         AND e.objid = c.oid AND e.deptype = 'e')
 UNION ALL
 SELECT 'publication ' || p.pubname || ' of table ' || c.relname, 'it would go on to publish the old table',
-    format('Remove the table from it, and add it again after the join. Run: ALTER PUBLICATION %I DROP TABLE %s;',
+    format('Remove the table from it, and add it again after the join. Run: ALTER PUBLICATION %I DROP TABLE ONLY %s;',
         p.pubname, c.oid::regclass)
 FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid JOIN pg_class c ON c.oid = r.prrelid
 WHERE c.relnamespace = 'public'::regnamespace
