@@ -43,15 +43,21 @@ pub(super) const QUEUE_BYTES: usize = 256 << 10;
 const PAGE_ROWS: usize = 4096;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Settings of every session. Times are in seconds: locks are not waited for long, and the
-/// locks of a program that has disappeared are released.
+/// Settings of every session. Locks are waited for two seconds.
 const SETTINGS: &str = "SET NAMES utf8mb4; SET \
     sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_BACKSLASH_ESCAPES,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
     time_zone = '+00:00', autocommit = 1, completion_type = 'NO_CHAIN', sql_auto_is_null = 0, \
     sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
     max_sort_length = 8192, sort_buffer_size = 2097152, \
-    lock_wait_timeout = 2, innodb_lock_wait_timeout = 2, wait_timeout = 120; \
+    lock_wait_timeout = 2, innodb_lock_wait_timeout = 2; \
     SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
+/// The server ends a session that is idle for so many seconds, and so releases the locks of a
+/// program that has disappeared.
+pub(super) const SHORT_IDLE: &str = "SET wait_timeout = 120";
+
+/// The same while pyql may work on many rows between two statements.
+pub(super) const LONG_IDLE: &str = "SET wait_timeout = 28800";
 
 /// The server's error for a session that has ended.
 const NO_SUCH_SESSION: u16 = 1094;
@@ -302,7 +308,7 @@ async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
         )));
     }
     let settings = format!(
-        "{SETTINGS}; SET {time_limit} = 0; DO get_lock({}, 0)",
+        "{SETTINGS}; {SHORT_IDLE}; SET {time_limit} = 0; DO get_lock({}, 0)",
         name.lock()
     );
     query(&mut connection, &settings, &mut Vec::new()).await?;

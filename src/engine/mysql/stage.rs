@@ -12,7 +12,7 @@ use super::alter::{self, Fills};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::table_name;
-use super::session::Session;
+use super::session::{LONG_IDLE, Session};
 use super::switch::{self, Move, Switch};
 use super::{edits, entries};
 use crate::catalog::change::SchemaChange;
@@ -64,7 +64,7 @@ impl Stage {
         altered.dedup();
         let mut second = Session::connect(&session.config, &session.runtime).await?;
         // It is idle while the other connection copies rows, and holds no locks then.
-        second.run("SET wait_timeout = 86400").await?;
+        second.run(LONG_IDLE).await?;
         switch::expect_unused(&mut second, &altered).await?;
         Ok(Some(Stage {
             second,

@@ -10,7 +10,7 @@ use super::config::Config;
 use super::fetch::{Matching, VALUES_MAX};
 use super::layout::{Layout, Layouts};
 use super::position::{self, Document, STATE, State};
-use super::session::Session;
+use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 use super::stage::Stage;
 use super::switch::Switch;
 use super::{copy, edits, entries, release};
@@ -50,6 +50,8 @@ pub(super) struct Writer {
     applied: Index,
     /// Whether the state was checked since the transaction last read rows.
     is_checked: bool,
+    /// Whether the session has [`LONG_IDLE`].
+    is_patient: bool,
     /// The tables that the steps of a schema entry have changed.
     stage: Option<Stage>,
     /// What is left to do after these steps.
@@ -81,6 +83,7 @@ impl Writer {
             layouts: Layouts::default(),
             applied: born,
             is_checked: false,
+            is_patient: false,
             stage: None,
             switch: Switch::default(),
         })
@@ -191,6 +194,9 @@ impl Writing for Writer {
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
         (self.applied, self.is_checked) = (applied, false);
+        if std::mem::take(&mut self.is_patient) {
+            self.session.queue(SHORT_IDLE).await?;
+        }
         self.session.queue("BEGIN").await
     }
 
@@ -212,6 +218,10 @@ impl Writing for Writer {
                 self.session.queue(&sql).await?;
                 sent.push((at, matching));
             }
+        }
+        if all.iter().any(|it| it.values.len() > VALUES_MAX) {
+            self.is_patient = true;
+            self.session.queue(LONG_IDLE).await?;
         }
         // It comes last, so that it shows whatever has changed the rows.
         self.session.queue(STATE).await?;

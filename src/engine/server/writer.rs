@@ -126,6 +126,7 @@ impl Writer {
 
     /// Ends the replica. Its tables stay, and are those of other programs now.
     pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
+        self.settle().await?;
         let schema = Arc::clone(&self.schema);
         let mut done = self.session_to_replace().release(&schema, counters).await;
         if let Err(error) = &mut done {
@@ -143,6 +144,7 @@ impl Writer {
         tell: &(dyn Fn(u64) + Sync),
     ) -> Result<(), StorageError> {
         let mut source = Source::open(path)?;
+        self.settle().await?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
@@ -210,9 +212,7 @@ impl Writer {
         portion: &Portion<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        if self.unsettled {
-            self.settle().await?;
-        }
+        self.settle().await?;
         self.expect_intact()?;
         self.unsettled = true;
         let mut done = self.apply_portion(portion, announce).await;
@@ -587,10 +587,17 @@ impl Writer {
         &mut *self.session
     }
 
-    /// Ends the transaction that a failed or abandoned call has left, and reads
+    /// Ends the transaction that a failed or abandoned call may have left, and reads
     /// the position, since a failed commit may have succeeded after all.
     async fn settle(&mut self) -> Result<(), StorageError> {
-        let found = self.session.recover().await?;
+        if !self.unsettled {
+            return Ok(());
+        }
+        let mut found = self.session.recover().await;
+        if let Err(error) = &mut found {
+            self.name_holders(error).await;
+        }
+        let found = found?;
         self.is_damaged = found.is_none();
         (self.standing, self.schema) = found.unwrap_or_default();
         self.partial = Partial::new(Arc::clone(&self.schema))?;
