@@ -102,7 +102,8 @@ const COMPARISONS: [Comparison; 5] = [
     Comparison::GreaterOrEqual,
 ];
 
-async fn conditions_select_the_same_rows_everywhere<R: Running>() {
+/// Returns replicas with a table for each type.
+async fn with_values<R: Running>() -> Pair<R> {
     let tables = VALUES.iter().map(|(ty, _)| {
         format!("CREATE TABLE of_{ty} (id int PRIMARY KEY, it {ty}); CREATE INDEX ON of_{ty} (it);")
     });
@@ -115,6 +116,11 @@ async fn conditions_select_the_same_rows_everywhere<R: Running>() {
     }
     let transaction = pair.transaction(writes);
     assert!(pair.apply(&[transaction]).await[0].result.is_ok());
+    pair
+}
+
+async fn conditions_select_the_same_rows_everywhere<R: Running>() {
+    let pair = with_values::<R>().await;
     let context = constant_context(pair.embedded.schema());
     let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
     let mut snapshot = waiting.unwrap().pin().await.unwrap();
