@@ -66,23 +66,7 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     let _program = place.join_new(Engine::Mysql, name, name, &[]).await?;
     place.is_in_sync(name).await?;
     same(place, "mixed", &expected, &printed(node, name, script))?;
-    // On a busy machine, a replica may fall behind. It must not fail or be outvoted.
-    place.is_in_sync(name).await?;
-    super::mysql::has_not_failed()?;
-    let client = place.client(name).await;
-    for id in answer(&client, "SELECT id FROM pyql.replicas")
-        .await
-        .split(' ')
-    {
-        let lost = place
-            .node
-            .metric(&format!("pyql_replica_lost_votes{{replica=\"{id}\"}}"))
-            .await;
-        same(place, "lost votes", "Some(0)", &format!("{lost:?}"))?;
-    }
-    if crate::cluster::has_logged("SQLSTATE") {
-        return Err("the PostgreSQL replica has failed".to_owned());
-    }
+    no_replica_failed(place, name).await?;
     if std::env::var_os("PYQL_TEST_ALL").is_none() {
         return Ok(());
     }
@@ -128,6 +112,27 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
         &psql(place.port(), name, script),
         &psql(node, &restored, script),
     )
+}
+
+/// On a busy machine, a replica may fall behind. It must not fail or be outvoted.
+async fn no_replica_failed(place: &Place, name: &str) -> Result<(), String> {
+    place.is_in_sync(name).await?;
+    super::mysql::has_not_failed()?;
+    let client = place.client(name).await;
+    for id in answer(&client, "SELECT id FROM pyql.replicas")
+        .await
+        .split(' ')
+    {
+        let lost = place
+            .node
+            .metric(&format!("pyql_replica_lost_votes{{replica=\"{id}\"}}"))
+            .await;
+        same(place, "lost votes", "Some(0)", &format!("{lost:?}"))?;
+    }
+    if crate::cluster::has_logged("SQLSTATE") {
+        return Err("the PostgreSQL replica has failed".to_owned());
+    }
+    Ok(())
 }
 
 pub(super) fn psql(port: u16, database: &str, script: &Path) -> String {
