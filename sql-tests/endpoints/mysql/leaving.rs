@@ -10,7 +10,7 @@ CREATE TABLE shops (id bigserial PRIMARY KEY, name text NOT NULL UNIQUE, size si
     made timestamptz DEFAULT now(), day date DEFAULT current_date, key uuid DEFAULT gen_random_uuid(),
     CHECK (length(name) > 0 AND sign NOT IN ('x', 'y')), CONSTRAINT regular CHECK (name !~ '^z'));
 CREATE TABLE items (code text PRIMARY KEY, shop int REFERENCES shops ON DELETE CASCADE ON UPDATE CASCADE CHECK (shop > 0),
-    price numeric CHECK (price BETWEEN -1 AND 99), until date, ratio float8, tags int[], "A" int DEFAULT -1, a bytea);
+    price numeric CHECK (price BETWEEN -1 AND 99), until date, ratio float8, tags int[], "A" int DEFAULT -1, " " bytea);
 CREATE INDEX ON items (tags);
 CREATE TABLE sales (item text REFERENCES items, n int);
 COMMENT ON TABLE shops IS 'it''s'; COMMENT ON COLUMN shops.name IS 'legal';
@@ -21,7 +21,7 @@ ALTER TABLE sales ADD CONSTRAINT later CHECK (n > 0) NOT VALID"#;
 
 /// The native columns alone would give other answers.
 const READS: &str = r#"
-POST /table/items/select {"select": ["until", "ratio", "a"], "where": [["price", "<", 10]]} => 200 {"data": [{"until": "infinity", "ratio": "NaN", "a": "/w=="}]}
+POST /table/items/select {"select": ["until", "ratio", " "], "where": [["price", "<", 10]]} => 200 {"data": [{"until": "infinity", "ratio": "NaN", " ": "/w=="}]}
 POST /table/items/select {"select": ["items.code"], "join": "shops", "where": [["shops.size", ">", "s"], ["shops.name", "like", "A"]]} => 200 {"data": [{"items.code": "x "}]}
 POST /table/sales {"n": 1} => 409 error"#;
 
