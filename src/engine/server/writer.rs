@@ -61,6 +61,8 @@ struct Run {
     /// For each changed table, the last entry that changes it.
     changed: BTreeMap<TableId, Index>,
     touched: BTreeMap<TableId, Touched>,
+    /// The tables whose rows a schema change has rewritten, perhaps to the same definition.
+    rewritten: Vec<TableId>,
 }
 
 /// Writes that are decided together: pieces, then the writes of an entry.
@@ -278,6 +280,7 @@ impl Writer {
             outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),
             changed: BTreeMap::new(),
             touched: BTreeMap::new(),
+            rewritten: Vec::new(),
         };
         for group in groups(entries) {
             match group[..] {
@@ -314,7 +317,7 @@ impl Writer {
             schema,
         });
         if alters {
-            let altered = altered(&self.schema, &run.schema);
+            let altered = [altered(&self.schema, &run.schema), run.rewritten].concat();
             let tables = altered.iter().chain(run.touched.keys());
             run.changed
                 .extend(tables.map(|table| (*table, after.applied)));
@@ -433,6 +436,8 @@ impl Writer {
         let steps = work.steps();
         self.session.begin_steps(&run.schema, &steps).await?;
         for step in steps {
+            run.rewritten
+                .extend(step.changes.iter().filter_map(SchemaChange::table_of_rows));
             run.schema = self.apply_changes(&run.schema, step.changes).await?;
             self.partial = Partial::new(Arc::clone(&run.schema))?;
             let mut tables = BTreeSet::new();
