@@ -280,6 +280,7 @@ async fn postgresql_and_sqlite_are_mended() {
     let change = |sql: &str| file.execute_batch(sql).expect(sql);
     change(
         "CREATE TABLE t (a INT PRIMARY KEY CHECK (abs(a) < 9), b TEXT AS ('no. ' || (a / 2)), c TEXT AS (hex(a)), d INT REFERENCES t);
+        CREATE TABLE timers (interval INT CHECK (interval > 0));
         CREATE UNIQUE INDEX i ON t (a) WHERE a > 0; CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END",
     );
     change(&statements(&doctor(&url, 1)).concat());

@@ -2,6 +2,7 @@
 
 use sqlparser::ast::Expr;
 use sqlparser::dialect::{MySqlDialect, SQLiteDialect};
+use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
@@ -39,6 +40,13 @@ pub(super) fn parse(sql: &str, dialect: Dialect) -> Option<Expr> {
                     && word.value == "MOD" =>
             {
                 Token::Mod
+            }
+            // The parser reserves these words, and SQLite does not.
+            Token::Word(word)
+                if dialect == Dialect::Sqlite
+                    && matches!(word.keyword, Keyword::INTERVAL | Keyword::STRUCT) =>
+            {
+                Token::make_word(&word.value, Some('`'))
             }
             // SQLite reads 0x10 as a number, but x'10' as bytes.
             Token::HexStringLiteral(_) if dialect == Dialect::Sqlite && sql.contains("0x") => {

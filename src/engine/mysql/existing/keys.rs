@@ -56,7 +56,7 @@ pub(super) fn add_indexes(
         } else {
             naming.index(&listed.name, name)
         };
-        if new_name != *name {
+        if new_name != *name && name != PRIMARY {
             found.note(&object, "altered", &format!("it is named {new_name}"));
         }
         if key.is_unique && !has_prefix {
