@@ -247,6 +247,15 @@ pub struct IndexOptions {
 }
 
 impl Index {
+    /// Its columns; `None` if it has expressions.
+    pub fn plain_columns(&self) -> Option<Vec<ColumnId>> {
+        let columns = self.columns.iter().map(|column| match &column.key {
+            IndexKey::Column(id) => Some(*id),
+            IndexKey::Expression(..) => None,
+        });
+        columns.collect()
+    }
+
     /// The operator class of each column.
     pub fn classes(&self, table: &Table) -> impl Iterator<Item = Option<&'static OperatorClass>> {
         let method = self.options.method;
@@ -554,11 +563,7 @@ impl Table {
             return Some(columns.clone());
         }
         let index = self.indexes.iter().find(|index| index.options.primary)?;
-        let columns = index.columns.iter().map(|column| match &column.key {
-            IndexKey::Column(id) => Some(*id),
-            IndexKey::Expression(..) => None,
-        });
-        columns.collect()
+        index.plain_columns()
     }
 
     /// The columns that clients see, with their positions.

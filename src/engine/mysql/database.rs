@@ -14,8 +14,9 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, mpsc, oneshot};
 use uuid::Uuid;
 
 use super::config::{Config, SessionName};
+use super::errors::error_number;
 use super::session::Session;
-use super::{error_number, existing, release};
+use super::{existing, release};
 use crate::catalog::schema::Schema;
 use crate::engine::database::{
     BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, outcome_unknown, stored_uuid,

@@ -6,9 +6,9 @@
 //! Not handled: TRUNCATE, which fires no trigger, and users who may not create triggers. These
 //! are left to the hashes.
 
+use super::errors::{DENIED, is_among};
 use super::session::Session;
 use crate::engine::server::connection::Result;
-use crate::engine::sqlite::StorageError;
 use crate::types::name::quote;
 
 /// Tells the triggers that the session is pyql's writer.
@@ -16,10 +16,6 @@ pub(super) const AS_WRITER: &str = "SET @pyql_writer = true";
 
 /// Removes the marks.
 pub(super) const FORGET: &str = "DELETE FROM _pyql_edits";
-
-/// The server's errors for a user without the privilege TRIGGER, and for one without SUPER
-/// while the binary log is on.
-const DENIED: [&str; 2] = ["(MySQL error 1142)", "(MySQL error 1419)"];
 
 /// Adds the triggers to a table whose oid is `id`.
 pub(super) async fn watch(session: &mut Session, table: &str, id: u32) -> Result<()> {
@@ -34,9 +30,9 @@ pub(super) async fn watch(session: &mut Session, table: &str, id: u32) -> Result
     });
     for trigger in triggers {
         match session.run(&trigger).await {
-            Err(StorageError::Failed(reason)) if DENIED.iter().any(|it| reason.ends_with(it)) => {
+            Err(error) if is_among(&error, &DENIED) => {
                 tracing::warn!(
-                    reason,
+                    %error,
                     "without triggers, only the hashes find rows that other programs change"
                 );
                 break;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::names::{Names, joined, table_name};
 use super::native::Native;
-use crate::catalog::schema::{IndexKey, Table};
+use crate::catalog::schema::Table;
 use crate::types::id::{ColumnId, TableId};
 use crate::types::name::quote;
 
@@ -124,13 +124,10 @@ impl Layout {
         });
         let mut names = Names::of_indexes();
         let others = self.table.built_indexes().filter_map(|index| {
-            let parts = index.columns.iter().map(|part| match part.key {
-                IndexKey::Column(id) => Some((id, None)),
-                IndexKey::Expression(..) => None,
-            });
+            let parts = index.plain_columns()?.into_iter().map(|id| (id, None));
             Some(StoredIndex {
                 id: index.id.0,
-                parts: parts.collect::<Option<_>>()?,
+                parts: parts.collect(),
                 name: names.take(&index.name, index.id.0),
             })
         });

@@ -17,6 +17,7 @@ mod copy;
 pub mod database;
 mod edits;
 mod entries;
+mod errors;
 pub mod existing;
 mod fetch;
 mod layout;
@@ -43,20 +44,8 @@ pub use config::Config;
 
 use crate::catalog::EngineKind;
 use crate::engine::server::connection::{Reading, Result, Server, Writing};
-use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
 use crate::types::id::Index;
-
-/// The server's errors for a lock that was not granted in time, and for a deadlock.
-const LOCKED: [u16; 2] = [1205, 1213];
-
-/// The server's errors for a table, column or index that is missing or in the way, a value that
-/// does not fit, a violated constraint, and a trigger's signal. Every write was checked before,
-/// so another program has changed the tables.
-const TAMPERED: [u16; 21] = [
-    1017, 1048, 1051, 1054, 1060, 1061, 1062, 1072, 1091, 1146, 1176, 1264, 1265, 1292, 1364, 1366,
-    1406, 1644, 1932, 3819, 4025,
-];
 
 #[async_trait::async_trait]
 impl Server for Config {
@@ -76,36 +65,5 @@ impl Server for Config {
         Ok(Box::new(
             writing::Writer::connect(self, runtime, born).await?,
         ))
-    }
-}
-
-/// The number of an error that the server has sent.
-fn error_number(error: &StorageError) -> Option<u16> {
-    let message = error.to_string();
-    message
-        .strip_suffix(')')?
-        .rsplit_once("(MySQL error ")?
-        .1
-        .parse()
-        .ok()
-}
-
-/// The server's message and error number, for operators and logs.
-impl From<mysql_async::Error> for StorageError {
-    fn from(error: mysql_async::Error) -> StorageError {
-        let found = match error {
-            mysql_async::Error::Server(found) => found,
-            mysql_async::Error::Io(error) => return StorageError::Failed(error.to_string()),
-            other => return StorageError::Failed(other.to_string()),
-        };
-        let message = format!("{} (MySQL error {})", found.message, found.code);
-        match found.code {
-            code if LOCKED.contains(&code) => StorageError::Locked {
-                message,
-                change: None,
-            },
-            code if TAMPERED.contains(&code) => StorageError::Tampered(message),
-            _ => StorageError::Failed(message),
-        }
     }
 }

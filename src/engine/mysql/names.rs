@@ -95,3 +95,8 @@ pub(super) fn folded(name: &str) -> String {
 pub(super) fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join(", ")
 }
+
+/// A name that pyql has made loses its first character, so that it is not reserved any more.
+pub(super) fn unreserved(name: &str) -> String {
+    name[usize::from(name.starts_with(OWN))..].to_owned()
+}

@@ -12,10 +12,10 @@ use expression::Expressions;
 pub(super) use field::Field;
 
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
-use super::names::{Names, OWN, joined};
+use super::names::{Names, OWN, joined, unreserved};
 use super::native::Literal;
 use crate::catalog::schema::{
-    Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
+    Action, Check, Column, CommentTarget, ForeignKey, Index, Schema, Sequence, Table,
 };
 use crate::plan::function::definitions::next_value;
 use crate::types::id::ColumnId;
@@ -85,6 +85,10 @@ impl Ordinary {
         self.fields.iter_mut().find(|it| it.column.id == id)
     }
 
+    fn expressions(&self) -> Expressions<'_> {
+        Expressions::new(&self.table, &self.schema, &self.fields, self.is_mariadb)
+    }
+
     fn names(&self, ids: &[ColumnId]) -> Option<String> {
         let names = ids.iter().map(|id| Some(quote(&self.field(*id)?.name)));
         names.collect::<Option<Vec<_>>>().map(joined)
@@ -103,7 +107,7 @@ impl Ordinary {
             } else if column.identity.is_some() {
                 leave_out("the numbering");
             } else if let Some(text) = &column.default {
-                match Expressions::of(self).default(text, field) {
+                match self.expressions().default(text, field) {
                     Some(default) => sql.push_str(&format!(" DEFAULT {default}")),
                     None => leave_out(&format!("the default {text}")),
                 }
@@ -180,7 +184,8 @@ impl Ordinary {
             return None;
         }
         let share = KEY_BYTES_MAX.checked_div(index.columns.len())?;
-        let parts = plain_columns(index)?
+        let parts = index
+            .plain_columns()?
             .into_iter()
             .zip(&index.columns)
             .map(|(id, part)| {
@@ -203,7 +208,7 @@ impl Ordinary {
     pub(super) fn check(&self, check: &Check) -> Option<String> {
         Some(format!(
             "CHECK ({})",
-            Expressions::of(self).condition(&check.expression)?
+            self.expressions().condition(&check.expression)?
         ))
     }
 
@@ -231,23 +236,6 @@ impl Ordinary {
             words(key.on_update)?
         ))
     }
-}
-
-/// A name that pyql has made loses its first character, so that it is not reserved any more.
-pub(super) fn unreserved(name: &str) -> String {
-    name[usize::from(name.starts_with(OWN))..].to_owned()
-}
-
-/// `None` if the index has expressions.
-fn plain_columns(index: &Index) -> Option<Vec<ColumnId>> {
-    let id = |key: &IndexKey| {
-        if let IndexKey::Column(id) = key {
-            Some(*id)
-        } else {
-            None
-        }
-    };
-    index.columns.iter().map(|part| id(&part.key)).collect()
 }
 
 /// The sequence whose next value is the default of a column.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use super::errors::{LOCKED, error_number};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::{NAME_CHARACTERS_MAX, folded, joined, table_name};
@@ -14,7 +15,7 @@ use super::native::Literal;
 use super::ordinary::{Contents, Field, Ordinary};
 use super::rows::Inserts;
 use super::session::Session;
-use super::{LOCKED, error_number, position, room, switch};
+use super::{position, room, switch};
 use crate::catalog::schema::{CommentTarget, Schema};
 use crate::catalog::{Counter, Counters};
 use crate::engine::server::connection::Result;

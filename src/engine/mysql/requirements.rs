@@ -3,6 +3,7 @@
 //! Privileges may come from roles and patterns, so they are not looked up but tried, on a table
 //! that does not exist. The server checks them before it looks for the table.
 
+use super::errors::{DENIED, is_among};
 use super::session::Session;
 use crate::engine::existing::mending;
 use crate::engine::server::connection::Result;
@@ -42,14 +43,6 @@ const PRIVILEGES: [(&str, &str); 9] = [
 ];
 
 const TRIGGER: &str = "CREATE TRIGGER _pyql_never AFTER INSERT ON _pyql_none FOR EACH ROW DO 1";
-
-/// The server's errors for a missing privilege on a database or a table, and for a missing SUPER
-/// while the binary log is on.
-const DENIED: [&str; 3] = [
-    "(MySQL error 1044)",
-    "(MySQL error 1142)",
-    "(MySQL error 1419)",
-];
 
 /// Fails with a line for each unsuitable setting, or else for the missing privileges.
 pub(super) async fn check(session: &mut Session) -> Result<()> {
@@ -94,8 +87,8 @@ pub(super) async fn warning(session: &mut Session) -> Result<Option<String>> {
 async fn is_denied(session: &mut Session, sql: &str) -> Result<bool> {
     match session.run(sql).await {
         Err(error) if session.is_closed() => Err(error),
-        Err(StorageError::Failed(reason)) => Ok(DENIED.iter().any(|it| reason.ends_with(it))),
-        _ => Ok(false),
+        Err(error) => Ok(is_among(&error, &DENIED)),
+        Ok(()) => Ok(false),
     }
 }
 

@@ -12,6 +12,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::errors::is_among;
 use super::layout::Layout;
 use super::names::{folded, joined};
 use super::native::Literal;
@@ -19,18 +20,13 @@ use super::position::Document;
 use super::room;
 use super::session::Session;
 use crate::engine::server::connection::Result;
-use crate::engine::sqlite::StorageError;
 use crate::types::name::quote;
 
 /// The beginning of the names of tables that are not in use yet, or not any more.
 const SPARE: &str = "_pyql_spare_";
 
 /// The server's errors for dropping a table to which a foreign key refers.
-const REFERRED_TO: [&str; 3] = [
-    "(MySQL error 1217)",
-    "(MySQL error 1451)",
-    "(MySQL error 3730)",
-];
+const REFERRED_TO: [u16; 3] = [1217, 1451, 3730];
 
 /// What is left to do until the tables are those of the stored schema.
 #[derive(Default, Serialize, Deserialize)]
@@ -204,7 +200,7 @@ pub(super) async fn rename(session: &mut Session, pairs: &[(String, String)]) ->
     session.run(&format!("RENAME TABLE {pairs}")).await
 }
 
-/// Fails with [`StorageError::Locked`] if other programs use one of these tables. It is asked
+/// Fails if other programs use one of these tables. It is asked
 /// before a change is committed, since that cannot be refused any more.
 pub(super) async fn expect_unused(session: &mut Session, tables: &[String]) -> Result<()> {
     if tables.is_empty() {
@@ -267,9 +263,7 @@ pub(super) async fn drop_spares(session: &mut Session) -> Result<()> {
             .await;
         session.run("SET foreign_key_checks = 0").await?;
         match dropped {
-            Err(StorageError::Failed(reason))
-                if REFERRED_TO.iter().any(|it| reason.ends_with(it)) =>
-            {
+            Err(error) if is_among(&error, &REFERRED_TO) => {
                 let kept = room::kept_name(number, &mut taken);
                 rename(session, &[(name, kept)]).await?;
             }

@@ -1,6 +1,6 @@
 //! Converts the server's errors to PostgreSQL's.
 
-use crate::engine::mysql::error_number;
+use crate::engine::mysql::errors::error_number;
 use crate::engine::sqlite::StorageError;
 use crate::error::{Error, SqlState};
 

@@ -1,6 +1,9 @@
 //! Writes defaults and checks for the server, if they mean the same there.
 
-use super::{Field, Ordinary};
+use std::sync::Arc;
+
+use super::field::Field;
+use crate::catalog::schema::{Schema, Table};
 use crate::engine::mysql::names::joined;
 use crate::engine::mysql::native::{Literal, Native};
 use crate::engine::sqlite::apply::{Conversion, constant_context};
@@ -26,15 +29,24 @@ const UUIDS: [&str; 3] = ["gen_random_uuid", "uuid_generate_v1", "uuid_generate_
 
 /// Translates the stored expressions of a table. `None` means that the server has no equivalent.
 pub(super) struct Expressions<'a> {
-    of: &'a Ordinary,
+    table: &'a Arc<Table>,
+    fields: &'a [Field],
+    is_mariadb: bool,
     context: Context,
 }
 
-impl Expressions<'_> {
-    pub(super) fn of(of: &Ordinary) -> Expressions<'_> {
+impl<'a> Expressions<'a> {
+    pub(super) fn new(
+        table: &'a Arc<Table>,
+        schema: &Arc<Schema>,
+        fields: &'a [Field],
+        is_mariadb: bool,
+    ) -> Expressions<'a> {
         Expressions {
-            of,
-            context: constant_context(&of.schema),
+            table,
+            fields,
+            is_mariadb,
+            context: constant_context(schema),
         }
     }
 
@@ -45,14 +57,14 @@ impl Expressions<'_> {
             system: &context.system,
             context,
         };
-        Some(table_expression(text, &self.of.table, &binding).ok()?.0)
+        Some(table_expression(text, self.table, &binding).ok()?.0)
     }
 
     pub(super) fn default(&self, text: &str, field: &Field) -> Option<String> {
         let mut bound = self.bind(text)?;
         if is_constant(&bound) {
             let conversion =
-                Conversion::parse(text, &self.of.table, &self.of.schema, &field.column.ty);
+                Conversion::parse(text, self.table, &self.context.schema, &field.column.ty);
             let value = conversion.and_then(|it| it.of(&[])).ok()?;
             let literal = field.literal(&value)?;
             // In MySQL, only an expression can be the default of a long column.
@@ -205,7 +217,7 @@ impl Expressions<'_> {
         let Kind::Column { column, .. } = expression.kind else {
             return None;
         };
-        self.of.fields.iter().find(|it| it.place == column)
+        self.fields.iter().find(|it| it.place == column)
     }
 
     fn value(&self, expression: &Expression) -> Option<Value> {
@@ -228,9 +240,7 @@ impl Expressions<'_> {
     /// The servers store expressions as text, and read some characters back as others.
     fn stored(&self, literal: &Literal<'_>) -> Option<String> {
         let is_kept = |it: char| {
-            it != '\\'
-                && !it.is_control()
-                && (self.of.is_mariadb || it != '\'' && it.len_utf8() < 4)
+            it != '\\' && !it.is_control() && (self.is_mariadb || it != '\'' && it.len_utf8() < 4)
         };
         match literal {
             Literal::Text(text) if !text.chars().all(is_kept) => None,

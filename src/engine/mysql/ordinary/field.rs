@@ -1,10 +1,9 @@
 //! Chooses the type of a column: the usual one if it holds all values, otherwise text.
 
 use super::contents::Seen;
-use super::{plain_columns, unreserved};
 use crate::catalog::schema::{Column, Table};
 use crate::engine::mysql::layout::{KEY_BYTES_MAX, Stored};
-use crate::engine::mysql::names::joined;
+use crate::engine::mysql::names::{joined, unreserved};
 use crate::engine::mysql::native::{DECIMAL_MAX, Literal, Native};
 use crate::types::id::ColumnId;
 use crate::types::name::quote;
@@ -221,7 +220,7 @@ fn room_in_keys(table: &Table, id: ColumnId) -> Option<usize> {
         .indexes
         .iter()
         .filter(|it| it.unique && it.predicate.is_none())
-        .filter_map(plain_columns);
+        .filter_map(|it| it.plain_columns());
     let foreign = table.foreign_keys.iter().map(|it| it.columns.clone());
     let keys = unique
         .chain(foreign)
