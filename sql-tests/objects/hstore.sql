@@ -27,7 +27,10 @@ SELECT t #= 'id=>9' FROM t WHERE id = 2;
 UPDATE t SET h = h || hstore('k', 'v') WHERE id = 2;
 UPDATE t SET h['s'] = 'set' WHERE id > 1;
 SELECT count(DISTINCT h) FROM t WHERE h IN ('s=>set, k=>v', 'x=>y');
+-- The tag would come before or after the output of the program.
+\set QUIET on
 \copy (SELECT id + 10, h || 'copied=>1', many FROM t WHERE id = 1) TO PROGRAM 'head -c 86 | od -An -tx1' (FORMAT binary)
+\set QUIET off
 \d t
 DROP EXTENSION hstore;
 BEGIN;
