@@ -239,6 +239,12 @@ async fn scripts_on_mysql_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn quick_restarts_leave_no_client_waiting() {
+    report(&endpoints::mysql::quick_restarts().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_mysql_alone() {
     report(&endpoints::mysql::clients_alone(seed()).await);
 }

@@ -71,6 +71,32 @@ pub(crate) async fn faults_lose_nothing() -> Vec<String> {
     wrong
 }
 
+/// The program beside the only replica is killed and started at once, now and then between a
+/// commit and its answer.
+pub(crate) async fn quick_restarts() -> Vec<String> {
+    const RESTARTS: usize = 12;
+    let place = Place::with(Engine::Mysql).await;
+    let (mut program, client) = (found(&place, "quick").await, place.client("quick").await);
+    run(&client, "CALL pyql.set_embedded(false)").await;
+    consists_of(&client, "mysql in_sync").await;
+    let load = Load::start(&place, "quick", 0).await;
+    for _ in 0..RESTARTS {
+        drop(program);
+        program = place
+            .join("quick", &["--no-embedded"])
+            .await
+            .expect("it joins again");
+        becomes(
+            &client,
+            "UPDATE idle SET v = 'again' WHERE id = 1 RETURNING id",
+            "1",
+        )
+        .await;
+    }
+    let ended = tokio::time::timeout(super::REACH_MAX, repaired(&place, "quick", load)).await;
+    ended.expect("every client gets an answer")
+}
+
 async fn restored(place: &Place) -> Vec<String> {
     let _program = found(place, "restored").await;
     let dump = place
