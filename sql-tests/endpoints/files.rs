@@ -58,7 +58,7 @@ const SHOPPING: &[(&str, &str)] = &[
 
 /// What a data cluster cannot have, each with a word of the report.
 const FOREIGN: &str = "
-CREATE TABLE people (id INTEGER PRIMARY KEY, twice INT GENERATED ALWAYS AS (id * 2), odd MONEY);
+CREATE TABLE people (id INTEGER PRIMARY KEY, twice INT GENERATED ALWAYS AS (id << 1), odd MONEY);
 CREATE TRIGGER watch AFTER INSERT ON people BEGIN SELECT 1; END;
 INSERT INTO people (id) VALUES (1);";
 const REPORTED: [&str; 3] = ["column odd", "column twice", "trigger watch"];
