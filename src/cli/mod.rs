@@ -31,7 +31,7 @@ enum Command {
     Sandbox(sandbox::Sandbox),
     /// Starts a node of a group.
     Node(node::Node),
-    /// Serves the REST API over one SQLite or PostgreSQL database.
+    /// Serves the REST API over one SQLite, PostgreSQL, MariaDB or MySQL database.
     Rest(rest::Rest),
     /// Shows the nodes, data clusters and replicas.
     Status(status::Status),

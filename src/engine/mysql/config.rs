@@ -13,6 +13,9 @@ use crate::error::{Error, Result, SqlState};
 /// The time without traffic after which TCP checks a connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
+/// The largest message of the protocol. The server sends rows beyond its own limit.
+const PACKET_BYTES_MAX: usize = 1 << 30;
+
 /// The address of a database, with user and password.
 #[derive(Clone)]
 pub struct Config {
@@ -49,6 +52,7 @@ impl Config {
             options.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, message))?;
         let options = OptsBuilder::from_opts(options)
             .prefer_socket(false)
+            .max_allowed_packet(Some(PACKET_BYTES_MAX))
             .tcp_keepalive(Some(KEEP_ALIVE))
             .client_found_rows(true);
         Ok(Config {

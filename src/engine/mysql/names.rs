@@ -47,7 +47,8 @@ pub(super) fn is_table_name(name: &str) -> bool {
 }
 
 fn is_name(name: &str) -> bool {
-    name.chars().all(|it| it.len_utf8() < 4)
+    // The driver takes a backslash for an escape when it looks for parameters.
+    name.chars().all(|it| it.len_utf8() < 4 && it != '\\')
         && name.chars().count() <= NAME_CHARACTERS_MAX
         && !name.ends_with(char::is_whitespace)
 }

@@ -87,7 +87,8 @@ impl Native {
         Some(match self {
             Native::Bool => 1,
             Native::Smallint => 2,
-            Native::Int | Native::Float | Native::Date => 4,
+            Native::Int | Native::Date => 4,
+            Native::Float => 8,
             Native::Bigint | Native::Double | Native::Time(_) | Native::Datetime(_) => 8,
             Native::Decimal(precision, _) => usize::from(precision) / 2 + 2,
             Native::Uuid => 36,
@@ -263,8 +264,8 @@ impl fmt::Display for Native {
             Native::Smallint => "SMALLINT",
             Native::Int => "INT",
             Native::Bigint => "BIGINT",
-            Native::Float => "FLOAT",
-            Native::Double => "DOUBLE",
+            // A dump would have only six digits of a FLOAT.
+            Native::Float | Native::Double => "DOUBLE",
             Native::Date => "DATE",
             Native::Uuid => "CHAR(36) CHARACTER SET ascii COLLATE ascii_bin",
             Native::Text => "LONGTEXT",

@@ -113,7 +113,7 @@ impl Layout {
 
     /// The beginning of a query whose result [`Layout::read`] reads.
     pub(super) fn select(&self) -> String {
-        let columns = self.stored().map(|it| it.native.selected(quote(&it.name)));
+        let columns = self.stored().map(|it| quote(&it.name));
         format!(
             "SELECT {EXACT}, {} FROM {}",
             joined(columns),

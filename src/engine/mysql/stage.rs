@@ -12,6 +12,7 @@ use super::alter::{self, Fills};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::table_name;
+use super::native::Literal;
 use super::session::{LONG_IDLE, Session};
 use super::switch::{self, Move, Switch};
 use super::{edits, entries};
@@ -268,6 +269,10 @@ impl Stage {
         let Some(clauses) = alter::clauses(rows, target, fills) else {
             return Ok(None);
         };
+        let drops = clauses.iter().any(|it| it.starts_with("DROP"));
+        if drops && has_foreign_keys(&mut self.second, &rows.name).await? {
+            return Ok(None);
+        }
         if !clauses.is_empty() {
             let empty = switch::spare_name(&self.second);
             self.second
@@ -284,6 +289,16 @@ impl Stage {
         }
         Ok(Some((rows.clone(), clauses)))
     }
+}
+
+/// Whether other programs have added foreign keys from or to a table. A copy has none.
+async fn has_foreign_keys(session: &mut Session, table: &str) -> Result<bool> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.referential_constraints \
+         WHERE constraint_schema = database() AND {} IN (table_name, referenced_table_name)",
+        Literal::text(table)
+    );
+    Ok(!session.fetch(&sql).await?.is_empty())
 }
 
 /// Returns a function that gives a row of one version of a table the columns of a later one.

@@ -28,6 +28,12 @@ const SPARE: &str = "_pyql_spare_";
 /// The server's errors for dropping a table to which a foreign key refers.
 const REFERRED_TO: [u16; 3] = [1217, 1451, 3730];
 
+/// The server's errors for too many columns, and for rows that are too large.
+const TOO_WIDE: [u16; 2] = [1117, 1118];
+
+/// The server's errors for a full disk, table or temporary file.
+const NO_ROOM: [u16; 3] = [1021, 1114, 1878];
+
 /// What is left to do until the tables are those of the stored schema.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Switch {
@@ -59,6 +65,28 @@ impl Move {
             clauses,
             comment,
         }
+    }
+
+    /// The change is committed, so this gets around what an empty copy of the table did not show.
+    async fn alter(&self, session: &mut Session) -> Result<()> {
+        let statement = |clauses: &[String]| {
+            let all = clauses
+                .iter()
+                .cloned()
+                .chain([format!("COMMENT '{}'", self.comment)]);
+            format!("ALTER TABLE {} {}", quote(&self.from), joined(all))
+        };
+        let mut clauses = self.clauses.clone();
+        match session.run(&statement(&clauses)).await {
+            // Dropped columns count towards the limits until the table is rebuilt.
+            Err(error) if is_among(&error, &TOO_WIDE) => clauses.push("FORCE".to_owned()),
+            Err(error) if is_among(&error, &NO_ROOM) => {
+                tracing::error!(%error, table = self.to, "new indexes are left out; no answer depends on them");
+                clauses.retain(|it| !it.starts_with("ADD INDEX"));
+            }
+            done => return done,
+        }
+        session.run(&statement(&clauses)).await
     }
 }
 
@@ -96,23 +124,9 @@ impl Switch {
             .renamed()
             .any(|it| has(&it.to, &it.comment) && !has(&it.from, &it.comment))
         {
-            for Move {
-                from,
-                clauses,
-                comment,
-                ..
-            } in &self.moves
-            {
-                if !has(from, comment) {
-                    let clauses = joined(
-                        clauses
-                            .iter()
-                            .cloned()
-                            .chain([format!("COMMENT '{comment}'")]),
-                    );
-                    session
-                        .run(&format!("ALTER TABLE {} {clauses}", quote(from)))
-                        .await?;
+            for moved in &self.moves {
+                if !has(&moved.from, &moved.comment) {
+                    moved.alter(session).await?;
                 }
             }
             self.rename(session, &comments).await?;

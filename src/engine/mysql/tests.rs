@@ -155,3 +155,27 @@ async fn tables_of_other_programs_are_kept() {
     names.retain(|name| !super::position::TABLES.iter().any(|(own, _)| own == name));
     assert_eq!(names, ["_pyql_kept_2_t", "_pyql_kept_t"]);
 }
+
+/// An empty copy of the table has neither the dropped columns nor the foreign key.
+#[tokio::test]
+async fn committed_changes_are_finished() {
+    let mut pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE)").await;
+    assert!(add(&mut pair, "t", &["1", "1"]).await);
+    pair.define(&"ALTER TABLE t ADD c varchar(60); ALTER TABLE t DROP c;".repeat(36))
+        .await;
+    pair.server
+        .run(
+            &pair.config,
+            "CREATE TABLE mine (u int, FOREIGN KEY (u) REFERENCES t (u))",
+        )
+        .await;
+    pair.define("ALTER TABLE t DROP u").await;
+}
+
+#[tokio::test]
+async fn rows_may_exceed_a_packet() {
+    let mut pair = Pair::new(r#"CREATE TABLE t (id int PRIMARY KEY, "a\" text, "b:c" text)"#).await;
+    let long = "x".repeat(9 << 20);
+    assert!(add(&mut pair, "t", &["1", &long, &long]).await);
+    assert!(!add(&mut pair, "t", &["1", "", ""]).await);
+}

@@ -59,7 +59,8 @@ pub fn check_storable(schema: &Schema) -> Result<()> {
         if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
-        if !tables.insert(lower) {
+        // MySQL may ignore the case of all letters.
+        if !tables.insert(lower.to_lowercase()) {
             let what = format!("a second table named {} apart from case", table.name);
             return Err(Error::unsupported(what));
         }

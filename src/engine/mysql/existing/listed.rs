@@ -179,10 +179,9 @@ impl Listed {
 
     /// Advice that ends with an ALTER TABLE.
     pub(super) fn altering(&self, advice: &str, change: &str) -> String {
-        // In its usual mode, MySQL changes no table with such a default.
-        let has_zero = self.fields.iter().any(Field::has_zero_default);
-        let mode = if has_zero {
-            "SET sql_mode = 'STRICT_ALL_TABLES'; "
+        // In its usual mode, MySQL changes no table with invalid dates in rows or defaults.
+        let mode = if self.fields.iter().any(Field::is_date) {
+            "SET sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'; "
         } else {
             ""
         };

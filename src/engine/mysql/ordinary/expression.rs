@@ -61,7 +61,7 @@ impl<'a> Expressions<'a> {
     }
 
     pub(super) fn default(&self, text: &str, field: &Field) -> Option<String> {
-        let mut bound = self.bind(text)?;
+        let bound = self.bind(text)?;
         if is_constant(&bound) {
             let conversion =
                 Conversion::parse(text, self.table, &self.context.schema, &field.column.ty);
@@ -74,12 +74,31 @@ impl<'a> Expressions<'a> {
             };
         }
         let mut is_date = field.column.ty == Type::Date;
-        while let Kind::Cast { operand, .. } = bound.kind {
-            is_date |= bound.ty == Type::Date;
-            bound = *operand;
-        }
-        let Kind::Call { function, .. } = bound.kind else {
-            return None;
+        let is = |it: &Expression, words: [&str; 2]| matches!(self.value(it), Some(Value::Text(text)) if words.contains(&&*text));
+        let (mut inner, mut names_utc) = (&bound, false);
+        // The clocks of tables that came from MySQL are cut to the digits of their columns.
+        let function = loop {
+            is_date |= inner.ty == Type::Date;
+            inner = match &inner.kind {
+                Kind::Cast { operand, .. } => &**operand,
+                Kind::Call {
+                    function,
+                    arguments,
+                    ..
+                } => match (function.name, &arguments[..]) {
+                    ("date_trunc", [unit, time]) if is(unit, ["second", "milliseconds"]) => time,
+                    ("timezone", [zone, time])
+                        if is(zone, ["UTC", "utc"])
+                            && !is_date
+                            && matches!(field.column.ty, Type::Timestamp(_)) =>
+                    {
+                        names_utc = true;
+                        time
+                    }
+                    _ => break function,
+                },
+                _ => return None,
+            };
         };
         match (function.name, field.native) {
             (name, _) if UUIDS.contains(&name) => Some("(uuid())".to_owned()),
@@ -92,7 +111,7 @@ impl<'a> Expressions<'a> {
             (name, Native::Datetime(digits)) if CLOCKS.contains(&name) => {
                 let is_in_utc = matches!(field.column.ty, Type::Timestamptz(_))
                     && field.declared.starts_with("DATETIME");
-                Some(if is_in_utc {
+                Some(if is_in_utc || names_utc {
                     format!("(utc_timestamp({digits}))")
                 } else {
                     format!("CURRENT_TIMESTAMP({digits})")

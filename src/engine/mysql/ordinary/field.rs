@@ -96,6 +96,7 @@ impl Field {
                 }
                 false => self.declared = format!("TIMESTAMP({digits})"),
             },
+            (Type::Float4, _) => self.declared = "FLOAT".to_owned(),
             (Type::Json | Type::Jsonb, _) => self.declared = "JSON".to_owned(),
             // In this collation trailing blanks do not count.
             (Type::Char(_), Native::Varchar(length @ ..=CHAR_MAX)) => {
