@@ -247,6 +247,8 @@ pub(crate) async fn a_replica_ahead_of_the_log_is_kept(data: &Path) -> Vec<Strin
     let said = data.join("said");
     let mut sandbox = Sandbox::after(&format!("exec 2>'{}'", said.display()), data);
     let client = sandbox.client().await;
+    // Until the node has looked at the replica, it has the state from the old log.
+    crate::endpoints::becomes(&client, "SELECT count(*) > 0 FROM pyql.differences", "t").await;
     let mut wrong = Vec::new();
     if !replicas::heals(&client, HEAL_MAX).await {
         wrong.push("not healed".to_owned());

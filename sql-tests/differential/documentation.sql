@@ -133,7 +133,7 @@ ALTER TABLE people DROP COLUMN nothing;
 ALTER TABLE nobody ADD COLUMN a int;
 
 -- # insert, update, delete
-CREATE TABLE films (code char(5) PRIMARY KEY, title varchar(40) NOT NULL, did integer, date_prod date, kind varchar(10), len interval hour to minute);
+CREATE TABLE films (code char(5) PRIMARY KEY, title varchar(40) NOT NULL, did integer, date_prod date, kind varchar(10), len interval);
 INSERT INTO films VALUES ('UA502', 'Bananas', 105, '1971-07-13', 'Comedy', '82 minutes');
 INSERT INTO films (code, title, did, date_prod, kind) VALUES ('T_601', 'Yojimbo', 106, '1961-06-16', 'Drama');
 INSERT INTO films VALUES ('UA503', 'Bananas', 105, DEFAULT, 'Comedy', '82 minutes');
