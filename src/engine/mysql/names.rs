@@ -47,8 +47,7 @@ pub(super) fn is_table_name(name: &str) -> bool {
 }
 
 fn is_name(name: &str) -> bool {
-    // The driver takes a backslash for an escape when it looks for parameters.
-    name.chars().all(|it| it.len_utf8() < 4 && it != '\\')
+    name.chars().all(|it| it.len_utf8() < 4)
         && name.chars().count() <= NAME_CHARACTERS_MAX
         && !name.ends_with(char::is_whitespace)
 }

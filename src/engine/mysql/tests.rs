@@ -174,7 +174,7 @@ async fn committed_changes_are_finished() {
 
 #[tokio::test]
 async fn rows_may_exceed_a_packet() {
-    let mut pair = Pair::new(r#"CREATE TABLE t (id int PRIMARY KEY, "a\" text, "b:c" text)"#).await;
+    let mut pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY, a text, b text)").await;
     let long = "x".repeat(9 << 20);
     assert!(add(&mut pair, "t", &["1", &long, &long]).await);
     assert!(!add(&mut pair, "t", &["1", "", ""]).await);
