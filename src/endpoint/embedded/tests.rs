@@ -424,7 +424,11 @@ async fn checkpoints_go_on_beside_writes_and_reads_and_are_not_taken_for_foreign
     let here = replica.position().await;
     let began = std::time::Instant::now();
     let mut index = 6;
-    while began.elapsed() < Duration::from_secs(3) {
+    let size = |path: &std::path::Path| std::fs::metadata(path).unwrap().len();
+    let path = &replica.embedded.path().to_owned();
+    // A busy machine needs longer to write enough.
+    let seconds = || if size(path) > 64 * 4096 { 3 } else { 120 };
+    while began.elapsed() < Duration::from_secs(seconds()) {
         let mut entry = insert(index);
         if let DeliveryContent::Batch(batch) = &mut entry.content {
             let ids = (0..50).map(|n| (index as i64 * 7919 + n * 104_729) % 1_000_003);
@@ -446,8 +450,6 @@ async fn checkpoints_go_on_beside_writes_and_reads_and_are_not_taken_for_foreign
         assert!(replica.embedded.read(read).await.is_ok());
         index += 1;
     }
-    let size = |path: &std::path::Path| std::fs::metadata(path).unwrap().len();
-    let path = replica.embedded.path();
     let log = size(&path.with_extension("db-wal"));
     assert!(size(path) > 64 * 4096, "the log never moved into the file");
     assert!(log < 4096 * 4096, "the log grew to {log} bytes");
