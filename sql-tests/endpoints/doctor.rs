@@ -7,7 +7,7 @@ use super::{Engine, Place, answer, run};
 const INIT: &str = "--action=init";
 
 /// Parts of the report about `doctor/carried.sql`.
-const NOTED: [&str; 12] = [
+const NOTED: [&str; 14] = [
     "table Numbers (ID bigint, tiny smallint, medium integer, filled bigint, huge numeric(20,0), flag boolean, level smallint,",
     "\"tiny\" BETWEEN -128 AND 127",
     "column size of table texts is limited: the enum type texts_size",
@@ -18,12 +18,17 @@ const NOTED: [&str; 12] = [
     "index words of table texts is ignored",
     "table keyless is altered: InnoDB",
     "table digits is altered: its partitions",
+    "column made of table times is altered: its default is in each client's TimeZone",
+    "table copies (file numeric(20,0))",
     "view few is ignored",
     "procedure idle is ignored",
 ];
 
 /// A part of each refusal of `doctor/refused.sql`.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 22] = [
+    "index whole of table links: it has entries of more than 2704 bytes (1 row)",
+    "column choice of table dated: it has values",
+    "column day of table dated: it has dates",
     "constraint spelled of table children: rows differ",
     "constraint lost of table children: rows have no parent (1 row)",
     "constraint loose of table children: the columns",
@@ -46,7 +51,15 @@ const REFUSED: [&str; 19] = [
 ];
 
 /// Statements for the data cluster, and their answers.
-const ANSWERS: [(&str, &str); 13] = [
+const ANSWERS: [(&str, &str); 15] = [
+    (
+        "INSERT INTO files SELECT id FROM hashes RETURNING hash",
+        "18446744073709551615",
+    ),
+    (
+        "SELECT changed FROM bad UNION SELECT changed FROM children",
+        "2020-01-01 00:00:00",
+    ),
     (
         "SELECT * FROM \"Numbers\"",
         "1 -128 16777215 42 18446744073709551615 f 2 f 1023 18446744073709551615 2155 1.50 1.2345678 1.1 -192.00 -3",
@@ -147,6 +160,8 @@ async fn mysql_schemas_are_mended_and_brought() {
     server.run("shop", include_str!("doctor/refused.sql"));
     let report = doctor(&url, 1);
     assert_has(&report, &REFUSED);
+    // Only MySQL fails without this mode.
+    assert_has(&report, &["ALLOW_INVALID_DATES'; ALTER TABLE `dated`"]);
     assert_eq!(refusals(&report).len(), REFUSED.len(), "{report}");
     let said = place
         .join("shop", &[INIT])

@@ -73,6 +73,7 @@ impl Examined {
         for table in &tables {
             scan::values(&mut session, table, &mut findings).await?;
         }
+        findings.widen_linked(&catalog);
         let refused = table::describe(&catalog, &names, &findings).unsupported;
         for table in tables {
             findings

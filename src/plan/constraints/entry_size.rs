@@ -15,10 +15,13 @@ use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, ordered};
 
 /// The maximum number of bytes in a B-tree entry of PostgreSQL.
-const ENTRY_BYTES_MAX: usize = 2704;
+pub(crate) const ENTRY_BYTES_MAX: usize = 2704;
 
 /// The number of bytes of an entry besides its values.
-const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
+
+/// The bytes for the length and alignment of a value. A value of fixed size takes twice as many.
+pub(crate) const WORD: usize = 8;
 
 /// The indexes of a table whose entries may be too large.
 pub(super) struct EntrySizes {
@@ -106,7 +109,6 @@ fn has_any_length(ty: &Type) -> bool {
 }
 
 fn size(value: &Value) -> usize {
-    const WORD: usize = 8;
     match value {
         Value::Null => 0,
         Value::Text(text) | Value::Json(text) => text.len() + WORD,

@@ -3,7 +3,7 @@
 //! These are NOT NULL, CHECK, unique keys and foreign keys, and the queries
 //! that look up keys on a replica. [`violation`] has their errors.
 
-mod entry_size;
+pub(crate) mod entry_size;
 pub mod generated;
 pub mod outdated;
 pub mod violation;

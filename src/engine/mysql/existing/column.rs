@@ -67,8 +67,12 @@ impl Source<'_> {
         let all = [
             (has_zero, "NULL takes the place of the zero date"),
             (
-                extra.contains("on update"),
+                field.has_on_update(),
                 "ON UPDATE CURRENT_TIMESTAMP ends, so each UPDATE must set it",
+            ),
+            (
+                field.has_local_time_default(),
+                "its default is in each client's TimeZone (UTC unless set), not in the server's",
             ),
             (extra.contains("invisible"), "it becomes visible"),
             (extra.contains("virtual"), "its values are stored"),

@@ -82,7 +82,7 @@ fn indexed(key: &Key, part: &Part) -> String {
 }
 
 /// Why an index cannot be carried.
-fn obstacle(listed: &Listed, key: &Key) -> Option<&'static str> {
+pub(super) fn obstacle(listed: &Listed, key: &Key) -> Option<&'static str> {
     if !matches!(key.method.as_str(), "BTREE" | "HASH" | "LSMTREE") {
         return Some("a data cluster has no full-text, spatial or vector indexes");
     }

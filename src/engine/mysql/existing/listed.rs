@@ -10,6 +10,9 @@ const STORING: [&str; 7] = [
     "InnoDB", "MyISAM", "Aria", "MEMORY", "CSV", "ARCHIVE", "ROCKSDB",
 ];
 
+/// The calls for the local date and time, as the servers print them.
+const LOCAL_CLOCKS: [&str; 4] = ["now(", "current_timestamp", "curdate(", "curtime("];
+
 /// All tables and views of a database by their names, also pyql's own.
 #[derive(Default)]
 pub(in crate::engine::mysql) struct Catalog {
@@ -100,11 +103,13 @@ pub(super) struct Check {
     pub(super) is_of_column: bool,
 }
 
+/// The names of a table and of its column.
+type ColumnName = (String, String);
+
 /// What the catalog does not tell.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// By the names of table and column.
-    pub(super) columns: HashMap<(String, String), Finding>,
+    pub(super) columns: HashMap<ColumnName, Finding>,
     pub(super) refusals: Vec<Refusal>,
     pub(super) notes: Vec<String>,
 }
@@ -118,7 +123,41 @@ pub(super) struct Finding {
     pub(super) default: Option<Vec<u8>>,
 }
 
+impl Findings {
+    /// Gives the wider type to both sides of each foreign key, if one side needs it.
+    pub(super) fn widen_linked(&mut self, catalog: &Catalog) {
+        let links = catalog.links();
+        while let Some((_, narrow)) = links.iter().find(|(one, other)| {
+            let is_wide = |column: &ColumnName| self.columns.get(column).map(|it| it.is_wide);
+            is_wide(one) == Some(true) && is_wide(other) == Some(false)
+        }) {
+            self.columns.entry(narrow.clone()).or_default().is_wide = true;
+        }
+    }
+}
+
 impl Catalog {
+    /// The pairs of columns that foreign keys link, in both directions. Those with
+    /// AUTO_INCREMENT are left out, since they must stay integers.
+    fn links(&self) -> Vec<(ColumnName, ColumnName)> {
+        let column = |table: &str, name: &str| {
+            let field = self.tables.get(table)?.field(name)?;
+            (!field.is_numbered()).then(|| (table.to_owned(), field.name.clone()))
+        };
+        let mut links = Vec::new();
+        for table in self.tables.values() {
+            for key in table.references.values() {
+                for (own, other) in key.columns.iter().zip(&key.parent_columns) {
+                    let parent = key.parent.as_deref().and_then(|it| column(it, other));
+                    if let Some((child, parent)) = column(&table.name, own).zip(parent) {
+                        links.extend([(child.clone(), parent.clone()), (parent, child)]);
+                    }
+                }
+            }
+        }
+        links
+    }
+
     pub(super) fn names(&self) -> Vec<String> {
         self.tables
             .keys()
@@ -223,6 +262,19 @@ impl Field {
 
     pub(super) fn is_numbered(&self) -> bool {
         self.extra.contains("auto_increment")
+    }
+
+    pub(super) fn has_on_update(&self) -> bool {
+        self.extra.contains("on update")
+    }
+
+    /// Whether its default depends on the time zone of the session.
+    pub(super) fn has_local_time_default(&self) -> bool {
+        let Some(Initial::Expression(sql)) = &self.default else {
+            return false;
+        };
+        let sql = sql.to_lowercase();
+        self.base != "timestamp" && LOCAL_CLOCKS.iter().any(|it| sql.contains(it))
     }
 
     pub(super) fn is_bytes(&self) -> bool {

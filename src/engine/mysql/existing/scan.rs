@@ -1,6 +1,7 @@
 //! Lets the server look for the rows that decide a column's type, or cannot be carried.
 
-use super::listed::{Field, Finding, Findings, Listed, Reference, ticked};
+use super::keys::obstacle;
+use super::listed::{Field, Finding, Findings, Key, Listed, PRIMARY, Reference, ticked};
 use super::printed::labels;
 use super::types::wide_condition;
 use crate::engine::existing::{Refusal, mending};
@@ -8,6 +9,7 @@ use crate::engine::mysql::names::{OWN, joined};
 use crate::engine::mysql::native::Literal;
 use crate::engine::mysql::session::Session;
 use crate::engine::server::connection::Result;
+use crate::plan::constraints::entry_size::{ENTRY_BYTES_MAX, HEADER_BYTES, WORD};
 
 /// What is refused if a row meets a condition.
 struct Flaw {
@@ -125,8 +127,9 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
     let (name, object) = (ticked(&field.name), table.object("column", &field.name));
     let update = |value: &str, condition: &str| {
         format!(
-            "UPDATE {} SET {name} = {value} WHERE {condition}",
-            ticked(&table.name)
+            "UPDATE {} SET {name} = {value}{} WHERE {condition}",
+            ticked(&table.name),
+            unchanged_times(table, "", std::slice::from_ref(&field.name))
         )
     };
     let (condition, reason, advice);
@@ -181,6 +184,18 @@ fn flaw(table: &Listed, field: &Field) -> Option<Flaw> {
     Some(Flaw::new(condition, object, reason, advice))
 }
 
+/// Further assignments for an UPDATE of the `assigned` columns, which keep ON UPDATE from
+/// overwriting the others. `alias` is empty or ends with a dot.
+fn unchanged_times(table: &Listed, alias: &str, assigned: &[String]) -> String {
+    let mut sql = String::new();
+    for field in &table.fields {
+        if field.has_on_update() && !assigned.contains(&field.name) {
+            sql += &format!(", {alias}{0} = {alias}{0}", ticked(&field.name));
+        }
+    }
+    sql
+}
+
 /// Looks for rows that violate a constraint, or will once texts are compared by code points.
 /// What is `refused` already is left out.
 pub(super) async fn rules(
@@ -188,7 +203,13 @@ pub(super) async fn rules(
     table: &Listed,
     refused: &[Refusal],
 ) -> Result<Vec<Refusal>> {
-    let mut passes = vec![expressions(table, session.collation())];
+    let (from, mut flaws) = expressions(table, session.collation());
+    let carried = table
+        .keys
+        .iter()
+        .filter(|(_, key)| obstacle(table, key).is_none());
+    flaws.extend(carried.filter_map(|(name, key)| large_entries(table, name, key)));
+    let mut passes = vec![(from, flaws)];
     for (name, reference) in &table.references {
         passes.extend(parents(table, name, reference));
     }
@@ -205,6 +226,37 @@ pub(super) async fn rules(
         );
     }
     Ok(refusals)
+}
+
+/// The entries of an index that are too large for a data cluster, if its columns allow any.
+fn large_entries(table: &Listed, name: &str, key: &Key) -> Option<Flaw> {
+    let (mut sum, mut bytes_max) = (HEADER_BYTES.to_string(), HEADER_BYTES as u64);
+    for part in &key.parts {
+        let (field, column) = (table.field(&part.column)?, ticked(&part.column));
+        // Other indexes will cover the whole column.
+        let (value, length) = match part.prefix.filter(|_| key.is_unique && name != PRIMARY) {
+            Some(length) => (format!("left({column}, {length})"), u64::from(length)),
+            None => (column.clone(), field.size),
+        };
+        let bytes = if field.is_bytes() || !field.collation.is_empty() {
+            format!("octet_length({value})")
+        } else if field.base == "decimal" {
+            format!("length({value}) DIV 2")
+        } else {
+            WORD.to_string()
+        };
+        sum += &format!(" + if({column} IS NULL, 0, {bytes} + {WORD})");
+        bytes_max += 4 * length + 2 * WORD as u64;
+    }
+    let change = format!("DROP INDEX {}", ticked(name));
+    (bytes_max > ENTRY_BYTES_MAX as u64).then(|| {
+        Flaw::new(
+            format!("{sum} > {ENTRY_BYTES_MAX}"),
+            table.object("index", name),
+            &format!("it has entries of more than {ENTRY_BYTES_MAX} bytes"),
+            table.altering("Shorten the values, or drop it.", &change),
+        )
+    })
 }
 
 /// The table with exact texts, and the flaws of its checks and generated columns.
@@ -295,7 +347,8 @@ fn parents(table: &Listed, name: &str, reference: &Reference) -> Option<(String,
         .collect();
     if !differences.is_empty() {
         let condition = differences.join(" OR ");
-        let update = format!("UPDATE {from} SET {} WHERE {condition}", each(", ", &equal));
+        let assignments = each(", ", &equal) + &unchanged_times(table, "c.", &reference.columns);
+        let update = format!("UPDATE {from} SET {assignments} WHERE {condition}");
         let reason = "rows differ from their parent in case, accents or trailing blanks";
         flaws.push(Flaw::new(
             condition,
