@@ -1,6 +1,6 @@
 //! A MariaDB leaves its data cluster, and is an ordinary database again.
 
-use super::super::{Engine, Place, answer, check, run};
+use super::super::{Engine, Place, answer, check, run, said};
 use crate::standalone::{Program, USER};
 
 const TABLES: &str = r#"
@@ -13,6 +13,14 @@ CREATE TABLE items (code text PRIMARY KEY, shop int REFERENCES shops ON DELETE C
     price numeric CHECK (price BETWEEN -1 AND 99), until date, ratio float8, tags int[], "A" int DEFAULT -1, " " bytea);
 CREATE INDEX ON items (tags);
 CREATE TABLE sales (item text REFERENCES items, n int);
+CREATE TABLE accounts (id numeric(20) PRIMARY KEY, huge numeric UNIQUE);
+INSERT INTO accounts VALUES (1, 1e40);
+CREATE TABLE orders (id serial PRIMARY KEY CONSTRAINT pyql_range_id CHECK (id >= 0), account bigint REFERENCES accounts,
+    huge numeric REFERENCES accounts (huge), size size CHECK (size <> 's'), paid bool CHECK (paid::int < 1), code varchar(9), weight real,
+    seconds timestamp(0) DEFAULT date_trunc('second', now()), millis timestamp(3) DEFAULT date_trunc('milliseconds', now()),
+    utc timestamp DEFAULT timezone('UTC', now()), clock time DEFAULT localtime);
+CREATE UNIQUE INDEX ON orders (left(code, 2));
+INSERT INTO orders (account, code, weight) VALUES (1, 'abc', 1.2345678);
 COMMENT ON TABLE shops IS 'it''s'; COMMENT ON COLUMN shops.name IS 'legal';
 INSERT INTO shops (name) VALUES ('a'), ('A'), ('gone'); DELETE FROM shops WHERE id = 3;
 INSERT INTO items VALUES ('x', 1, 9.5, 'infinity', 'NaN', '{1}', 1, '\xff'), ('x ', 2, 10.25, '2024-02-29', 0.1, NULL, 2, NULL);
@@ -25,7 +33,8 @@ POST /table/items/select {"select": ["until", "ratio", " "], "where": [["price",
 POST /table/items/select {"select": ["items.code"], "join": "shops", "where": [["shops.size", ">", "s"], ["shops.name", "like", "A"]]} => 200 {"data": [{"items.code": "x "}]}
 POST /table/sales {"n": 1} => 409 error"#;
 
-const ALL_ROWS: &str = "SELECT * FROM shops ORDER BY id; SELECT * FROM sales;
+const ALL_ROWS: &str =
+    "SELECT * FROM shops ORDER BY id; SELECT * FROM sales; SELECT account, weight FROM orders;
     SELECT code, shop, round(price, 5), until, ratio, tags, \"A\" FROM items ORDER BY code";
 
 /// The names of pyql's tables, columns and triggers, other than the tables that stay.
@@ -34,11 +43,11 @@ const TRACES: &str = "SELECT name FROM (
     ) AS c WHERE locate('_pyql_', name) AND name NOT RLIKE '^_pyql_(identity|kept)'; SHOW TRIGGERS";
 
 /// Statements of a MySQL application, with their values or the beginning of their error.
-const USES: [(&str, &str); 12] = [
+const USES: [(&str, &str); 19] = [
     (TRACES, ""),
     ("INSERT INTO shops (name) VALUES ('b');
         SELECT id > 3, size + 0, note, sign, open, doc, made >= day, length(`key`) FROM shops WHERE name = 'b'", "1 2 new it's\\ 1 {} 1 36"),
-    ("SELECT price, until, ratio, hex(pyql_column_8) FROM items ORDER BY price", "9.50 infinity NaN FF 10.25 2024-02-29 0.1 NULL"),
+    ("SELECT round(price, 2), until, ratio, hex(pyql_column_8) FROM items ORDER BY price", "9.50 infinity NaN FF 10.25 2024-02-29 0.1 NULL"),
     ("DELETE FROM shops WHERE id = 2; INSERT INTO items (code) VALUES ('y'); SELECT A FROM items ORDER BY A", "-1 1"),
     ("SELECT table_comment FROM information_schema.tables WHERE table_name = 'shops';
         SELECT column_comment FROM information_schema.columns WHERE table_name = 'shops' AND column_name = 'name'", "it's legal"),
@@ -48,6 +57,14 @@ const USES: [(&str, &str); 12] = [
     ("INSERT INTO sales VALUES ('X', 1)", "ERROR 1452"),
     ("UPDATE shops SET sign = 'x'", "ERROR 4025|ERROR 3819"),
     ("UPDATE items SET price = 100", "ERROR 4025|ERROR 3819"),
+    ("UPDATE items SET price = 0.123456789; SELECT DISTINCT price = 0.123456789 FROM items", "1"),
+    ("SET time_zone = '+02:00', timestamp = 86400.5; INSERT INTO orders (size, paid, code) VALUES ('l', false, 'ax');
+        SELECT time(seconds), time(millis), hour(utc), hour(clock) FROM orders WHERE code = 'ax'", "02:00:00 02:00:00.500 0 2"),
+    ("INSERT INTO orders (code) VALUES ('abd')", "ERROR 1062"),
+    ("UPDATE orders SET account = 2", "ERROR 1452"),
+    ("UPDATE orders SET huge = 2", "ERROR 1452"),
+    ("UPDATE orders SET size = 's'", "ERROR 4025|ERROR 3819"),
+    ("UPDATE orders SET paid = true", "ERROR 4025|ERROR 3819"),
     ("UPDATE shops SET doc = '{'", "ERROR 4025|ERROR 3140"),
 ];
 
@@ -88,6 +105,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         .await;
         run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
         program.says("the tables are ordinary ones").await?;
+        assert!(!said(&program.log).contains("pyql_range_id"));
         if cluster == "first" {
             for logged in [
                 "check regular",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mysql_async::{Opts, OptsBuilder};
@@ -23,7 +24,7 @@ pub struct Config {
     pub(super) shared: Arc<Shared>,
 }
 
-/// The sessions of this program that may be in the writer's way.
+/// What the sessions of this program know about each other.
 #[derive(Default)]
 pub(super) struct Shared {
     /// The session that wrote last. The server may not know yet that its connection is lost.
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     pub(super) snapshots: Mutex<BTreeSet<SessionName>>,
     /// Shared while a snapshot is opened, and exclusive while tables are changed.
     pub(super) tables: RwLock<()>,
+    /// Whether the log already says that triggers cannot be created.
+    pub(super) has_warned_of_triggers: AtomicBool,
 }
 
 /// A random name of a session, which holds a lock of this name. The server's own numbers

@@ -6,6 +6,8 @@
 //! Not handled: TRUNCATE, which fires no trigger, and users who may not create triggers. These
 //! are left to the hashes.
 
+use std::sync::atomic::Ordering;
+
 use super::errors::{DENIED, is_among};
 use super::session::Session;
 use crate::engine::server::connection::Result;
@@ -31,10 +33,13 @@ pub(super) async fn watch(session: &mut Session, table: &str, id: u32) -> Result
     for trigger in triggers {
         match session.run(&trigger).await {
             Err(error) if is_among(&error, &DENIED) => {
-                tracing::warn!(
-                    %error,
-                    "without triggers, only the hashes find rows that other programs change"
-                );
+                let has_warned = &session.config.shared.has_warned_of_triggers;
+                if !has_warned.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(
+                        %error,
+                        "without triggers, only the hashes find rows that other programs change"
+                    );
+                }
                 break;
             }
             created => created?,

@@ -15,8 +15,9 @@ use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
 use super::names::{Names, OWN, joined, unreserved};
 use super::native::Literal;
 use crate::catalog::schema::{
-    Action, Check, Column, CommentTarget, ForeignKey, Index, Schema, Sequence, Table,
+    Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
+use crate::plan::constraints::violation::RANGE_LIMIT;
 use crate::plan::function::definitions::next_value;
 use crate::types::id::ColumnId;
 use crate::types::name::quote;
@@ -184,24 +185,32 @@ impl Ordinary {
             return None;
         }
         let share = KEY_BYTES_MAX.checked_div(index.columns.len())?;
-        let parts = index
-            .plain_columns()?
-            .into_iter()
-            .zip(&index.columns)
-            .map(|(id, part)| {
-                let field = self.field(id)?;
-                let (name, order) = (
-                    quote(&field.name),
-                    if part.descending { " DESC" } else { "" },
-                );
-                Some(
-                    match index.unique || field.bytes.is_some_and(|bytes| bytes <= share) {
-                        true => format!("{name}{order}"),
-                        false => format!("{name}({}){order}", PREFIX_CHARACTERS.min(share / 4)),
-                    },
-                )
-            });
+        let parts = index.columns.iter().map(|part| {
+            let order = if part.descending { " DESC" } else { "" };
+            let field = match &part.key {
+                IndexKey::Column(id) => self.field(*id)?,
+                IndexKey::Expression(text, _) => {
+                    return Some(self.expressions().prefix(text)? + order);
+                }
+            };
+            let name = quote(&field.name);
+            let is_whole = index.unique || field.bytes.is_some_and(|bytes| bytes <= share);
+            Some(match is_whole {
+                true => format!("{name}{order}"),
+                false => format!("{name}({}){order}", PREFIX_CHARACTERS.min(share / 4)),
+            })
+        });
         parts.collect::<Option<Vec<_>>>().map(joined)
+    }
+
+    /// All checks but the range that a join has given to the column with AUTO_INCREMENT, on
+    /// which the server allows none.
+    pub(super) fn checks(&self) -> impl Iterator<Item = &Check> {
+        let range = self
+            .counted()
+            .map(|(field, _)| format!("{RANGE_LIMIT}{}", field.column.name));
+        let checks = self.table.checks.iter();
+        checks.filter(move |it| Some(&it.name) != range.as_ref())
     }
 
     /// `None` if the server cannot express the condition.

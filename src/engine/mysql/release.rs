@@ -110,7 +110,7 @@ async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tab
             Ordinary::of(table, schema, &contents, session.is_mariadb),
         );
     }
-    // This ends, since types only get wider.
+    // This ends, since the requirements on each type only grow.
     while widen(&mut tables, schema) {}
     Ok(tables)
 }
@@ -216,7 +216,7 @@ fn completion(
     names: &mut ConstraintNames,
 ) -> Vec<String> {
     let mut clauses = Vec::new();
-    for check in &table.table.checks {
+    for check in table.checks() {
         match table.check(check) {
             Some(sql) => clauses.push(format!("ADD CONSTRAINT {} {sql}", names.take(&check.name))),
             None => left_out(

@@ -125,6 +125,40 @@ impl<'a> Expressions<'a> {
         self.truth(&self.bind(text)?)
     }
 
+    /// The part of an index for an expression that returns the beginning of a column.
+    pub(super) fn prefix(&self, text: &str) -> Option<String> {
+        let bound = self.bind(text)?;
+        let Kind::Call {
+            function,
+            arguments,
+        } = &bound.kind
+        else {
+            return None;
+        };
+        let integer = |it: &Expression| match self.value(it)? {
+            Value::Int(number) => u32::try_from(number).ok(),
+            _ => None,
+        };
+        let (whole, length) = match (function.name, &arguments[..]) {
+            ("left", [whole, length]) => (whole, length),
+            ("substr" | "substring", [whole, start, length]) if integer(start) == Some(1) => {
+                (whole, length)
+            }
+            _ => return None,
+        };
+        let field = match &whole.kind {
+            Kind::Cast { operand, .. } if whole.ty == Type::Text && operand.ty.is_string() => {
+                self.field(operand)?
+            }
+            _ => self.field(whole)?,
+        };
+        let length = match field.native {
+            Native::Varchar(limit) => integer(length)?.min(limit),
+            _ => integer(length)?,
+        };
+        Some(format!("{}({length})", quote(&field.name)))
+    }
+
     /// MySQL does not take a bare column as a condition.
     fn truth(&self, expression: &Expression) -> Option<String> {
         let sql = self.write(expression)?;
@@ -287,8 +321,8 @@ fn is_constant(expression: &Expression) -> bool {
 /// Whether the server needs no cast between these types.
 fn keeps_value(from: &Type, to: &Type) -> bool {
     match to {
-        Type::Text | Type::Varchar(None) => from.is_string(),
-        Type::Int4 | Type::Int8 => from.is_integer(),
+        Type::Text | Type::Varchar(None) => from.is_string() || from.is_enum(),
+        Type::Int4 | Type::Int8 => from.is_integer() || *from == Type::Bool,
         Type::Numeric(None) | Type::Float8 => from.is_number(),
         _ => from.without_modifier() == *to,
     }

@@ -16,6 +16,9 @@ const KEY_CHARACTERS: usize = 255;
 /// The maximum length of the type CHAR.
 const CHAR_MAX: u32 = 255;
 
+/// The maximum number of digits in a BIGINT.
+const BIGINT_DIGITS: u16 = 19;
+
 /// A column on the server.
 #[derive(Clone)]
 pub(in crate::engine::mysql) struct Field {
@@ -78,16 +81,9 @@ impl Field {
         match (ty, self.native) {
             _ if self.seen.needs_text => self.change(Native::Text, UNFIT),
             (Type::Numeric(_), Native::Text) => {
-                let scale = self
-                    .seen
-                    .digits
-                    .map_or(DECIMAL_MAX.1, |(_, scale)| scale as i16);
-                match self.fits_scale(scale) {
-                    true => self.change(
-                        Native::Decimal(DECIMAL_MAX.0, scale),
-                        "DECIMAL has a fixed scale",
-                    ),
-                    false => self.change(Native::Text, UNFIT),
+                match widest_decimal(self.seen.digits.unwrap_or_default(), DECIMAL_MAX.1) {
+                    Some(decimal) => self.change(decimal, "DECIMAL has a fixed scale"),
+                    None => self.change(Native::Text, UNFIT),
                 }
             }
             (Type::Timestamptz(_), Native::Datetime(digits)) => match self.seen.exceeds_timestamp {
@@ -127,11 +123,6 @@ impl Field {
         }
     }
 
-    fn fits_scale(&self, scale: i16) -> bool {
-        let (whole, _) = self.seen.digits.unwrap_or_default();
-        scale <= DECIMAL_MAX.1 && whole + scale as usize <= usize::from(DECIMAL_MAX.0)
-    }
-
     /// Makes the column short enough for a key in which it has so many bytes, if its values allow.
     fn limit(&mut self, room: usize) {
         const REASON: &str = "a key needs a limited length";
@@ -164,10 +155,17 @@ impl Field {
             (Native::Smallint, Native::Int) | (Native::Smallint | Native::Int, Native::Bigint) => {
                 other.native
             }
-            (Native::Decimal(_, own), Native::Decimal(_, scale))
-                if self.native != other.native && self.fits_scale(own.max(scale)) =>
-            {
-                Native::Decimal(DECIMAL_MAX.0, own.max(scale))
+            (
+                Native::Smallint | Native::Int | Native::Bigint,
+                Native::Decimal(precision, scale),
+            ) => Native::Decimal(precision.max(BIGINT_DIGITS + scale as u16), scale),
+            (Native::Decimal(_, own), Native::Decimal(_, scale)) if self.native != other.native => {
+                // The digits are remembered, so that no other key undoes the choice.
+                let [ours, theirs] =
+                    [self.seen, other.seen].map(|it| it.digits.unwrap_or_default());
+                let digits = (ours.0.max(theirs.0), ours.1.max(theirs.1));
+                self.seen.digits = Some(digits);
+                widest_decimal(digits, own.max(scale)).unwrap_or(self.native)
             }
             (Native::Varchar(own), Native::Varchar(length))
                 if own < length && self.column.ty == Type::Text =>
@@ -212,6 +210,14 @@ impl Field {
         };
         (is_exact || is_padded()).then_some(literal)
     }
+}
+
+/// The DECIMAL with the largest scale, up to `scale_max`, that holds so many digits before and
+/// after the point.
+fn widest_decimal((whole, fraction): (usize, u16), scale_max: i16) -> Option<Native> {
+    let room = usize::from(DECIMAL_MAX.0).checked_sub(whole)?;
+    let scale = scale_max.min(room as i16);
+    (fraction <= scale as u16).then_some(Native::Decimal(DECIMAL_MAX.0, scale))
 }
 
 /// The bytes that a column can take in all its primary, unique and foreign keys; `None` if it is
