@@ -38,6 +38,14 @@ const COLUMNS_MAX: usize = 950;
 const PAGE_BYTES_MAX: usize = 7600;
 const DECLARED_BYTES_MAX: usize = 48_000;
 
+/// The bytes that columns may take in MariaDB's definition of a table. The rest of 65,535 is for
+/// its header, the primary key and the invisible columns.
+const DEFINITION_BYTES_MAX: usize = 63_800;
+
+/// The bytes that a column takes there besides its name. A column of hashes takes at most twice
+/// as many with its name.
+const DEFINITION_BYTES: usize = 18;
+
 /// Columns that can be longer than the first size take at most the second in the page.
 const LONG_BYTES: (usize, usize) = (255, 42);
 
@@ -141,7 +149,7 @@ impl Layout {
     /// Gives room to the columns from first to last, so that a new one changes no other.
     fn fit_columns(&self, indexes: &[StoredIndex], key_bytes: usize) -> Vec<Option<Stored>> {
         let mut names = Names::of_columns();
-        let (mut page, mut declared, mut count) = (key_bytes, 0, 0);
+        let (mut page, mut declared, mut count, mut definition) = (key_bytes, 0, 0, 0);
         let in_page = |native: Native| {
             native
                 .bytes()
@@ -162,6 +170,10 @@ impl Layout {
                         .any(|(id, _)| *id == column.id)
                 };
                 let is_hashed = !native.keeps_equality(&column.ty) && is_indexed();
+                let name = match column.hidden {
+                    true => column.name.clone(),
+                    false => names.take(&column.name, column.id.0.into()),
+                };
                 if self.is_ordered || !self.key.contains(&place) {
                     // In the last quarter of the page, texts take as little of it as they can.
                     let is_tight = page > PAGE_BYTES_MAX * 3 / 4 && in_page(native) > LONG_BYTES.1;
@@ -173,14 +185,14 @@ impl Layout {
                     declared += native.bytes().unwrap_or(0);
                     page += in_page(native) + HASH_BYTES * usize::from(is_hashed);
                     count += 1 + usize::from(is_hashed);
-                    if page > PAGE_BYTES_MAX || count > COLUMNS_MAX {
+                    definition += name.len() + DEFINITION_BYTES * if is_hashed { 3 } else { 1 };
+                    if page > PAGE_BYTES_MAX
+                        || count > COLUMNS_MAX
+                        || definition > DEFINITION_BYTES_MAX
+                    {
                         return None;
                     }
                 }
-                let name = match column.hidden {
-                    true => column.name.clone(),
-                    false => names.take(&column.name, column.id.0.into()),
-                };
                 Some(Stored {
                     id: column.id,
                     name,

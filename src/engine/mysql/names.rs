@@ -96,6 +96,11 @@ pub(super) fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join(", ")
 }
 
+/// Quotes a name for a session in any mode.
+pub(super) fn ticked(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
 /// A name that pyql has made loses its first character, so that it is not reserved any more.
 pub(super) fn unreserved(name: &str) -> String {
     name[usize::from(name.starts_with(OWN))..].to_owned()

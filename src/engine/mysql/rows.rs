@@ -5,7 +5,7 @@ use std::fmt::Write;
 use sha2::{Digest, Sha256};
 
 use super::layout::{EXACT, HASH_BYTES, Layout, ORDER};
-use super::names::joined;
+use super::names::{joined, ticked};
 use super::native::{self, Literal};
 use super::session::{QUEUE_BYTES, Record, Session};
 use crate::engine::server::connection::Result;
@@ -17,7 +17,8 @@ use crate::types::{Row, Value, ordered};
 
 /// Statements that insert rows into one table, each of limited size.
 pub(super) struct Inserts {
-    /// The text up to VALUES.
+    /// The text up to VALUES. Its names are in backticks: in double quotes, the driver takes a
+    /// backslash for an escape when it looks for parameters.
     head: String,
     statements: Vec<String>,
     /// The parameters of rows that are too large for literals.
@@ -64,14 +65,14 @@ impl Layout {
     pub(super) fn inserts(&self, rows: &[Row]) -> Inserts {
         let names = self
             .stored()
-            .flat_map(|it| [Some(quote(&it.name)), it.is_hashed.then(|| it.indexed())]);
+            .flat_map(|it| [Some(ticked(&it.name)), it.is_hashed.then(|| it.indexed())]);
         let names = names.chain([
             Some(EXACT.to_owned()),
             self.is_ordered.then(|| ORDER.to_owned()),
         ]);
         let mut inserts = Inserts::new(format!(
             "INSERT INTO {} ({})",
-            quote(&self.name),
+            ticked(&self.name),
             joined(names.flatten())
         ));
         let mut literals = Vec::new();

@@ -1,11 +1,12 @@
 //! Describes a column with its default and its numbering.
 
-use super::listed::{Field, Finding, Initial, Listed, ticked};
+use super::listed::{Field, Finding, Initial, Listed};
 use super::naming::Naming;
 use super::printed::{is_complete, labels};
 use super::types::{Carried, Limit, carried, literals};
 use crate::engine::existing::expression::{self, Dialect};
 use crate::engine::existing::{Column, Existing, Identity, TypeDefinition};
+use crate::engine::mysql::names::ticked;
 use crate::engine::mysql::native;
 use crate::types::Type;
 use crate::types::name::public;

@@ -1,9 +1,9 @@
 //! Describes the keys, indexes and foreign keys of a table.
 
-use super::listed::{Catalog, Key, Listed, PRIMARY, Part, Reference, ticked};
+use super::listed::{Catalog, Key, Listed, PRIMARY, Part, Reference};
 use super::naming::Naming;
 use crate::engine::existing::{Constraint, ConstraintKind, Existing, Index, Table};
-use crate::engine::mysql::names::{OWN, joined};
+use crate::engine::mysql::names::{OWN, joined, ticked};
 use crate::engine::mysql::room::is_kept_name;
 use crate::types::name::{public, quote};
 

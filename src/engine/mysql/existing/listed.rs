@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::engine::existing::{Refusal, mending};
-use crate::engine::mysql::names::{OWN, folded, joined};
+use crate::engine::mysql::names::{OWN, folded, joined, ticked};
 
 /// The storage engines that keep the rows of a table themselves.
 const STORING: [&str; 7] = [
@@ -350,9 +350,4 @@ impl Field {
             false => ("Make it an ordinary column.", self.modified(&self.declared)),
         }
     }
-}
-
-/// Quotes a name for a session in any mode.
-pub(super) fn ticked(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }

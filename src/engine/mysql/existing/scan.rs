@@ -1,11 +1,11 @@
 //! Lets the server look for the rows that decide a column's type, or cannot be carried.
 
 use super::keys::obstacle;
-use super::listed::{Field, Finding, Findings, Key, Listed, PRIMARY, Reference, ticked};
+use super::listed::{Field, Finding, Findings, Key, Listed, PRIMARY, Reference};
 use super::printed::labels;
 use super::types::wide_condition;
 use crate::engine::existing::{Refusal, mending};
-use crate::engine::mysql::names::{OWN, joined};
+use crate::engine::mysql::names::{OWN, joined, ticked};
 use crate::engine::mysql::native::Literal;
 use crate::engine::mysql::session::Session;
 use crate::engine::server::connection::Result;

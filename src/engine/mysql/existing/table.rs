@@ -2,12 +2,12 @@
 
 use super::column::Source;
 use super::keys::{add_indexes, foreign_key};
-use super::listed::{Catalog, Field, Findings, Listed, ticked};
+use super::listed::{Catalog, Field, Findings, Listed};
 use super::naming::{Naming, Taken};
 use super::printed::is_complete;
 use crate::engine::existing::expression::{self, Dialect};
 use crate::engine::existing::{Comment, Constraint, Existing, MAX_NAME_BYTES, Table, mending};
-use crate::engine::mysql::names::{OWN, joined};
+use crate::engine::mysql::names::{OWN, joined, ticked};
 use crate::types::name::{public, quote};
 
 pub(super) fn describe(catalog: &Catalog, names: &[String], findings: &Findings) -> Existing {

@@ -1,9 +1,9 @@
 //! The type that a column gets in a data cluster, and the limit that keeps its meaning.
 
-use super::listed::{Field, ticked};
+use super::listed::Field;
 use super::printed::labels;
 use crate::engine::existing::MAX_NAME_BYTES;
-use crate::engine::mysql::names::joined;
+use crate::engine::mysql::names::{joined, ticked};
 use crate::plan::constraints::violation::{LENGTH_LIMIT, RANGE_LIMIT};
 use crate::plan::function::string::quote_literal;
 use crate::types::Type;
