@@ -9,3 +9,8 @@ pub fn quote(name: &str) -> String {
 pub fn public(name: &str) -> String {
     format!("public.{}", quote(name))
 }
+
+/// Separates names, or other parts of a statement, by commas.
+pub fn joined(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().collect::<Vec<_>>().join(", ")
+}

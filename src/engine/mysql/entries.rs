@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use super::fetch::{ALL, VALUES_MAX};
 use super::layout::Layout;
-use super::names::joined;
 use super::native::Literal;
 use super::rows::Inserts;
 use super::session::{Record, Session};
@@ -19,6 +18,7 @@ use crate::engine::server::pages::Pages;
 use crate::engine::sqlite::apply::{EntryChanges, SideEntries};
 use crate::engine::sqlite::schema::has_side_table;
 use crate::types::id::ObjectId;
+use crate::types::name::joined;
 use crate::types::{Row, Value};
 
 /// The indexes of a table that have side tables.

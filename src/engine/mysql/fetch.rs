@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 
 use super::layout::Layout;
-use super::names::joined;
 use super::native::Literal;
 use super::rows::hash;
 use super::session::{Record, Session};
@@ -14,7 +13,7 @@ use crate::engine::server::connection::Result;
 use crate::engine::server::pages::Pages;
 use crate::types::encode::encode_key;
 use crate::types::fetch::{Comparison, Condition};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::value::estimated_bytes;
 use crate::types::{Row, Value, ordered};
 

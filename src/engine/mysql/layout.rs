@@ -15,11 +15,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::names::{Names, joined, table_name};
+use super::names::{Names, table_name};
 use super::native::Native;
 use crate::catalog::schema::Table;
 use crate::types::id::{ColumnId, TableId};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 
 pub(super) const EXACT: &str = "_pyql_exact";
 pub(super) const ORDER: &str = "_pyql_order";

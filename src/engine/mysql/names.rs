@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 
 use crate::catalog::schema::Table;
+pub(super) use crate::types::name::joined;
 
 /// The maximum number of characters in a name.
 pub(super) const NAME_CHARACTERS_MAX: usize = 64;
@@ -90,10 +91,6 @@ pub(super) fn folded(name: &str) -> String {
         .chars()
         .filter_map(|it| it.to_uppercase().next()?.to_lowercase().next());
     lower.collect()
-}
-
-pub(super) fn joined(parts: impl IntoIterator<Item = String>) -> String {
-    parts.into_iter().collect::<Vec<_>>().join(", ")
 }
 
 /// Quotes a name for a session in any mode.

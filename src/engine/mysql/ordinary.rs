@@ -12,7 +12,7 @@ use expression::Expressions;
 pub(super) use field::Field;
 
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
-use super::names::{Names, OWN, joined, unreserved};
+use super::names::{Names, OWN, unreserved};
 use super::native::Literal;
 use crate::catalog::schema::{
     Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
@@ -20,7 +20,7 @@ use crate::catalog::schema::{
 use crate::plan::constraints::violation::RANGE_LIMIT;
 use crate::plan::function::definitions::next_value;
 use crate::types::id::ColumnId;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 
 /// The maximum number of characters in the comment of a column.
 const COMMENT_CHARACTERS_MAX: usize = 1024;

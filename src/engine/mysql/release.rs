@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::errors::{LOCKED, error_number};
 use super::fetch::ALL;
 use super::layout::Layout;
-use super::names::{NAME_CHARACTERS_MAX, folded, joined, table_name};
+use super::names::{NAME_CHARACTERS_MAX, folded, table_name};
 use super::native::Literal;
 use super::ordinary::{Contents, Field, Ordinary};
 use super::rows::Inserts;
@@ -22,7 +22,7 @@ use crate::engine::server::connection::Result;
 use crate::engine::server::pages::Pages;
 use crate::engine::sqlite::StorageError;
 use crate::types::id::{ObjectId, TableId};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::settings::Io;
 use crate::types::{Row, text};
 

@@ -5,14 +5,14 @@ use std::fmt::Write;
 use sha2::{Digest, Sha256};
 
 use super::layout::{EXACT, HASH_BYTES, Layout, ORDER};
-use super::names::{joined, ticked};
+use super::names::ticked;
 use super::native::{self, Literal};
 use super::session::{QUEUE_BYTES, Record, Session};
 use crate::engine::server::connection::Result;
 use crate::engine::sqlite::StorageError;
 use crate::types::encode::{decode_row, encode_key, encode_row};
 use crate::types::id::ColumnId;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::{Row, Value, ordered};
 
 /// Statements that insert rows into one table, each of limited size.

@@ -13,14 +13,13 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::config::Config;
 use super::existing::Examined;
-use super::names::joined;
 use super::session::{Record, Session};
 use super::{native, room, switch};
 use crate::engine::existing::{Column, Existing, Table};
 use crate::engine::server::connection::Result;
 use crate::engine::sqlite::StorageError;
 use crate::runtime::{Runtime, Task};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, text};
 

@@ -11,16 +11,17 @@
 use std::collections::{HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::RwLockWriteGuard;
 
 use super::errors::is_among;
 use super::layout::Layout;
-use super::names::{folded, joined};
+use super::names::folded;
 use super::native::Literal;
 use super::position::Document;
 use super::room;
 use super::session::Session;
 use crate::engine::server::connection::Result;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 
 /// The beginning of the names of tables that are not in use yet, or not any more.
 const SPARE: &str = "_pyql_spare_";
@@ -98,23 +99,24 @@ impl Switch {
     /// Commits the open transaction with the switch, and carries that out.
     pub(super) async fn commit(&self, session: &mut Session) -> Result<()> {
         Document::Switch.store(session, self).await?;
-        self.run(session, "COMMIT").await
+        let shared = session.config.shared.clone();
+        let exclusive = shared.tables.write().await;
+        session.run("COMMIT").await?;
+        self.run(session, exclusive).await
     }
 
     /// Carries out what is left of a stored switch, and drops the tables of one that was not
     /// committed.
     pub(super) async fn resume(session: &mut Session) -> Result<()> {
+        let shared = session.config.shared.clone();
         match Document::Switch.load::<Switch>(session).await? {
-            Some(switch) => switch.run(session, "DO 0").await,
+            Some(switch) => switch.run(session, shared.tables.write().await).await,
             None => drop_spares(session).await,
         }
     }
 
-    /// Runs the statement `first` and then the switch, while no snapshot can be opened.
-    async fn run(&self, session: &mut Session, first: &str) -> Result<()> {
-        let shared = session.config.shared.clone();
-        let exclusive = shared.tables.write().await;
-        session.run(first).await?;
+    /// Carries out a committed switch. No snapshot can be opened while `exclusive` is held.
+    async fn run(&self, session: &mut Session, exclusive: RwLockWriteGuard<'_, ()>) -> Result<()> {
         if !self.dropped.is_empty() || self.moves.iter().any(|it| !it.from.starts_with(SPARE)) {
             end_snapshots(session).await?;
         }

@@ -9,8 +9,8 @@ use super::schema::{create_namespace, create_table, drop_namespace};
 use super::session::Session;
 use super::{edits, position, privileges};
 use crate::catalog::schema::Schema;
-use crate::engine::server::pages::key_of;
 use crate::engine::sqlite::StorageError;
+use crate::engine::sqlite::hash::key_of;
 use crate::engine::sqlite::transfer::Source;
 use crate::types::id::Index;
 

@@ -4,7 +4,7 @@
 //! one in an index.
 
 use super::edits;
-use super::schema::{all_names, array_type, joined, side_table};
+use super::schema::{all_names, array_type, side_table};
 use super::session::Session;
 use super::stored;
 use super::values::{Parameter, receive, receive_row};
@@ -15,7 +15,7 @@ use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::Search;
 use crate::types::fetch::Condition;
 use crate::types::id::Index;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::{Row, Type, Value};
 
 /// Returns the results of searches, which are sent together.

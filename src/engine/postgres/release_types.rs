@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use super::schema::joined;
 use super::stored;
 use crate::catalog::schema::{Namespace, Schema};
 use crate::catalog::user_type::UserType;
 use crate::engine::existing::Existing;
 use crate::plan::function::string::quote_literal;
 use crate::types::label;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::ty::Shape;
 
 /// The statements that create the types and convert their columns, which hold texts.

@@ -1,6 +1,6 @@
 //! Reads whole tables in pages, in the order of their keys, and inserts rows.
 
-use super::schema::{all_names, array_type, joined};
+use super::schema::{all_names, array_type};
 use super::session::Session;
 use super::stored;
 use super::values::{Parameter, receive_row};
@@ -8,6 +8,7 @@ use crate::catalog::schema::Table;
 use crate::engine::server::pages::{Pages, portions};
 use crate::engine::sqlite::StorageError;
 use crate::types::Row;
+use crate::types::name::joined;
 
 /// Reads the next rows of a table. There are none at the end.
 pub(super) async fn next_page(

@@ -12,7 +12,7 @@ use crate::catalog::schema::{Column, Index, IndexKey, Namespace, PrimaryKey, Tab
 use crate::engine::sqlite::schema::has_side_table;
 use crate::plan::function::string::quote_literal;
 use crate::types::id::{ColumnId, ObjectId};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::settings::{Io, Settings};
 use crate::types::{Type, Value, text};
 
@@ -163,10 +163,6 @@ pub(super) fn names(table: &Table, columns: &[ColumnId]) -> String {
 
 pub(super) fn all_names(table: &Table) -> String {
     joined(table.columns.iter().map(|column| quote(&column.name)))
-}
-
-pub(super) fn joined(parts: impl Iterator<Item = String>) -> String {
-    parts.collect::<Vec<_>>().join(", ")
 }
 
 /// Formats a value as an SQL literal of its type.

@@ -11,7 +11,6 @@ use tokio_postgres::Config;
 use super::existing::read_snapshot;
 use super::privileges;
 use super::room::make_room;
-use super::schema::joined;
 use super::session::Session;
 use super::values::receive;
 use crate::catalog::schema::Namespace;
@@ -19,7 +18,7 @@ use crate::engine::existing::{Column, Existing, Table};
 use crate::engine::server::pages::{FIRST_ROWS, fitting};
 use crate::engine::sqlite::StorageError;
 use crate::runtime::Runtime;
-use crate::types::name::{public, quote};
+use crate::types::name::{joined, public, quote};
 use crate::types::{Row, Type};
 
 /// The time limit for programs that use the tables to finish.

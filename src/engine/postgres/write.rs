@@ -5,7 +5,7 @@
 
 use super::bulk::Bulk;
 use super::rows::insert;
-use super::schema::{array_type, joined, names, side_table};
+use super::schema::{array_type, names, side_table};
 use super::session::Session;
 use super::stored;
 use super::values::Parameter;
@@ -14,7 +14,7 @@ use crate::engine::server::pages::portions;
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::{EntryChanges, TableChanges};
 use crate::engine::sqlite::schema::key_columns;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::{Row, Type};
 
 /// From this number on, rows are copied. That takes three more round trips than INSERT.

@@ -6,11 +6,11 @@
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
 
-use super::pages::{FIRST_ROWS, key_of};
+use super::pages::FIRST_ROWS;
 use super::snapshot::Snapshot;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::hash::{Adder, Piece, Sum, outcomes};
+use crate::engine::sqlite::hash::{Adder, Piece, Sum, key_of, outcomes};
 use crate::engine::sqlite::schema::has_side_table;
 use crate::types::id::Index;
 use crate::types::{Row, Value};

@@ -1,6 +1,7 @@
 //! Divides the rows of tables into parts of limited size.
 
 use crate::catalog::schema::Table;
+pub(in crate::engine) use crate::engine::sqlite::hash::key_of;
 use crate::types::{Row, row_bytes};
 
 /// The maximum number of rows that are read or written by one statement.
@@ -51,12 +52,6 @@ pub(in crate::engine) fn fitting(limit: usize, page: &[Row]) -> usize {
     let size = page.iter().map(|row| row_bytes(row)).sum::<usize>();
     let fitting = limit.saturating_mul(PAGE_BYTES) / size.max(1);
     fitting.clamp(1, PAGE_ROWS)
-}
-
-/// The values of a row's primary key.
-pub(in crate::engine) fn key_of(table: &Table, row: &Row) -> Row {
-    let places = table.key_positions().into_iter();
-    places.map(|place| row[place].clone()).collect()
 }
 
 /// Divides rows into parts of limited size.

@@ -34,12 +34,12 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 
 use super::connection::Server;
-use super::pages::key_of;
 use super::writer::Writer;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Namespace, Table};
 use crate::engine::recent::Recent;
 use crate::engine::sqlite::apply::{Content, Entry, constant_context};
+use crate::engine::sqlite::hash::key_of;
 use crate::engine::sqlite::writer::{Portion, Writer as EmbeddedWriter};
 use crate::engine::sqlite::{StorageError, stored_row};
 use crate::plan::bind::{Binding, plan};

@@ -315,12 +315,10 @@ pub(super) fn damage(error: rusqlite::Error) -> StorageError {
     }
 }
 
-pub(super) fn key_of(table: &Table, row: &Row) -> Vec<Value> {
-    let places = super::schema::key_columns(table).into_iter();
-    places
-        .filter_map(|id| table.columns.iter().position(|column| column.id == id))
-        .filter_map(|place| row.get(place).cloned())
-        .collect()
+/// The values of a row's primary key.
+pub(in crate::engine) fn key_of(table: &Table, row: &Row) -> Row {
+    let places = table.key_positions().into_iter();
+    places.filter_map(|place| row.get(place).cloned()).collect()
 }
 
 pub(super) fn select(table: &Table, piece: &Piece) -> String {

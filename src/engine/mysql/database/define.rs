@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use super::failure::reported;
 use crate::catalog::schema::Schema;
-use crate::engine::mysql::names::joined;
 use crate::engine::mysql::native::Literal;
 use crate::engine::mysql::ordinary::{Contents, Ordinary};
 use crate::engine::mysql::session::Session;
 use crate::error::{Error, Result};
 use crate::plan::pyql;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 
 /// Fails with 0A000 unless the server can have the whole definition.
 pub(super) async fn create_table(

@@ -6,10 +6,10 @@
 use mysql_async::consts::ColumnType;
 
 use crate::engine::database::between_names;
-use crate::engine::mysql::names::joined;
 use crate::engine::mysql::native::{self, Literal, Native};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::pyql::Translation;
+use crate::types::name::joined;
 use crate::types::settings::Io;
 use crate::types::text::to_text;
 use crate::types::{Numeric, Row, Type, Value};

@@ -3,9 +3,9 @@
 use super::listed::{Catalog, Key, Listed, PRIMARY, Part, Reference};
 use super::naming::Naming;
 use crate::engine::existing::{Constraint, ConstraintKind, Existing, Index, Table};
-use crate::engine::mysql::names::{OWN, joined, ticked};
+use crate::engine::mysql::names::{OWN, ticked};
 use crate::engine::mysql::room::is_kept_name;
-use crate::types::name::{public, quote};
+use crate::types::name::{joined, public, quote};
 
 /// An index over the beginning of a column covers all of it up to this many characters, which
 /// fit into the indexes of every engine.

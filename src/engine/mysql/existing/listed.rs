@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::engine::existing::{Refusal, mending};
-use crate::engine::mysql::names::{OWN, folded, joined, ticked};
+use crate::engine::mysql::names::{OWN, folded, ticked};
+use crate::types::name::joined;
 
 /// The storage engines that keep the rows of a table themselves.
 const STORING: [&str; 7] = [

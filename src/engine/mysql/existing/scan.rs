@@ -5,11 +5,12 @@ use super::listed::{Field, Finding, Findings, Key, Listed, PRIMARY, Reference};
 use super::printed::labels;
 use super::types::wide_condition;
 use crate::engine::existing::{Refusal, mending};
-use crate::engine::mysql::names::{OWN, joined, ticked};
+use crate::engine::mysql::names::{OWN, ticked};
 use crate::engine::mysql::native::Literal;
 use crate::engine::mysql::session::Session;
 use crate::engine::server::connection::Result;
 use crate::plan::constraints::entry_size::{ENTRY_BYTES_MAX, HEADER_BYTES, WORD};
+use crate::types::name::joined;
 
 /// What is refused if a row meets a condition.
 struct Flaw {

@@ -7,8 +7,8 @@ use super::naming::{Naming, Taken};
 use super::printed::is_complete;
 use crate::engine::existing::expression::{self, Dialect};
 use crate::engine::existing::{Comment, Constraint, Existing, MAX_NAME_BYTES, Table, mending};
-use crate::engine::mysql::names::{OWN, joined, ticked};
-use crate::types::name::{public, quote};
+use crate::engine::mysql::names::{OWN, ticked};
+use crate::types::name::{joined, public, quote};
 
 pub(super) fn describe(catalog: &Catalog, names: &[String], findings: &Findings) -> Existing {
     let mut found = Existing {

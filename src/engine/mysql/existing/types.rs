@@ -3,11 +3,11 @@
 use super::listed::Field;
 use super::printed::labels;
 use crate::engine::existing::MAX_NAME_BYTES;
-use crate::engine::mysql::names::{joined, ticked};
+use crate::engine::mysql::names::ticked;
 use crate::plan::constraints::violation::{LENGTH_LIMIT, RANGE_LIMIT};
 use crate::plan::function::string::quote_literal;
 use crate::types::Type;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 
 /// The beginning of the name of a check that lists the values of a column.
 const VALUES_LIMIT: &str = "pyql_values_";

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::field::Field;
 use crate::catalog::schema::{Schema, Table};
-use crate::engine::mysql::names::joined;
 use crate::engine::mysql::native::{Literal, Native};
 use crate::engine::sqlite::apply::{Conversion, constant_context};
 use crate::plan::bind::{Binding, table_expression};
@@ -12,7 +11,7 @@ use crate::plan::context::Context;
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::plan::expression::{Expression, ExpressionKind as Kind};
 use crate::plan::function::{FunctionRef, Volatility};
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::{Numeric, Type, Value};
 
 /// The functions that return the present time.

@@ -3,10 +3,10 @@
 use super::contents::Seen;
 use crate::catalog::schema::{Column, Table};
 use crate::engine::mysql::layout::{KEY_BYTES_MAX, Stored};
-use crate::engine::mysql::names::{joined, unreserved};
+use crate::engine::mysql::names::unreserved;
 use crate::engine::mysql::native::{DECIMAL_MAX, Literal, Native};
 use crate::types::id::ColumnId;
-use crate::types::name::quote;
+use crate::types::name::{joined, quote};
 use crate::types::settings::Io;
 use crate::types::{Numeric, Type, Value, label, text};
 
