@@ -27,6 +27,16 @@ INSERT INTO items VALUES ('x', 1, 9.5, 'infinity', 'NaN', '{1}', 1, '\xff'), ('x
 INSERT INTO sales VALUES ('x', -1), ('x', -1);
 ALTER TABLE sales ADD CONSTRAINT later CHECK (n > 0) NOT VALID"#;
 
+/// Foreign keys between integers and numerics, in the data cluster.
+const MIXED_KEYS: [(&str, &str); 5] = [
+    ("INSERT INTO orders (account) VALUES (1) RETURNING account", "1"),
+    ("DELETE FROM orders WHERE code IS NULL RETURNING account", "1"),
+    ("DELETE FROM accounts", "23503"),
+    ("CREATE TABLE notes (n numeric REFERENCES orders); INSERT INTO notes VALUES (1.5)", "23503"),
+    ("CREATE TABLE notes (n numeric REFERENCES orders ON DELETE CASCADE); INSERT INTO orders (id) VALUES (9);
+        INSERT INTO notes VALUES (9.0); DELETE FROM orders WHERE id = 9; SELECT count(*) FROM notes", "0"),
+];
+
 /// The native columns alone would give other answers.
 const READS: &str = r#"
 POST /table/items/select {"select": ["until", "ratio", " "], "where": [["price", "<", 10]]} => 200 {"data": [{"until": "infinity", "ratio": "NaN", " ": "/w=="}]}
@@ -79,6 +89,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
     let client = place.client("first").await;
     place.is_in_sync("first").await?;
     run(&client, TABLES).await;
+    check(&client, &MIXED_KEYS, &mut wrong).await;
     let rows = answer(&client, ALL_ROWS).await;
     drop(program);
     let reader = Program::start(

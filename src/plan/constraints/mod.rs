@@ -24,7 +24,7 @@ use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
 use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
-use crate::types::{Row, Type, Value};
+use crate::types::{Numeric, Row, Type, Value};
 use entry_size::EntrySizes;
 use generated::Generated;
 use violation::columns_text;
@@ -402,10 +402,13 @@ impl Reference {
         ClaimKey::of(self.parent.id, self.unique, &self.ordered(values))
     }
 
-    /// Sorts the referenced values into the order of the unique key's columns.
+    /// Returns the referenced values with the order and the types of the unique key's columns.
     pub fn ordered(&self, values: &[Value]) -> Vec<Value> {
-        let places = self.unique_order.iter();
-        places.map(|place| values[*place].clone()).collect()
+        let converted = self.unique_order.iter().map(|place| {
+            let ty = &self.parent.columns[self.parent_places[*place]].ty;
+            as_key_of(ty, &values[*place])
+        });
+        converted.collect()
     }
 
     /// Returns the error 23503 for a row that references a missing row.
@@ -418,6 +421,19 @@ impl Reference {
     pub fn still_referenced(&self, values: &[Value], context: &Context) -> Error {
         let key = columns_text(&self.parent, &self.parent_places, values, context.io());
         violation::still_referenced(&self.parent, &self.child, &self.key.name, &key)
+    }
+}
+
+/// Returns the equal value of a type, if there is one. A foreign key may link an integer and a
+/// numeric, whose keys are encoded differently.
+fn as_key_of(ty: &Type, value: &Value) -> Value {
+    match (value, ty) {
+        (Value::Int(number), Type::Numeric(_)) => Value::Numeric(Numeric::from_i64(*number)),
+        (Value::Numeric(number), _) if ty.is_integer() => {
+            let integer = number.trimmed().to_string().parse();
+            integer.map_or_else(|_| value.clone(), Value::Int)
+        }
+        _ => value.clone(),
     }
 }
 
