@@ -21,7 +21,7 @@ use crate::catalog::{Counter, Counters};
 use crate::engine::server::connection::Result;
 use crate::engine::server::pages::Pages;
 use crate::engine::sqlite::StorageError;
-use crate::types::id::{ObjectId, TableId};
+use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::name::{joined, quote};
 use crate::types::settings::Io;
 use crate::types::{Row, text};
@@ -117,9 +117,13 @@ async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tab
 
 /// Widens the narrower side of each foreign key. Returns whether there was one.
 fn widen(tables: &mut Tables, schema: &Schema) -> bool {
-    let mut widen = |(table, column), (other, other_column)| {
+    let mut widen = |(table, column): (TableId, ColumnId), (other, other_column)| {
         let other = tables.get(&other)?.field(other_column)?.clone();
-        Some(tables.get_mut(&table)?.field_mut(column)?.widen(&other))
+        let table = tables.get_mut(&table)?;
+        let is_counted = table
+            .counted()
+            .is_some_and(|(it, _)| it.column.id == column);
+        Some(table.field_mut(column)?.widen(&other, is_counted))
     };
     let mut changed = false;
     for table in schema.tables.values() {

@@ -150,7 +150,8 @@ impl Field {
     }
 
     /// Widens the type towards that of the other side of a foreign key. Returns whether it changed.
-    pub(in crate::engine::mysql) fn widen(&mut self, other: &Field) -> bool {
+    /// A column that `is_counted` stays an integer, which AUTO_INCREMENT needs.
+    pub(in crate::engine::mysql) fn widen(&mut self, other: &Field, is_counted: bool) -> bool {
         let wider = match (self.native, other.native) {
             (Native::Smallint, Native::Int) | (Native::Smallint | Native::Int, Native::Bigint) => {
                 other.native
@@ -158,7 +159,7 @@ impl Field {
             (
                 Native::Smallint | Native::Int | Native::Bigint,
                 Native::Decimal(precision, scale),
-            ) => Native::Decimal(precision.max(BIGINT_DIGITS + scale as u16), scale),
+            ) if !is_counted => Native::Decimal(precision.max(BIGINT_DIGITS + scale as u16), scale),
             (Native::Decimal(_, own), Native::Decimal(_, scale)) if self.native != other.native => {
                 // The digits are remembered, so that no other key undoes the choice.
                 let [ours, theirs] =
