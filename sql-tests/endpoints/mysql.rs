@@ -40,8 +40,6 @@ pub(crate) async fn clients_alone(seed: u64) -> Vec<String> {
     let mut wrong = look_ups(&place, &client).await;
     wrong.extend(property::run(async || place.client("solo").await, seed, WRITING).await);
     wrong.extend(has_not_failed().err());
-    // This makes the server refuse statements.
-    wrong.extend(limits::are_hidden(&place).await);
     wrong
 }
 

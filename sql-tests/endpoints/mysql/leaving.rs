@@ -132,6 +132,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         );
     }
     wrong.extend(interrupted(&place).await?);
+    wrong.extend(super::limits::are_hidden(&place).await);
     Ok(wrong)
 }
 
