@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::layout::Layout;
 use super::names::{joined, table_name};
 use super::position::{self, Document};
@@ -16,11 +18,10 @@ use crate::catalog::schema::{Schema, Table};
 use crate::engine::server::connection::Result;
 use crate::engine::server::pages::key_of;
 use crate::engine::sqlite::transfer::Source;
-use crate::types::Row;
 use crate::types::id::Index;
 
-/// The number of pages in one transaction. The server needs as long to undo one as to write it.
-const PAGES_TOGETHER: u64 = 64;
+/// The number of pages of a table after which a second connection helps to insert them.
+const PAGES_ALONE: u64 = 8;
 
 pub(super) async fn replace(
     session: &mut Session,
@@ -85,25 +86,30 @@ async fn load(
     let mut layout = Layout::of(table);
     let indexes = std::mem::take(&mut layout.indexes);
     let layout = switch::create_spare(session, layout).await?;
-    let mut page = |after: Option<Row>| -> Result<Option<(Inserts, Row)>> {
-        let rows = source.rows(table, after)?;
+    session.send().await?;
+    let mut after = None;
+    let page = Mutex::new(|| -> Result<Option<Inserts>> {
+        let rows = source.rows(table, after.clone())?;
         count(rows.len());
-        Ok(rows
-            .last()
-            .map(|last| (layout.inserts(&rows), key_of(table, last))))
-    };
-    let (mut next, mut pages) = (page(None)?, 0);
-    while let Some((inserts, last)) = next {
-        if pages % PAGES_TOGETHER == 0 {
-            session.queue("COMMIT; BEGIN").await?;
+        let Some(last) = rows.last() else {
+            return Ok(None);
+        };
+        after = Some(key_of(table, last));
+        Ok(Some(layout.inserts(&rows)))
+    });
+    let page = || page.lock()();
+    let mut first = 0..PAGES_ALONE;
+    insert(session, || first.next().map_or(Ok(None), |_| page())).await?;
+    if first.is_empty() {
+        // The server uses one processor for each connection. It may refuse another.
+        match Session::connect(&session.config, &session.runtime).await {
+            Ok(mut other) => {
+                let (own, others) = futures::join!(insert(session, page), insert(&mut other, page));
+                own.and(others)?;
+            }
+            Err(_) => insert(session, page).await?,
         }
-        pages += 1;
-        inserts.queue(session).await?;
-        // The next page is read while the server inserts this one.
-        let (sent, read) = futures::join!(session.send(), async { page(Some(last)) });
-        next = sent.and(read)?;
     }
-    session.queue("COMMIT").await?;
     if !indexes.is_empty() {
         let clauses = joined(
             indexes
@@ -117,4 +123,19 @@ async fn load(
     session.send().await?;
     edits::watch(session, &layout.name, table.id.0).await?;
     Ok(Layout { indexes, ..layout })
+}
+
+/// Inserts pages until there is none. Each statement commits, so a lost connection holds no lock.
+async fn insert(
+    session: &mut Session,
+    mut page: impl FnMut() -> Result<Option<Inserts>>,
+) -> Result<()> {
+    let mut next = page()?;
+    while let Some(inserts) = next {
+        inserts.queue(session).await?;
+        // The next page is read while the server inserts this one.
+        let (sent, read) = futures::join!(session.send(), async { page() });
+        next = sent.and(read)?;
+    }
+    Ok(())
 }
