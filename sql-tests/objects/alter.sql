@@ -72,3 +72,43 @@ DELETE FROM t WHERE a = 1;
 ALTER TABLE t VALIDATE CONSTRAINT t_large, VALIDATE CONSTRAINT t_parent;
 SELECT conname, convalidated FROM pg_constraint WHERE conrelid = 't'::regclass ORDER BY 1;
 ALTER TABLE t ADD CONSTRAINT t_larger CHECK (a > 2) NOT VALID;
+
+-- Foreign keys that are NOT VALID over rows without a parent
+CREATE TABLE owners (id int PRIMARY KEY, kind int, UNIQUE (id, kind));
+CREATE TABLE pets (id int PRIMARY KEY, owner int, kind int, tag int UNIQUE, note text);
+INSERT INTO owners VALUES (1, 1), (2, 2);
+INSERT INTO pets VALUES (1, 1, 1, 1), (2, 7, 7, 2), (3, 8, NULL, 3), (4, 9, 9, 4);
+ALTER TABLE pets ADD CONSTRAINT owned FOREIGN KEY (owner) REFERENCES owners ON UPDATE CASCADE NOT VALID;
+ALTER TABLE pets VALIDATE CONSTRAINT owned;
+UPDATE pets SET note = 'a' WHERE id = 2;
+UPDATE pets SET tag = tag + 10, owner = owner;
+UPDATE pets SET id = id + 10;
+UPDATE pets SET owner = 8 WHERE id = 12;
+INSERT INTO pets VALUES (5, 7);
+INSERT INTO pets VALUES (5, 2, 2);
+COPY pets (id, owner) FROM STDIN;
+6	7
+\.
+DELETE FROM owners WHERE id = 1;
+UPDATE owners SET id = 3 WHERE id = 2;
+WITH gone AS (DELETE FROM pets WHERE id = 14) INSERT INTO pets VALUES (6, 6);
+ALTER TABLE pets DROP note, ALTER owner TYPE bigint USING owner + 0;
+INSERT INTO owners VALUES (7, 7), (8, 8);
+DELETE FROM pets WHERE id = 14;
+ALTER TABLE pets VALIDATE CONSTRAINT owned;
+INSERT INTO pets VALUES (6, 6);
+ALTER TABLE pets ADD CONSTRAINT whole FOREIGN KEY (owner, kind) REFERENCES owners (id, kind) MATCH FULL NOT VALID;
+ALTER TABLE pets VALIDATE CONSTRAINT whole;
+INSERT INTO pets VALUES (6, 1);
+BEGIN;
+UPDATE pets SET kind = 8 WHERE id = 13;
+ALTER TABLE pets VALIDATE CONSTRAINT whole;
+COMMIT;
+INSERT INTO pets VALUES (6, 1, 2);
+BEGIN;
+INSERT INTO pets (id, tag) VALUES (6, 66);
+ALTER TABLE pets ADD FOREIGN KEY (tag) REFERENCES pets NOT VALID;
+COMMIT;
+UPDATE pets SET id = 7 WHERE id = 6;
+SELECT * FROM pets ORDER BY id;
+\d pets

@@ -295,7 +295,7 @@ pub struct ForeignKey {
     pub on_delete: Action,
     pub on_update: Action,
     pub match_full: bool,
-    /// Whether it was added as NOT VALID and not validated since. All rows satisfy it anyway.
+    /// Whether it was added as NOT VALID and not validated since. Older rows may lack a parent.
     #[serde(default)]
     pub not_valid: bool,
     pub deferrable: bool,
@@ -495,6 +495,11 @@ impl Schema {
 }
 
 impl Table {
+    /// The foreign keys that all rows satisfy. Replicas enforce only these.
+    pub fn valid_foreign_keys(&self) -> impl Iterator<Item = &ForeignKey> {
+        self.foreign_keys.iter().filter(|key| !key.not_valid)
+    }
+
     /// Its quoted name with that of its namespace.
     pub fn qualified(&self) -> String {
         self.namespace.qualify(&self.name)

@@ -128,7 +128,9 @@ impl Caller<'_> {
         let rules = self
             .cluster
             .rules(self.schema, &insert.table, self.context)?;
-        if rules.parents.iter().any(|parent| parent.key.deferrable) {
+        // Replicas check the parents of a point write, but not for keys that are NOT VALID.
+        let mut keys = rules.parents.iter().map(|parent| &parent.key);
+        if keys.any(|key| key.deferrable || key.not_valid) {
             return Ok(None);
         }
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];

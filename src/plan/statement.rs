@@ -291,8 +291,7 @@ pub enum SchemaCheck {
         parent: TableId,
         parent_columns: Vec<usize>,
         constraint: String,
-        /// Whether NOT VALID was specified, which is not supported if rows have no parent.
-        not_valid: bool,
+        match_full: bool,
     },
 }
 

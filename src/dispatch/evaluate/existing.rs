@@ -61,9 +61,9 @@ impl Evaluator<'_> {
                 self.check_unique(table, columns, filter.as_ref(), named)
                     .await
             }
-            SchemaCheck::ForeignKey { not_valid, .. } => {
-                let outcome = self.check_foreign_key(check).await;
-                unless_not_valid(outcome, *not_valid)
+            SchemaCheck::ForeignKey { .. } => {
+                self.check_match_full(check).await?;
+                self.check_foreign_key(check).await
             }
         }
     }
@@ -155,6 +155,29 @@ impl Evaluator<'_> {
         Err(violation::not_unique(table, name, &key).into())
     }
 
+    /// Searches for a row in which only a part of a key with MATCH FULL is null.
+    async fn check_match_full(&mut self, check: &SchemaCheck) -> Result<(), Refused> {
+        let SchemaCheck::ForeignKey {
+            table,
+            relation,
+            columns,
+            constraint,
+            match_full: true,
+            ..
+        } = check
+        else {
+            return Ok(());
+        };
+        let table = self.table(*table).await?;
+        let nulls = || columns.iter().map(|(_, value)| is_null(value.clone()));
+        let (all, none) = (and(nulls().collect()), and(nulls().map(not).collect()));
+        let mixed = and(vec![not(all), not(none)]);
+        match self.any_row(&table, *relation, mixed).await? {
+            Some(_) => Err(violation::mixed_nulls(&table, constraint).into()),
+            None => Ok(()),
+        }
+    }
+
     /// Searches for a row without a referenced row by an outer join.
     async fn check_foreign_key(&mut self, check: &SchemaCheck) -> Result<(), Refused> {
         let SchemaCheck::ForeignKey {
@@ -233,17 +256,6 @@ pub(super) fn contains_nulls(column: &str, table: &Table) -> Error {
         .table(&table.name)
         .schema(table.namespace.name())
         .column(column)
-}
-
-/// Replaces a constraint violation by an error that NOT VALID is not supported.
-/// Other code relies on every row satisfying every foreign key.
-fn unless_not_valid(outcome: Result<(), Refused>, not_valid: bool) -> Result<(), Refused> {
-    match outcome {
-        Err(Refused::Error(error)) if not_valid && error.state().class() == *b"23" => {
-            Err(Error::unsupported("NOT VALID over rows that violate the constraint").into())
-        }
-        outcome => outcome,
-    }
 }
 
 fn is_null(operand: Expression) -> Expression {

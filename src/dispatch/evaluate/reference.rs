@@ -29,10 +29,8 @@ impl Evaluator<'_> {
             let Some(values) = reference.child_values(new)? else {
                 continue;
             };
-            let before = old
-                .map(|old| reference.child_values(old))
-                .transpose()?
-                .flatten();
+            // The old row may violate a key with MATCH FULL that is NOT VALID.
+            let before = old.and_then(|old| reference.child_values(old).ok().flatten());
             if before.is_some_and(|before| same_values(&before, &values)) {
                 continue;
             }

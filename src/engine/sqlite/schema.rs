@@ -5,7 +5,9 @@
 //! the rowid; with any other key, the table is WITHOUT ROWID. Foreign keys are
 //! deferred and have no actions: the log contains the rows that the actions
 //! change, and SQLite only counts violations. CHECK constraints are not
-//! declared, because the planner evaluates them.
+//! declared, because the planner evaluates them. Neither are foreign keys that
+//! are NOT VALID, which the leader checks: rows without a parent would make
+//! SQLite's count wrong.
 //!
 //! Unique indexes that SQLite cannot express exactly (with expressions, a
 //! condition or NULLS NOT DISTINCT) are enforced by a side table with the
@@ -153,7 +155,7 @@ pub(super) fn create_table(
     if rowid.is_none() && !key.is_empty() {
         let _ = write!(text, ", PRIMARY KEY ({})", names(table, &key));
     }
-    for foreign in &table.foreign_keys {
+    for foreign in table.valid_foreign_keys() {
         text.push_str(&foreign_key(table, foreign, schema));
     }
     text.push(')');

@@ -51,7 +51,9 @@ impl Definer<'_> {
             TableConstraintKind::ForeignKey { columns, reference } => {
                 let mut key = self.foreign_key(table, columns, reference, given)?;
                 key.not_valid = constraint.not_valid;
-                self.check_foreign_key(table, &key)?;
+                if !key.not_valid {
+                    self.check_foreign_key(table, &key)?;
+                }
                 self.change(SchemaChange::AddForeignKey {
                     table: table.id,
                     key,
@@ -355,6 +357,9 @@ impl Definer<'_> {
         if let Some(check) = check {
             self.check_holds(table, &self.stored(&check.expression, table)?, name)?;
         }
+        if let Some(key) = key {
+            self.check_parents_later(table, key)?;
+        }
         match check.map(|it| it.id).or(key.map(|it| it.id)) {
             Some(constraint) => self.change(SchemaChange::Validate {
                 table: table.id,
@@ -418,7 +423,7 @@ impl Definer<'_> {
             parent: key.parent,
             parent_columns,
             constraint: key.name.clone(),
-            not_valid: key.not_valid,
+            match_full: key.match_full,
         });
         Ok(())
     }

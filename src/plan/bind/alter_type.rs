@@ -242,7 +242,7 @@ impl Definer<'_> {
                     )));
                 }
             }
-            if kept.contains(&false) {
+            if kept.contains(&false) && !key.not_valid {
                 self.check_parents_later(child, key)?;
             }
         }
@@ -270,7 +270,7 @@ impl Definer<'_> {
                 .filter_map(|id| parent.position(*id))
                 .collect(),
             constraint: key.name.clone(),
-            not_valid: key.not_valid,
+            match_full: key.match_full,
         });
         Ok(())
     }

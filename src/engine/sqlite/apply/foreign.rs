@@ -96,7 +96,7 @@ fn absent_parents(
         return Ok(None);
     };
     let table = &touch.table.table;
-    for key in table.foreign_keys.iter().filter(|key| due(key)) {
+    for key in table.valid_foreign_keys().filter(|key| due(key)) {
         let Some(parent) = schema.table(key.parent) else {
             continue;
         };

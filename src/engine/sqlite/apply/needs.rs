@@ -103,7 +103,7 @@ pub(super) fn of_change(
             }
         }
     }
-    for key in &table.table.foreign_keys {
+    for key in table.table.valid_foreign_keys() {
         let places = places(&table.table, key);
         let is_kept = kept(&places);
         let resolved = before.filter(|_| unresolved);
@@ -124,7 +124,7 @@ pub(super) fn of_change(
 pub(super) fn of_violation(searches: &mut Searches, schema: &Schema, written: &[Touched]) {
     for Touched { table, after, .. } in written {
         let Some(after) = after else { continue };
-        for key in &table.table.foreign_keys {
+        for key in table.table.valid_foreign_keys() {
             let values = places(&table.table, key).into_iter();
             let values = values.map(|place| after[place].clone()).collect();
             parent(searches, schema, key, values);

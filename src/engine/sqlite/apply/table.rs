@@ -39,7 +39,7 @@ pub(super) struct StoredTable {
     /// checks them.
     pub(super) uniques: Vec<Unique>,
     pub(super) checks: Vec<(Check, TableExpression)>,
-    /// The tables whose foreign keys refer to this table, with these keys. The
+    /// The tables whose valid foreign keys refer to this table, with these keys. The
     /// table itself may be among them.
     pub(super) children: Vec<(Arc<Table>, ForeignKey)>,
     updates: Mutex<HashMap<Vec<usize>, Arc<str>>>,
@@ -126,7 +126,9 @@ impl StoredTable {
         }
         // PostgreSQL checks them in the order of their names.
         checks.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-        let children = schema.children_of(table.id);
+        let children = schema
+            .children_of(table.id)
+            .filter(|(_, key)| !key.not_valid);
         Ok(StoredTable {
             select: format!("SELECT {columns} FROM {name} WHERE {by_key}"),
             insert: format!(

@@ -68,7 +68,11 @@ pub(super) fn check_conditions(table: &StoredTable, row: &[Value]) -> Done<()> {
 
 /// Checks foreign keys with MATCH FULL, which SQLite treats as MATCH SIMPLE.
 pub(super) fn check_match(table: &StoredTable, row: &[Value]) -> Done<()> {
-    for key in table.table.foreign_keys.iter().filter(|key| key.match_full) {
+    for key in table
+        .table
+        .valid_foreign_keys()
+        .filter(|key| key.match_full)
+    {
         let values = places(&table.table, key);
         let nulls = values.iter().filter(|place| row[**place].is_null()).count();
         if nulls > 0 && nulls < values.len() {

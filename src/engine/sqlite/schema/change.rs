@@ -17,7 +17,7 @@ use super::{
     index_name, names, side_table_name, storage_type,
 };
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, ForeignKey, Index, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
 use crate::engine::sqlite::apply::{Conversion, Database, fill_side_table};
 use crate::engine::sqlite::{StorageError, quote, stored_row, values};
 use crate::types::Value;
@@ -98,13 +98,12 @@ impl Step<'_> {
             | SchemaChange::SetNotNull { table, .. }
             | SchemaChange::AddPrimaryKey { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => self.rebuild(*table),
-            SchemaChange::AddForeignKey { table, key } => self.add_foreign_key(*table, key),
+            SchemaChange::AddForeignKey { table, key } => self.add_foreign_key(*table, key.id),
+            SchemaChange::Validate { table, constraint } => {
+                self.add_foreign_key(*table, *constraint)
+            }
             SchemaChange::DropConstraint { table, constraint } => {
-                let keys = &self.table_before(*table)?.foreign_keys;
-                if keys.iter().any(|key| key.id == *constraint) {
-                    self.rebuild(*table)?;
-                }
-                Ok(())
+                self.drop_constraint(*table, *constraint)
             }
             SchemaChange::AddIndex { table, index } => {
                 self.create_index(self.table_after(*table)?, index)
@@ -118,7 +117,6 @@ impl Step<'_> {
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::RenameIndex { .. }
             | SchemaChange::SetTriggers { .. }
-            | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)
@@ -170,11 +168,22 @@ impl Step<'_> {
         ))
     }
 
+    fn drop_constraint(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
+        let keys = &self.table_before(id)?.foreign_keys;
+        if keys.iter().any(|key| key.id == constraint) {
+            self.rebuild(id)?;
+        }
+        Ok(())
+    }
+
     /// Adds a foreign key to the stored definition of a table, which takes no longer for
     /// many rows than for few. Source: SQLite's documentation of ALTER TABLE, "Making Other
-    /// Kinds Of Table Schema Changes".
-    fn add_foreign_key(&self, id: TableId, key: &ForeignKey) -> Result<(), StorageError> {
+    /// Kinds Of Table Schema Changes". Does nothing unless the constraint is a valid foreign key.
+    fn add_foreign_key(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
         let (table, connection) = (self.table_after(id)?, self.database.connection());
+        let Some(key) = table.valid_foreign_keys().find(|it| it.id == constraint) else {
+            return Ok(());
+        };
         let own = "type = 'table' AND name = ?1";
         let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
         let mut sql: String =
