@@ -112,3 +112,11 @@ COMMIT;
 UPDATE pets SET id = 7 WHERE id = 6;
 SELECT * FROM pets ORDER BY id;
 \d pets
+
+-- Functions and triggers that do not exist
+DROP TRIGGER IF EXISTS audit ON pets;
+DROP TRIGGER IF EXISTS audit ON public.missing CASCADE;
+DROP TRIGGER IF EXISTS audit ON missing.pets;
+DROP FUNCTION IF EXISTS audit;
+DROP FUNCTION IF EXISTS public.audit(), missing.audit(text) CASCADE;
+DROP FUNCTION IF EXISTS audit(integer, a double precision, OUT b text, VARIADIC c text[]);

@@ -22,6 +22,7 @@ mod copy;
 mod define;
 mod domain;
 mod drop;
+mod drop_missing;
 mod drop_type;
 mod expression;
 mod extension;

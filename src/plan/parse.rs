@@ -11,6 +11,7 @@ mod alter;
 pub(crate) mod casts;
 mod comment;
 mod create;
+mod drop_missing;
 mod expression;
 mod extension;
 mod from;

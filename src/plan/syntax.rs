@@ -404,6 +404,7 @@ pub enum Statement {
     },
     Drop(Drop),
     Comment(Comment),
+    DropMissing(DropMissing),
     Type(Box<TypeStatement>),
     Lock {
         tables: Vec<Path>,
@@ -671,6 +672,17 @@ pub enum SequenceOption {
     OwnedBy(Option<Path>),
     /// SEQUENCE NAME for the sequence of an identity column.
     Name(Path),
+}
+
+/// DROP … IF EXISTS of a kind of object that cannot be created.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DropMissing {
+    /// The names, each with the types of its input arguments.
+    Functions(Vec<(Path, Vec<TypeName>)>),
+    Trigger {
+        name: Name,
+        table: Path,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]

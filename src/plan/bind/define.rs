@@ -138,6 +138,7 @@ impl Binder<'_> {
             } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
             Statement::Namespace(statement) => definer.namespace_statement(statement)?,
             Statement::Drop(drop) => definer.drop_relations(drop)?,
+            Statement::DropMissing(drop) => definer.drop_missing(drop)?,
             Statement::Extension(statement) => definer.extension_statement(statement)?,
             Statement::Comment(comment) => definer.comment(comment)?,
             Statement::Type(statement) => definer.type_statement(statement)?,

@@ -88,6 +88,11 @@ pub fn function(name: &str, arguments: &[Type]) -> Result<Resolved> {
     function_among(name, arguments, &|_| true)
 }
 
+/// Whether a built-in function has this name, even one that is not implemented.
+pub fn is_built_in(name: &str) -> bool {
+    registry::named(name).next().is_some() || unimplemented::is_known(name)
+}
+
 /// Like [`function`], among some of them.
 pub fn function_among(
     name: &str,

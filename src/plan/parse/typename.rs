@@ -44,6 +44,16 @@ impl Parser<'_> {
         Ok(ty)
     }
 
+    /// Parses a type, and adds `pg_catalog` if its name is a keyword, as PostgreSQL does.
+    pub(super) fn qualified_type_name(&mut self) -> Result<TypeName> {
+        let is_keyword = self.word(0).is_some_and(is_builtin);
+        let mut ty = self.type_name()?;
+        if is_keyword {
+            ty.path.insert(0, "pg_catalog".to_owned());
+        }
+        Ok(ty)
+    }
+
     fn generic(&mut self, ty: &mut TypeName) -> Result<()> {
         let name = self.name_of(&[Class::Unreserved, Class::TypeOrFunction])?;
         ty.path.push(name.text);

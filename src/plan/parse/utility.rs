@@ -440,6 +440,9 @@ impl Parser<'_> {
                 }));
             }
             Some("owned") => return self.drop_owned(),
+            Some("function" | "trigger") if self.word(1) == Some("if") => {
+                return self.drop_missing();
+            }
             Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {
                 self.advance();
