@@ -57,3 +57,25 @@ SELECT * FROM json_to_record('{"a": [[1, 2], [3, null]], "b": []}') AS r (a int[
 
 ALTER TABLE paths ADD zoned timetz[] DEFAULT '{10:00+02}';
 UPDATE paths SET zoned[2] = '11:00-03' WHERE path = '{2}' RETURNING zoned;
+
+-- Elements of bpchar keep their trailing blanks, which comparisons ignore.
+CREATE TABLE blanks (id int PRIMARY KEY, b bpchar[] UNIQUE, c char(3)[], code char(3) UNIQUE);
+INSERT INTO blanks VALUES (1, '{"a ",b,NULL}', '{x}', 'a'), (2, ARRAY['c'::char(3)], '{"y "}', 'c');
+INSERT INTO blanks VALUES (3, ARRAY['d  ', ' ']);
+INSERT INTO blanks VALUES (4, '{"c "}');
+INSERT INTO blanks SELECT id + 10, c FROM blanks WHERE id < 3;
+UPDATE blanks SET b = b || 'e '::bpchar WHERE id = 3;
+UPDATE blanks SET b = '{"c    "}' WHERE id = 2;
+SELECT b, b[1], b::text[], b::char(2)[], b @> '{a}', array_position(b, 'c'), 'd' = ANY (b) FROM blanks ORDER BY b;
+SELECT id FROM blanks WHERE b = '{c}';
+SELECT id FROM blanks WHERE c = '{"x "}';
+SELECT id FROM blanks WHERE code = ANY ('{"a ","c   "}') ORDER BY id;
+SELECT id FROM blanks WHERE code = ANY (b) ORDER BY id;
+ALTER TABLE blanks ALTER c TYPE bpchar[];
+ALTER TABLE blanks ADD single bpchar;
+UPDATE blanks SET single = b[1];
+UPDATE blanks SET id = id + 100;
+SELECT * FROM blanks ORDER BY id;
+\d blanks
+-- COPY removes the trailing blanks of a single bpchar, so a restored dump would differ.
+ALTER TABLE blanks DROP single;

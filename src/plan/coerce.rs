@@ -34,6 +34,9 @@ pub fn coerce(
     strength: Strength,
     io: Io<'_>,
 ) -> Result<Expression> {
+    if strength != Strength::Implicit && pads_elements(&expression.ty, to) {
+        return Ok(cast_to(expression, to, strength));
+    }
     if expression.ty == *to || (expression.ty.same_base(to) && to.modifier() == -1) {
         return Ok(expression);
     }
@@ -62,6 +65,15 @@ pub fn padded(expression: Expression) -> Expression {
         Type::Char(Some(_)) => cast_to(expression, &Type::Char(None), Strength::Explicit),
         _ => expression,
     }
+}
+
+/// Whether a cast is from `char(n)[]` to `bpchar[]`, whose elements contain their padding.
+fn pads_elements(from: &Type, to: &Type) -> bool {
+    matches!((from, to), (Type::Array(_), Type::Array(_)))
+        && matches!(
+            (from.element(), to.element()),
+            (Type::Char(Some(_)), Type::Char(None))
+        )
 }
 
 fn cast_to(expression: Expression, to: &Type, strength: Strength) -> Expression {
@@ -208,6 +220,7 @@ pub fn is_relabel(from: &Type, to: &Type) -> bool {
     match (from, to) {
         // The two types store trailing blanks differently.
         (Char(Some(_)), Char(None)) | (Char(None), Text | Varchar(None)) => return false,
+        _ if pads_elements(from, to) => return false,
         _ if from == to || (from.same_base(to) && to.modifier() == -1) => return true,
         _ => {}
     }

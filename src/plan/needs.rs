@@ -260,7 +260,7 @@ impl Needs<'_> {
                     return None;
                 }
                 match self.value(array)? {
-                    Value::Array(array) => (operand, array.values.clone()),
+                    Value::Array(array) => (operand, array.unpadded().values.clone()),
                     Value::Null => (operand, Vec::new()),
                     _ => return None,
                 }

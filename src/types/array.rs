@@ -310,10 +310,14 @@ impl Parser<'_> {
         }
     }
 
+    fn input(&self, content: &str) -> Result<Value> {
+        text::input(content, self.element.keeping_blanks(), self.io)
+    }
+
     fn value(&mut self) -> Result<Value> {
         if self.rest.starts_with('"') {
             let content = self.quoted()?;
-            return text::input(&content, self.element, self.io);
+            return self.input(&content);
         }
         let mut content = String::new();
         // Blanks at the end are dropped unless they are escaped.
@@ -353,7 +357,7 @@ impl Parser<'_> {
         if !escaped && content.eq_ignore_ascii_case("null") {
             return Ok(Value::Null);
         }
-        text::input(&content, self.element, self.io)
+        self.input(&content)
     }
 
     fn quoted(&mut self) -> Result<String> {

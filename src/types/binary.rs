@@ -332,7 +332,7 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
     // Every element takes at least the four bytes of its length.
     let mut values = Vec::with_capacity((total as usize).min(input.len() / 4));
     for _ in 0..total {
-        values.push(receive_sized(input, element)?);
+        values.push(receive_sized(input, element.keeping_blanks())?);
     }
     Ok(Array {
         element: element.clone(),

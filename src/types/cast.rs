@@ -41,6 +41,9 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
         }
         Value::Record(values) if to.is_composite() => record_to(values, from, to, explicit, io)?,
         Value::Record(_) if to.is_record() => return Ok(value.clone()),
+        Value::Array(array) if *to.element() == Type::Char(None) => {
+            array_to(array, from, to, true, io)?
+        }
         _ if from.same_base(to) => return fit(value.clone(), to, explicit),
         Value::Bool(b) => bool_to(*b, to),
         // Casts between oid and int4 keep the 32 bits.

@@ -136,7 +136,7 @@ impl<'a> NumberText<'a> {
 
 /// Compares the elements, then their number, then the dimensions.
 fn compare_arrays(a: &Array, b: &Array) -> Ordering {
-    compare_lists(&a.values, &b.values)
+    compare_lists(&a.unpadded().values, &b.unpadded().values)
         .then_with(|| a.dimensions.len().cmp(&b.dimensions.len()))
         .then_with(|| {
             let lengths = |array: &Array| array.dimensions.iter().map(|d| d.0).collect::<Vec<_>>();

@@ -46,7 +46,7 @@ fn put(value: &Value, out: &mut Vec<u8>) {
         },
         Value::Record(fields) => put_list(fields, out),
         Value::Array(array) => {
-            put_list(&array.values, out);
+            put_list(&array.unpadded().values, out);
             out.push(array.dimensions.len() as u8);
             let (lengths, bounds) = (
                 array.dimensions.iter().map(|it| it.0),

@@ -22,8 +22,8 @@ pub enum Type {
     Text,
     /// The maximum number of characters, if limited.
     Varchar(Option<u32>),
-    /// The exact number of characters, padded with blanks; `None` occurs only
-    /// in expressions.
+    /// The exact number of characters, padded with blanks; with `None` the
+    /// trailing blanks are part of the value.
     Char(Option<u32>),
     Bytea,
     Date,
@@ -351,12 +351,19 @@ impl Type {
         self.oid() == other.oid()
     }
 
+    /// The type as which a value is read so that plain bpchar keeps its trailing blanks.
+    pub fn keeping_blanks(&self) -> &Type {
+        match self {
+            Type::Char(None) => &Type::Text,
+            other => other,
+        }
+    }
+
     /// Whether a stored column may have this type.
     pub fn is_storable(&self) -> bool {
         match self {
             Type::Defined(_) => return true,
-            // Elements of plain bpchar have trailing blanks, which PostgreSQL replicas would lose.
-            Type::Array(element) => return element.is_storable() && **element != Type::Char(None),
+            Type::Array(element) => return element.is_storable(),
             _ => {}
         }
         matches!(

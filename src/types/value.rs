@@ -1,5 +1,6 @@
 //! Values, independent of any engine.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -121,6 +122,21 @@ impl PartialEq for Array {
 }
 
 impl Array {
+    /// The array as it is compared: elements of bpchar lose their trailing blanks.
+    pub fn unpadded(&self) -> Cow<'_, Array> {
+        let mut array = Cow::Borrowed(self);
+        if matches!(self.element, Type::Char(_)) {
+            for (place, value) in self.values.iter().enumerate() {
+                if let Value::Text(text) = value
+                    && text.ends_with(' ')
+                {
+                    array.to_mut().values[place] = Value::text(text.trim_end_matches(' '));
+                }
+            }
+        }
+        array
+    }
+
     /// The exact type of the elements, if the array is a value of type `ty`.
     pub fn element_in<'a>(&'a self, ty: &'a Type) -> &'a Type {
         match ty {

@@ -103,7 +103,7 @@ pub(super) fn receive(
 pub(super) fn receive_row(row: &tokio_postgres::Row, table: &Table) -> Result<Row, StorageError> {
     let mut values = Row::with_capacity(table.columns.len());
     for (place, column) in table.columns.iter().enumerate() {
-        values.push(receive(row, place, &column.ty)?);
+        values.push(receive(row, place, column.ty.keeping_blanks())?);
     }
     Ok(values)
 }

@@ -187,7 +187,12 @@ fn rows(execution: &Execution, source: &Source, read: ReadArguments<'_>) -> Resu
         Source::Elements(element) => {
             let array = read(&[Type::Array(Box::new(element.clone()))])?;
             match array.into_iter().next() {
-                Some(Value::Array(array)) => array.values.iter().map(|v| vec![v.clone()]).collect(),
+                Some(Value::Array(array)) => array
+                    .unpadded()
+                    .values
+                    .iter()
+                    .map(|v| vec![v.clone()])
+                    .collect(),
                 _ => vec![vec![Value::Null]],
             }
         }

@@ -166,7 +166,17 @@ fn holds(array: &Array, value: &Value) -> Result<bool> {
     }
     spend(array.values.len())?;
     let mut elements = array.values.iter();
-    Ok(elements.any(|element| !element.is_null() && is_equal(element, value)))
+    Ok(elements.any(|element| !element.is_null() && is_equal_in(array, element, value)))
+}
+
+/// Whether two values are equal as elements of the array: bpchar ignores trailing blanks.
+fn is_equal_in(array: &Array, left: &Value, right: &Value) -> bool {
+    match (&array.element, left, right) {
+        (Type::Char(_), Value::Text(left), Value::Text(right)) => {
+            left.trim_end_matches(' ') == right.trim_end_matches(' ')
+        }
+        _ => is_equal(left, right),
+    }
 }
 
 fn contains(outer: &Array, inner: &Array) -> Result<bool> {
@@ -183,12 +193,12 @@ const COMPARISON_UNITS: usize = 16;
 
 /// Whether two values are equal, where NULL is equal to NULL. If the statement
 /// must end, any answer is possible, since its result is dropped.
-fn not_distinct(left: &Value, right: &Value) -> bool {
+fn not_distinct(array: &Array, left: &Value, right: &Value) -> bool {
     if spend(COMPARISON_UNITS).is_err() {
         return false;
     }
     match (left.is_null(), right.is_null()) {
-        (false, false) => is_equal(left, right),
+        (false, false) => is_equal_in(array, left, right),
         (left, right) => left == right,
     }
 }
@@ -410,7 +420,7 @@ fn position(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         None => 0,
     };
     let mut rest = array.values.iter().enumerate().skip(from);
-    let found = rest.find(|(_, element)| not_distinct(element, &arguments[1]));
+    let found = rest.find(|(_, element)| not_distinct(array, element, &arguments[1]));
     Ok(found.map_or(Value::Null, |(at, _)| Value::Int(lower + at as i64)))
 }
 
@@ -420,7 +430,7 @@ fn positions(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let lower = lower_bound(array);
     let found = array.values.iter().enumerate();
-    let found = found.filter(|(_, element)| not_distinct(element, &arguments[1]));
+    let found = found.filter(|(_, element)| not_distinct(array, element, &arguments[1]));
     let places = found.map(|(at, _)| Value::Int(lower + at as i64));
     Ok(one_dimensional(Type::Int4, places.collect()))
 }
@@ -435,7 +445,7 @@ fn remove(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         ));
     }
     let kept = array.values.iter();
-    let kept = kept.filter(|element| !not_distinct(element, &arguments[1]));
+    let kept = kept.filter(|element| !not_distinct(array, element, &arguments[1]));
     let values: Vec<Value> = kept.cloned().collect();
     let dimensions = match values.is_empty() {
         true => Vec::new(),
@@ -452,13 +462,13 @@ fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let Value::Array(array) = &arguments[0] else {
         return Ok(Value::Null);
     };
-    let values = array
-        .values
-        .iter()
-        .map(|element| match not_distinct(element, &arguments[1]) {
-            true => arguments[2].clone(),
-            false => element.clone(),
-        });
+    let values =
+        array.values.iter().map(
+            |element| match not_distinct(array, element, &arguments[1]) {
+                true => arguments[2].clone(),
+                false => element.clone(),
+            },
+        );
     Ok(Value::Array(Arc::new(Array {
         element: array.element.clone(),
         dimensions: array.dimensions.clone(),

@@ -402,7 +402,7 @@ impl Renderer<'_> {
             (Some("<>"), true) => true,
             _ => return self.computed(expression),
         };
-        if !walk::is_fixed(array) {
+        if !walk::is_fixed(array) || keeps_blanks(operand) {
             return self.computed(expression);
         }
         let number = self.out.sources.len();
