@@ -562,3 +562,16 @@ async fn no_write_is_lost_with_a_leader() {
     report(&nodes::killed_leaders(&mut group, 3).await);
     report(&nodes::stopped_leader(&group).await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_outlive_their_leader() {
+    let mut group = nodes::Group::start(3).await;
+    let mut wrong = nodes::repeats::are_applied_once(&group).await;
+    for signal in ["-KILL", "-STOP", "-TERM"] {
+        wrong.extend(nodes::failover::sessions_continue(&mut group, signal).await);
+    }
+    for is_leader in [true, false] {
+        wrong.extend(nodes::failover::a_minority_refuses(&group, is_leader).await);
+    }
+    report(&wrong);
+}

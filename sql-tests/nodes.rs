@@ -1,7 +1,9 @@
 //! Groups of nodes: clients of a node that does not lead, the loss of the leader.
 
+pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod reads;
+pub(crate) mod repeats;
 pub(crate) mod signals;
 
 use std::process::Command;
@@ -77,8 +79,22 @@ impl Group {
         let deadline = Instant::now() + REACH_MAX;
         let states = "SELECT state FROM pyql.replicas WHERE state = 'in_sync'";
         loop {
-            let client = self.nodes[0].client().await;
-            let in_sync = client.query(states, &[]).await.map_or(0, |rows| rows.len());
+            let mut in_sync = self.replicas;
+            for node in &self.nodes {
+                let counted = async {
+                    node.client_as("demo", "demo1234", "company")
+                        .await
+                        .ok()?
+                        .query(states, &[])
+                        .await
+                        .ok()
+                };
+                let count = counted.await.map_or(0, |rows| rows.len());
+                if count != self.replicas {
+                    in_sync = count;
+                    break;
+                }
+            }
             if in_sync == self.replicas {
                 return;
             }

@@ -21,7 +21,27 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// notice that, so short repairs are waited for.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// The time that open transactions have before the lead is handed over, during which no new
+/// ones begin, and the interval at which they are looked at.
+const FINISH_MAX: Duration = Duration::from_secs(1);
+const FINISH_LOOK: Duration = Duration::from_millis(10);
+
 impl Dispatch {
+    /// Lets open transactions finish, and another node be elected. Returns when the term has ended.
+    pub async fn hand_over(&self) {
+        self.leaving.cancel();
+        self.ended.cancelled().await;
+    }
+
+    /// Does the work of [`Dispatch::hand_over`] after the sessions were asked to leave.
+    pub(super) async fn resign(&self) {
+        let deadline = self.runtime.now() + FINISH_MAX;
+        while !self.presences.is_empty() && self.runtime.now() < deadline {
+            self.runtime.sleep(FINISH_LOOK).await;
+        }
+        self.log.hand_over().await;
+    }
+
     /// Starts the task that compares this node with the others.
     pub(super) fn start_comparing_nodes(self: &Arc<Self>) {
         let since = Arc::new(Mutex::new(None));
@@ -38,7 +58,7 @@ impl Dispatch {
                 if long {
                     tracing::warn!(node = %dispatch.node, "another node has all replicas in sync");
                     *since.lock() = None;
-                    dispatch.log.hand_over().await;
+                    dispatch.leaving.cancel();
                 }
             }
         });

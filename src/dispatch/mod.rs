@@ -52,11 +52,18 @@ use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::runtime::{Runtime, TaskSet};
 use crate::system::System;
-use crate::types::id::{ClusterId, NodeId, ReplicaId};
-pub use run::{Call, RunResult};
+use crate::types::id::{ClusterId, Index, NodeId, ReplicaId};
+pub use run::{Call, RunResult, is_answerable_again};
 
 /// The maximum time for ending tasks at the end of a term.
 const END_MAX: Duration = Duration::from_secs(5);
+
+/// The same if the node no longer leads, so that the tasks can achieve nothing.
+const DEPOSED_END_MAX: Duration = Duration::from_millis(100);
+
+/// The time limit for a check of the quorum, and the pause between its attempts.
+const QUORUM_MAX: Duration = Duration::from_secs(1);
+const PROOF_RETRY: Duration = Duration::from_millis(50);
 
 /// What a node has in every term, whoever leads.
 pub struct NodeParts {
@@ -71,8 +78,10 @@ pub struct NodeParts {
     /// The log recognises transactions by their ids, so these are never used
     /// again in another term.
     pub ids: Arc<TransactionIds>,
-    /// Cancelled when the node stops.
+    /// Cancelled when the node begins to stop: it takes no more clients.
     pub shutdown: CancellationToken,
+    /// Cancelled when it also ends its work for other nodes.
+    pub stopped: CancellationToken,
 }
 
 /// The database services of the leader to its front ends, for one term: claims,
@@ -103,6 +112,11 @@ pub struct Dispatch {
     space: Arc<Space>,
     /// Cancelled when the term or the node ends. Sessions then end as well.
     ended: CancellationToken,
+    /// Cancelled no later, when sessions are to leave after their transaction.
+    leaving: CancellationToken,
+    /// The same, and no later, for the sessions of this node's own clients.
+    draining: CancellationToken,
+    shutdown: CancellationToken,
     tasks: TaskSet,
 }
 
@@ -126,7 +140,14 @@ impl Dispatch {
     pub async fn start(parts: &NodeParts) -> Result<Arc<Dispatch>> {
         let runtime = &parts.runtime;
         let (node, boot) = (parts.log.node(), parts.log.boot());
-        let opened = parts.log.propose(Command::Opened { node, boot }).await?;
+        let opened = parts
+            .log
+            .propose(Command::Opened {
+                node,
+                boot,
+                logs_receipts: true,
+            })
+            .await?;
         let log = Arc::new(parts.log.under(opened.index));
         let leadership = Leadership::new(runtime.clone());
         leadership.opened(opened.index);
@@ -149,6 +170,8 @@ impl Dispatch {
     }
 
     fn new(parts: &NodeParts, log: Arc<Log>, leadership: Arc<Leadership>) -> Arc<Dispatch> {
+        let ended = parts.stopped.child_token();
+        let leaving = ended.child_token();
         Arc::new(Dispatch {
             node: parts.log.node(),
             runtime: parts.runtime.clone(),
@@ -166,7 +189,10 @@ impl Dispatch {
             presences: Arc::default(),
             ids: parts.ids.clone(),
             space: parts.space.clone(),
-            ended: parts.shutdown.child_token(),
+            draining: leaving.child_token(),
+            leaving,
+            ended,
+            shutdown: parts.shutdown.clone(),
             tasks: TaskSet::new(&parts.runtime),
         })
     }
@@ -182,6 +208,11 @@ impl Dispatch {
     /// Checks with a majority of voters whether this node is still the leader.
     pub async fn prove_leadership(&self) -> Result<()> {
         self.log.prove_leadership().await.map(|_| ())
+    }
+
+    /// The other nodes; `None` if this one works alone.
+    pub fn peers(&self) -> Option<&Arc<Peers>> {
+        self.peers.as_ref()
     }
 
     pub fn metrics(&self) -> &Arc<Metrics> {
@@ -395,35 +426,51 @@ impl Dispatch {
     /// Checks with a majority of voters whether this node is part of the
     /// quorum. Takes at most a second.
     pub async fn quorum(&self) -> Quorum {
-        let in_quorum = self.log.prove_leadership().await.is_ok();
+        let in_quorum = match self.log.opening() {
+            Some(_) => self.has_majority().await,
+            None => self.log.follows_leader(),
+        };
         let catalog = self.catalog();
         let name = |id: &NodeId| catalog.nodes.get(id).map(|node| node.name.clone());
         let voters: Vec<String> = self.log.voters().keys().filter_map(name).collect();
         let checked = self.runtime.unix_micros() as f64 / 1e6;
         let node = name(&self.node).unwrap_or_default();
-        let missing = match in_quorum {
-            true => {
-                let missing = self.missing_nodes().into_iter();
-                let since = |silence: Duration| checked - silence.as_secs_f64();
-                missing
-                    .filter_map(|(id, silence)| Some((name(&id)?, since(silence))))
-                    .collect()
-            }
-            false => voters
-                .iter()
-                .filter(|voter| **voter != node)
-                .map(|v| (v.clone(), checked))
-                .collect(),
-        };
+        let missing = self.log.missing().into_iter();
+        let missing = missing
+            .filter_map(|(id, silence)| Some((name(&id)?, checked - silence.as_secs_f64())))
+            .collect();
+        let is_started = voters.len() == 1 && self.log.is_leader() || self.host.has_caught_up();
         Quorum {
             node,
             voters,
             missing,
             in_quorum,
             // Before the first administrator exists, nobody can log in.
-            ready: in_quorum && self.serves_data() && !catalog.users.is_empty(),
+            ready: in_quorum
+                && is_started
+                && !self.shutdown.is_cancelled()
+                && self.serves_data()
+                && !catalog.users.is_empty(),
             checked,
         }
+    }
+
+    /// A proof can also fail because disks are slow, so it is tried until the node is known to
+    /// be cut off.
+    async fn has_majority(&self) -> bool {
+        let proving = async {
+            while self.log.check_tenure().is_ok() {
+                if self.log.prove_leadership().await.is_ok() {
+                    return true;
+                }
+                self.runtime.sleep(PROOF_RETRY).await;
+            }
+            false
+        };
+        self.runtime
+            .timeout(QUORUM_MAX, proving)
+            .await
+            .unwrap_or(false)
     }
 
     /// Starts a task that does some work at intervals until the term ends.
@@ -457,11 +504,33 @@ impl Dispatch {
         &self.ended
     }
 
+    /// The token that asks sessions to leave after their transaction: those of this node's own
+    /// clients, or those of all.
+    pub fn leaving(&self, only_own: bool) -> &CancellationToken {
+        if only_own {
+            &self.draining
+        } else {
+            &self.leaving
+        }
+    }
+
+    /// Fails with 57P03 if this term is known to be over.
+    pub fn check_term(&self) -> Result<()> {
+        self.log.check_tenure()
+    }
+
+    /// The index of the entry with which this term has begun.
+    pub fn opening(&self) -> Option<Index> {
+        self.log.opening()
+    }
+
     /// Ends the term: its sessions, its tasks, and the requests that wait for an
     /// outcome. Acknowledged writes are already in the log.
     pub async fn end(&self) {
         self.ended.cancel();
-        self.tasks.shutdown(END_MAX).await;
+        self.tasks
+            .shutdown(self.check_term().map_or(DEPOSED_END_MAX, |()| END_MAX))
+            .await;
         for cluster in &self.clusters {
             cluster.replicas.abandon();
         }

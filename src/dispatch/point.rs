@@ -26,6 +26,7 @@ use crate::plan::pin;
 use crate::plan::point::{self, Point};
 use crate::plan::statement::{Insert, InsertSource, Isolation, Statement, Update};
 use crate::types::id::{TableId, UserId};
+use crate::types::receipt::{Receipt, Relayed};
 use crate::types::write::{Assigned, Assignment, Write};
 use crate::types::{Row, Value};
 
@@ -287,6 +288,7 @@ pub async fn run(
     caller: &Caller<'_>,
     point: PointWrite,
     used_sequence: bool,
+    relayed: Option<Relayed>,
     wait_limits: &WaitLimits,
 ) -> Result<Option<Done>, Refused> {
     let held = if caller.cluster.claims.try_claim_point(&point.claims) {
@@ -309,6 +311,7 @@ pub async fn run(
         schema: caller.schema.stored().clone(),
         read: None,
         counters: Vec::new(),
+        receipt: relayed.map(|it| Arc::new(Receipt::of_statement(it, None, &point.returning))),
     };
     let decided = submit(caller.cluster, held, order, &wait_limits.cancel).await?;
     let rows = decided

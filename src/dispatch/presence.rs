@@ -41,6 +41,10 @@ impl Presences {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn views(&self) -> Vec<SessionView> {
         let view = |process: i32, presence: &Presence| SessionView {
             id: u64::try_from(process).unwrap_or_default(),

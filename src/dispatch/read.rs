@@ -72,6 +72,14 @@ impl Question {
 
 /// Runs a query on the first replica that can answer it.
 pub async fn read(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
+    tokio::select! {
+        biased;
+        rows = ask_in_turn(cluster, question) => rows,
+        error = cluster.log.cut_off() => Err(error.into()),
+    }
+}
+
+async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
     if let Some(held) = &question.snapshot {
         return match ask(&held.member, question, question.schema).await {
             Ok(rows) => Ok(rows),
@@ -166,6 +174,7 @@ impl<'a> Search<'a> {
 
     /// Waits for the next round. Fails if another round would not help.
     async fn rest(&mut self, refused: &str) -> Result<(), Refused> {
+        self.cluster.log.check_tenure()?;
         let behind = std::mem::take(&mut self.behind);
         let newer = self.cluster.definition()?.schema.version > self.schema;
         if newer && !behind {
@@ -315,7 +324,7 @@ pub async fn level_on(
         return Ok(level);
     }
     cluster.log.prove_leadership().await?;
-    Ok(Level::Quorum(cluster.replicas.stable()))
+    Ok(Level::Quorum(cluster.replicas.unclaimed()))
 }
 
 async fn ask(

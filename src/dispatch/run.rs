@@ -26,6 +26,7 @@ use crate::plan::statement::{CopyDirection, Isolation, Statement};
 use crate::system::SessionObjects;
 use crate::types::id::Index;
 use crate::types::overlay::Overlay;
+use crate::types::receipt::{Receipt, Relayed};
 use crate::types::{Row, Value};
 
 /// A plan to be run, with the state of its session.
@@ -50,6 +51,8 @@ pub struct Call<'a> {
     pub sequences: Option<Arc<OwnSequences>>,
     pub temporary: &'a Arc<Temporary>,
     pub user: Arc<User>,
+    /// The request, if it has come through another node.
+    pub relayed: Option<Relayed>,
     /// What system relations show about the session, if the plan reads any.
     pub session: Option<Arc<SessionObjects>>,
 }
@@ -64,6 +67,32 @@ pub enum RunResult {
     },
     /// Lines of text, as in the result of EXPLAIN.
     Lines(Vec<String>),
+}
+
+impl RunResult {
+    /// The number of rows that a write has written, and those that it returns.
+    pub fn written(&self) -> (u64, &[Row]) {
+        match self {
+            RunResult::Wrote { rows, returning } => {
+                (*rows, returning.as_deref().unwrap_or_default())
+            }
+            RunResult::Rows(RowStream::Ready(rows)) => (rows.len() as u64, rows),
+            RunResult::Rows(_) | RunResult::Lines(_) => (0, &[]),
+        }
+    }
+}
+
+/// Whether the result of a write is all that another session needs to answer it again.
+pub fn is_answerable_again(plan: &Plan) -> bool {
+    let writes_rows = matches!(
+        plan.statement,
+        Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Compound(_)
+            | Statement::Truncate { .. }
+    );
+    writes_rows && !plan.uses_temporary()
 }
 
 impl Dispatch {
@@ -195,7 +224,7 @@ impl Dispatch {
             && let Some(point) = caller.recognise(&call.plan.statement)?
         {
             let drew = call.used_sequence.load(Ordering::Relaxed);
-            let done = point::run(&caller, point, drew, &call.wait_limits).await;
+            let done = point::run(&caller, point, drew, call.relayed, &call.wait_limits).await;
             if let Some(done) = done? {
                 call.used_sequence.store(false, Ordering::Relaxed);
                 return Ok(wrote(call, done.rows, done.returning));
@@ -223,6 +252,12 @@ impl Dispatch {
                 return Err(refused);
             }
         };
+        if let Some(relayed) = call.relayed {
+            let (rows, returning) = ran.written();
+            let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
+            receipt.results.retain(|_| is_answerable_again(call.plan));
+            transaction.receipt = Some(Arc::new(receipt));
+        }
         let committed = self.commit(transaction, &call.context, &call.schema, &call.wait_limits);
         if committed.await?.is_some() {
             call.used_sequence.store(false, Ordering::Relaxed);

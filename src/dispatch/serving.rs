@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{Dispatch, NodeParts, Quorum};
+use super::{Dispatch, NodeParts};
 use crate::error::{Error, Result};
 use crate::log::Leadership;
 use crate::types::id::NodeId;
@@ -28,6 +28,8 @@ pub enum Role {
     Unknown,
     /// This node was elected, but cannot serve for this reason. It tries again.
     Failed(Error),
+    /// This node reaches no majority, or not the leader.
+    CutOff(Error),
 }
 
 /// The role of this node, for its front ends.
@@ -68,13 +70,23 @@ impl Serving {
         self.role.borrow().clone()
     }
 
-    /// Returns the role as soon as there is a leader. Fails with 57P03 if none is
-    /// elected in time.
+    /// Returns the role as soon as there is a leader. Fails with 57P03 if this node is cut off,
+    /// or if none is elected in time.
     pub async fn known_role(&self) -> Result<Role> {
-        let known = self.parts.runtime.timeout(LEADER_WAIT, self.leader());
-        known.await.map_err(|_| {
-            let message = "no leader is known: most of the nodes must run and reach each other";
-            Error::unavailable(message)
+        let message = "no leader is known: most of the nodes must run and reach each other";
+        tokio::select! {
+            biased;
+            error = self.parts.log.cut_off() => Err(error),
+            role = self.leader() => Ok(role),
+            () = self.parts.runtime.sleep(LEADER_WAIT) => Err(Error::unavailable(message)),
+        }
+    }
+
+    /// Like [`Serving::known_role`], but returns the node that leads, which may be this one.
+    pub async fn known_leader(&self) -> Result<NodeId> {
+        Ok(match self.known_role().await? {
+            Role::Follows(leader) => leader,
+            _ => self.parts.log.node(),
         })
     }
 
@@ -85,13 +97,15 @@ impl Serving {
         known.await.map_or(Role::Unknown, |role| role.clone())
     }
 
-    /// Completes when another node than `leader` leads. A leader that is cut off
-    /// from the others keeps its connections open, but answers nothing.
+    /// Completes when there is a later leader than `leader`, or this node is cut off. A
+    /// connection to a node that is lost may stay open.
     pub async fn replaced(&self, leader: NodeId) {
-        let mut role = self.role.subscribe();
+        let (mut role, log) = (self.role.subscribe(), &self.parts.log);
+        let term = log.term();
         let replaced = role.wait_for(|role| match role {
-            Role::Leads(_) => true,
-            Role::Follows(other) => *other != leader,
+            Role::Leads(dispatch) => dispatch.node != leader,
+            Role::Follows(other) => *other != leader || log.term() != term,
+            Role::CutOff(_) => true,
             Role::Unknown | Role::Failed(_) => false,
         });
         if replaced.await.is_err() {
@@ -131,45 +145,59 @@ impl Serving {
         &self,
         prepare: impl Fn(Arc<Dispatch>) -> F,
     ) {
-        let mut leadership = self.parts.log.watch_leadership();
-        let stopped = self.parts.shutdown.clone();
+        let (log, stopped) = (&self.parts.log, &self.parts.stopped);
+        let (mut leadership, mut isolation) = (log.watch_leadership(), log.isolation());
         while !stopped.is_cancelled() {
-            let now = *leadership.borrow_and_update();
-            let role = match now.leads {
-                true => {
-                    let begun = self.begin(&prepare).await;
-                    begun.map_or_else(Role::Failed, Role::Leads)
-                }
-                false => following(now),
+            let (now, cut) = (
+                *leadership.borrow_and_update(),
+                isolation.borrow_and_update().clone(),
+            );
+            let role = match cut.check() {
+                Err(error) => Role::CutOff(error),
+                Ok(()) if now.leads && !self.parts.shutdown.is_cancelled() => self
+                    .begin(&prepare)
+                    .await
+                    .map_or_else(Role::Failed, Role::Leads),
+                Ok(()) => following(now),
             };
-            let failed = matches!(role, Role::Failed(_));
-            self.set(role);
-            let changed = |next: &Leadership| match now.leads {
-                true => !next.leads || next.term != now.term,
-                false => *next != now,
-            };
-            let retry = self.parts.runtime.sleep(RETRY);
-            let mut may_lead = true;
+            self.set(role.clone());
             tokio::select! {
                 biased;
                 () = stopped.cancelled() => {}
-                _ = leadership.wait_for(changed) => {}
-                () = retry, if failed => may_lead = false,
-            }
-            if !may_lead {
-                self.parts.log.hand_over().await;
+                _ = leadership.wait_for(|next| *next != now) => {}
+                _ = isolation.changed() => {}
+                () = self.give_up(&role) => {}
             }
             // When the node stops, its clients may finish first.
-            if let Some(dispatch) = self.dispatch().filter(|_| !stopped.is_cancelled()) {
+            if let Role::Leads(dispatch) = role
+                && !stopped.is_cancelled()
+            {
                 tracing::warn!(node = %dispatch.node, "this node no longer leads");
                 // New clients need not wait until everything of the term has ended.
-                let now = *leadership.borrow();
-                self.set(following(now));
+                self.set(following(log.leadership()));
                 dispatch.end().await;
             }
         }
         if let Some(following) = self.following.get() {
             following.end().await;
+        }
+    }
+
+    /// Completes when this node has tried to let another one lead, if it has a reason to.
+    async fn give_up(&self, role: &Role) {
+        match role {
+            Role::Leads(dispatch) => {
+                dispatch.leaving.cancelled().await;
+                if !dispatch.ended.is_cancelled() {
+                    self.set(Role::Unknown);
+                    dispatch.resign().await;
+                }
+            }
+            Role::Failed(_) => {
+                self.parts.runtime.sleep(RETRY).await;
+                self.parts.log.hand_over().await;
+            }
+            _ => std::future::pending().await,
         }
     }
 
@@ -187,29 +215,10 @@ impl Serving {
         };
         let begun = begun.await;
         // A restarted node may believe for a moment that it still leads.
-        let leads = self.parts.log.is_leader();
+        let leads = self.parts.log.is_leader() && self.parts.log.check_tenure().is_ok();
         begun.inspect_err(|error| match leads {
             true => tracing::error!(%error, "the node cannot begin to lead"),
             false => tracing::info!(%error, "another node leads"),
         })
-    }
-
-    /// Checks whether this node is part of the quorum. Takes at most a second.
-    pub async fn quorum(&self) -> Quorum {
-        let parts = &self.parts;
-        if let Some(dispatch) = self.dispatch() {
-            return dispatch.quorum().await;
-        }
-        let catalog = parts.log.state().catalog.clone();
-        let name = |id: &NodeId| catalog.nodes.get(id).map(|node| node.name.clone());
-        let follows = matches!(self.role(), Role::Follows(_));
-        Quorum {
-            node: name(&parts.log.node()).unwrap_or_default(),
-            voters: parts.log.voters().keys().filter_map(name).collect(),
-            missing: Vec::new(),
-            in_quorum: follows,
-            ready: follows && !catalog.users.is_empty(),
-            checked: parts.runtime.unix_micros() as f64 / 1e6,
-        }
     }
 }

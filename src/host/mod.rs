@@ -9,12 +9,13 @@ pub mod delivery;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use futures::future::join_all;
 
-use crate::catalog::{Cluster, Place, Replica};
+use crate::catalog::{Cluster, Place, Replica, ReplicaState};
 use crate::endpoint::answer::Called;
 use crate::endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use crate::endpoint::message::PATH;
@@ -22,7 +23,7 @@ use crate::endpoint::message::{self, Answer, Call, Order, Outcome, Request};
 use crate::endpoint::running::Running;
 use crate::endpoint::{Apply, Delivery, Endpoint, Fault};
 use crate::log::Log;
-use crate::runtime::{Runtime, TaskSet};
+use crate::runtime::{Instant, Runtime, TaskSet};
 use crate::types::id::{ClusterId, Index, ReplicaId};
 use delivery::{DELIVERY_BYTES_MAX, delivery};
 
@@ -35,12 +36,17 @@ const SWEEP_EVERY: Duration = Duration::from_millis(200);
 /// The maximum time for closing all replicas.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
+/// The time after its start for which a node is not ready while its replicas catch up.
+const CATCH_UP_MAX: Duration = Duration::from_secs(300);
+
 /// The replicas in the process of this node.
 pub struct Host {
     runtime: Runtime,
     log: Arc<Log>,
     directory: PathBuf,
     running: Running,
+    started: Instant,
+    has_caught_up: AtomicBool,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
     /// Held while a replica is opened, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
@@ -59,6 +65,8 @@ impl Host {
             log,
             directory,
             running: Running::default(),
+            started: runtime.now(),
+            has_caught_up: AtomicBool::new(false),
             replicas: DashMap::new(),
             opening: tokio::sync::Mutex::new(()),
         });
@@ -95,6 +103,38 @@ impl Host {
     /// Returns a replica if it is open.
     pub fn replica(&self, id: ReplicaId) -> Option<Arc<Embedded>> {
         self.replicas.get(&id).map(|replica| replica.clone())
+    }
+
+    /// Whether the replicas were all in sync at some time since the start. A rolling restart
+    /// waits for this, since the next node might otherwise have the last replica in sync.
+    pub fn has_caught_up(&self) -> bool {
+        if self.has_caught_up.load(Ordering::Relaxed) {
+            return true;
+        }
+        let catalog = self.log.state().catalog.clone();
+        let Some(own) = catalog.nodes.get(&self.log.node()) else {
+            return false;
+        };
+        let is_done = |replica: &Replica| match replica.state {
+            ReplicaState::InSync => self
+                .replica(replica.id)
+                .is_some_and(|it| it.incarnation() == replica.incarnation),
+            state => state == ReplicaState::Barred,
+        };
+        let mut wanted = catalog
+            .clusters
+            .values()
+            .filter(|it| !it.no_embedded && own.replicas > 0);
+        let has_all = wanted.all(|cluster| {
+            cluster
+                .replicas
+                .values()
+                .any(|it| it.place == Place::Embedded(own.id) && is_done(it))
+        });
+        let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
+        self.has_caught_up
+            .fetch_or(has_caught_up, Ordering::Relaxed);
+        has_caught_up
     }
 
     /// Deletes the files of replicas that are no longer in the catalog.

@@ -108,6 +108,14 @@ impl AdvisoryLocks {
         }
     }
 
+    /// Whether a session has a lock that outlasts its transaction.
+    pub fn has_session_lock(&self, owner: Owner) -> bool {
+        self.holders
+            .lock()
+            .get(&owner)
+            .is_some_and(|it| it.counts.keys().any(|lock| !lock.is_of_transaction))
+    }
+
     /// Releases everything of a session that ends.
     pub fn leave(&self, owner: Owner) {
         if self.holders.lock().remove(&owner).is_some() {

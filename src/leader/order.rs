@@ -7,6 +7,7 @@ use crate::catalog::Counter;
 use crate::catalog::schema::Schema;
 use crate::log::command::{PieceList, SchemaEntry};
 use crate::types::id::{Index, ObjectId, TableId, TransactionId, UserId};
+use crate::types::receipt::Receipt;
 use crate::types::write::Write;
 
 /// A request to the sequencer to log a transaction.
@@ -22,6 +23,7 @@ pub struct Order {
     /// The new positions of sequences that the transaction has created or
     /// restarted.
     pub counters: Vec<(ObjectId, Counter)>,
+    pub receipt: Option<Arc<Receipt>>,
 }
 
 /// The changes of a transaction.

@@ -23,6 +23,7 @@ use crate::log::Log;
 use crate::log::command::{Batch, Command, PieceList, SchemaEntry};
 use crate::runtime::{Instant, TaskSet};
 use crate::types::id::{ClusterId, Index, TableId, TransactionId};
+use crate::types::receipt::Receipt;
 use crate::types::write::{Transaction, Write};
 
 /// The maximum number of transactions in the queue. If it is full, submitting
@@ -89,6 +90,14 @@ impl Sequencer {
         }
     }
 
+    fn not_logged(&self) -> Error {
+        let reason = self.replicas.log.check_tenure().err();
+        reason.unwrap_or_else(|| {
+            self.replicas
+                .unavailable("the data cluster takes no writes now")
+        })
+    }
+
     /// Submits a transaction and waits until every in-sync replica has applied
     /// it. `cancel` has an effect only until the sequencer accepts the
     /// transaction.
@@ -110,7 +119,7 @@ impl Sequencer {
         let submitted = submission.submitted;
         if self.queue.send(submission).await.is_err() {
             self.replicas.forget(id);
-            return Err(Error::unavailable("the node is shutting down").into());
+            return Err(self.not_logged().into());
         }
         let mut is_proposed = false;
         loop {
@@ -119,7 +128,10 @@ impl Sequencer {
                 decided = &mut decided => {
                     let took = self.replicas.runtime.now().since(submitted);
                     self.replicas.metrics.answer.record(took);
-                    return decided.map_err(|_| outcome_unknown().into());
+                    return decided.map_err(|_| match taken.swap(true, Ordering::AcqRel) {
+                        true => outcome_unknown().into(),
+                        false => self.not_logged().into(),
+                    });
                 }
                 Ok(refused) = &mut refusal, if !refusal.is_terminated() => {
                     self.replicas.forget(id);
@@ -215,27 +227,18 @@ impl Worker {
     async fn order(&mut self, waiting: Vec<Submission>) {
         let mut entry: Vec<Admitted> = Vec::with_capacity(waiting.len());
         let mut bytes = 0;
-        let now = self.replicas.runtime.now();
         for submission in waiting {
-            self.replicas
-                .metrics
-                .queue
-                .record(now.since(submission.submitted));
-            let given_up = submission.taken.swap(true, Ordering::AcqRel);
-            let Submission { order, refused, .. } = submission;
-            if let Err(refusal) = self.admit(&order, &entry, given_up) {
-                let _ = refused.send(refusal);
-                if let Some(of) = order.content.pieces() {
-                    abandon(&self.log, of).await;
-                }
+            let Some((order, refused)) = self.take(submission, &entry).await else {
                 continue;
-            }
+            };
             self.counters.adopt(&order.counters);
+            let (id, receipt) = (order.id, order.receipt);
             match order.content {
                 Content::Schema {
-                    entry: schema,
+                    entry: mut schema,
                     tables_in_pieces,
                 } => {
+                    schema.receipts.extend(receipt.map(|it| (0, it)));
                     self.propose_batch(std::mem::take(&mut entry)).await;
                     bytes = 0;
                     self.propose_schema(schema, tables_in_pieces, refused).await;
@@ -245,29 +248,29 @@ impl Worker {
                     self.propose_batch(std::mem::take(&mut entry)).await;
                     bytes = 0;
                     let transaction = Transaction {
-                        id: order.id,
+                        id,
                         writes: completed.last,
                     };
                     let admitted = Admitted {
                         transaction,
                         refused,
+                        receipt,
                     };
                     self.propose_pieced(admitted, completed.pieced, completed.tables)
                         .await;
                 }
                 Content::Writes(writes) => {
-                    let size = pieces::size_of(&writes);
+                    let size =
+                        pieces::size_of(&writes) + receipt.as_deref().map_or(0, Receipt::bytes);
                     if bytes + size > ENTRY_BYTES_MAX && !entry.is_empty() {
                         self.propose_batch(std::mem::take(&mut entry)).await;
                         bytes = 0;
                     }
-                    let transaction = Transaction {
-                        id: order.id,
-                        writes,
-                    };
+                    let transaction = Transaction { id, writes };
                     let admitted = Admitted {
                         transaction,
                         refused,
+                        receipt,
                     };
                     if size > ENTRY_BYTES_MAX {
                         self.propose_in_pieces(admitted).await;
@@ -279,6 +282,28 @@ impl Worker {
             }
         }
         self.propose_batch(entry).await;
+    }
+
+    /// Accepts a submission, or tells its client why not.
+    async fn take(
+        &self,
+        submission: Submission,
+        before: &[Admitted],
+    ) -> Option<(Order, oneshot::Sender<Refused>)> {
+        self.replicas
+            .metrics
+            .queue
+            .record(self.replicas.runtime.now().since(submission.submitted));
+        let given_up = submission.taken.swap(true, Ordering::AcqRel);
+        let Submission { order, refused, .. } = submission;
+        let Err(refusal) = self.admit(&order, before, given_up) else {
+            return Some((order, refused));
+        };
+        let _ = refused.send(refusal);
+        if let Some(of) = order.content.pieces() {
+            abandon(&self.log, of).await;
+        }
+        None
     }
 
     /// Checks whether a transaction can be logged at this position, and whether
@@ -336,16 +361,24 @@ impl Worker {
         }
     }
 
-    async fn propose_batch(&mut self, entry: Vec<Admitted>) {
+    async fn propose_batch(&mut self, mut entry: Vec<Admitted>) {
         if entry.is_empty() {
             return;
         }
+        let receipts = entry
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(place, it)| Some((place, it.receipt.take()?)))
+            .collect();
         let (transactions, refused): (Vec<_>, Vec<_>) = entry
             .into_iter()
             .map(|admitted| (admitted.transaction, admitted.refused))
             .unzip();
         self.replicas.metrics.logged(transactions.len());
-        let batch = self.batch(transactions);
+        let batch = Batch {
+            receipts,
+            ..self.batch(transactions)
+        };
         let tables: Vec<TableId> = tables_written(&batch);
         let counters = batch.counters.clone();
         let ids: Vec<_> = batch.transactions.iter().map(|it| it.id).collect();
@@ -378,6 +411,7 @@ impl Worker {
             transactions,
             counters: self.counters.take_moved(),
             settled: self.replicas.settled(),
+            receipts: Vec::new(),
             pieces: None,
         }
     }
@@ -403,6 +437,7 @@ impl Worker {
         let admitted = Admitted {
             transaction: Transaction { id, writes: last },
             refused: admitted.refused,
+            receipt: admitted.receipt,
         };
         let pieced = PieceList { of: id, pieces };
         self.propose_pieced(admitted, pieced, tables).await;
@@ -419,6 +454,7 @@ impl Worker {
         self.replicas.metrics.logged(1);
         let mut batch = self.batch(vec![admitted.transaction]);
         batch.pieces = Some(pieced);
+        batch.receipts.extend(admitted.receipt.map(|it| (0, it)));
         let counters = batch.counters.clone();
         match self.propose(Command::Batch(Arc::new(batch))).await {
             Ok(_) if self.dropped.contains(&id) => drop(admitted.refused.send(too_old().into())),
@@ -496,6 +532,7 @@ impl Worker {
 }
 
 struct Admitted {
+    receipt: Option<Arc<Receipt>>,
     transaction: Transaction,
     refused: oneshot::Sender<Refused>,
 }

@@ -15,6 +15,7 @@ use crate::types::id::{
     UserId,
 };
 use crate::types::piece::Piece;
+use crate::types::receipt::Receipt;
 use crate::types::write::{Transaction, Write};
 
 /// The content of a log entry.
@@ -25,6 +26,9 @@ pub enum Command {
     Opened {
         node: NodeId,
         boot: Boot,
+        /// `false` for versions that know no receipts.
+        #[serde(default)]
+        logs_receipts: bool,
     },
     /// A command that has no effect once a later sequencer has started than the
     /// one that proposed it, which started with the entry `opening`.
@@ -170,6 +174,9 @@ pub struct Batch {
     /// The positions of the sequences after this entry.
     pub counters: Vec<(ObjectId, Counter)>,
     pub settled: Option<Settled>,
+    /// The receipts of the transactions that have one, by their place in the entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub receipts: Vec<(usize, Arc<Receipt>)>,
     /// The pieces that apply before the writes of its only transaction.
     pub pieces: Option<PieceList>,
 }
@@ -214,6 +221,9 @@ pub struct SchemaEntry {
     pub pieces: Option<PieceList>,
     pub counters: Vec<(ObjectId, Counter)>,
     pub settled: Option<Settled>,
+    /// The receipts of the transactions that have one, by their place in the entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub receipts: Vec<(usize, Arc<Receipt>)>,
 }
 
 impl SchemaEntry {

@@ -52,6 +52,12 @@ pub(super) struct Hearing {
     last: Mutex<Instant>,
     /// Whether this node leads but wants another one to be elected.
     resigned: AtomicBool,
+    is_cut_off: AtomicBool,
+    /// Whether this node is about to stop, and so starts no election.
+    is_retired: AtomicBool,
+    /// The last time at which a leader may have had the support of this node, or of one that
+    /// has voted for it since.
+    supported: Mutex<Instant>,
 }
 
 impl Hearing {
@@ -61,6 +67,9 @@ impl Hearing {
             leadership,
             last: Mutex::new(runtime.now()),
             resigned: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
+            supported: Mutex::new(runtime.now()),
         })
     }
 
@@ -80,6 +89,29 @@ impl Hearing {
         self.resigned.store(resigned, Ordering::Relaxed);
     }
 
+    pub(super) fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    pub(super) fn wants_to_lead(&self) -> bool {
+        !self.resigned.load(Ordering::Relaxed) && !self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a leader may have had support so long ago, by the clock of any node.
+    pub(super) fn note_support(&self, ago: Duration) {
+        let mut supported = self.supported.lock();
+        *supported = (*supported).max(self.runtime.now() - ago.mul_f64(0.9));
+    }
+
+    pub(super) fn since_support(&self) -> Duration {
+        let supported = *self.supported.lock();
+        self.runtime.now().since(supported)
+    }
+
     /// Fails with 57P03 while this node wants another one to lead.
     pub(super) fn check_resigned(&self) -> Result<()> {
         match self.resigned.load(Ordering::Relaxed) {
@@ -91,7 +123,7 @@ impl Hearing {
     /// Answers another node, without waiting for the log.
     pub(super) fn pulse(&self) -> Pulse {
         match self.leadership.borrow().leads {
-            true if self.check_resigned().is_err() => Pulse::HearsNone,
+            true if !self.wants_to_lead() => Pulse::HearsNone,
             true => Pulse::Leads,
             false if self.silence() < HEARD_MAX => Pulse::HearsLeader,
             false => Pulse::HearsNone,
@@ -118,7 +150,11 @@ pub(super) fn watch(
             let random = Duration::from_millis(random);
             let patience = HEARD_MAX + random;
             let wait = patience.saturating_sub(hearing.silence());
-            let wait = wait.max(SPREAD + random);
+            let wait = if wait.is_zero() {
+                SPREAD / 3 + random
+            } else {
+                wait
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -127,11 +163,15 @@ pub(super) fn watch(
             if hearing.leadership.borrow().leads || hearing.silence() < patience {
                 continue;
             }
-            let Some(answers) = ask() else {
+            let Some(answers) = ask().filter(|_| !hearing.is_retired.load(Ordering::Relaxed))
+            else {
                 continue;
             };
-            if should_elect(&hearing, answers).await && raft.trigger().elect().await.is_err() {
-                return;
+            if should_elect(&hearing, answers).await {
+                if raft.trigger().elect().await.is_err() {
+                    return;
+                }
+                runtime.sleep(SPREAD).await;
             }
         }
     });

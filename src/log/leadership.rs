@@ -26,14 +26,18 @@ pub struct Leadership {
     pub leads: bool,
 }
 
-pub(super) fn watch_leadership(raft: &Raft<Group>, tasks: &TaskSet) -> watch::Receiver<Leadership> {
+pub(super) fn watch_leadership(
+    raft: &Raft<Group>,
+    sender: watch::Sender<Leadership>,
+    tasks: &TaskSet,
+) {
     let mut metrics = raft.server_metrics();
     let read = |metrics: &RaftServerMetrics<u64, BasicNode>| Leadership {
         term: Term(metrics.vote.leader_id.term),
         leader: metrics.current_leader.map(NodeId),
         leads: metrics.state == ServerState::Leader,
     };
-    let (sender, receiver) = watch::channel(read(&metrics.borrow_and_update()));
+    sender.send_replace(read(&metrics.borrow_and_update()));
     let token = tasks.token().clone();
     tasks.spawn("log-leadership", async move {
         loop {
@@ -50,5 +54,4 @@ pub(super) fn watch_leadership(raft: &Raft<Group>, tasks: &TaskSet) -> watch::Re
         }
         sender.send_modify(|known| *known = Leadership::default());
     });
-    receiver
 }

@@ -23,12 +23,14 @@ mod leadership;
 mod membership;
 mod network;
 mod pieces;
+mod presence;
 mod raft;
 mod sender;
 mod snapshot;
 mod start;
 mod state_machine;
 mod store;
+mod tenure;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -47,29 +49,26 @@ use self::election::Hearing;
 use self::leadership::watch_leadership;
 use self::network::Network;
 use self::pieces::LogPieces;
+use self::presence::Presence;
 use self::raft::{Group, Proposal};
 use self::start::{identify, raft_config};
 use self::state_machine::StateMachine;
 use self::store::{Identity, Store};
+use self::tenure::Tenure;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, Runtime, TaskSet};
-use crate::types::id::{Boot, Index, NodeId, Term, TransactionId};
+use crate::types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use crate::types::piece::Pieces;
 
-pub use apply::{Opening, State};
+pub use apply::{LoggedReceipt, Opening, State};
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
+pub use presence::Isolation;
 pub use start::LogConfig;
 
 /// The maximum size of a command: far more than a sequencer puts into one
 /// entry, but small enough for the memory of all nodes.
 const MAX_COMMAND_BYTES: usize = 8 << 20;
-
-/// The time limit for a proof of leadership.
-const PROOF_LIMIT: Duration = Duration::from_secs(1);
-
-/// The time limit for another node to be elected when this one hands over.
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for a single voter to become leader after its start.
 const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
@@ -90,9 +89,9 @@ pub struct Log {
     leadership: watch::Receiver<Leadership>,
     hearing: Arc<Hearing>,
     contacts: Arc<Contacts>,
-    /// The entry with which the sequencer started that proposes through this
-    /// object.
-    opening: Option<Index>,
+    presence: Arc<Presence>,
+    /// The term of the sequencer that proposes through this object.
+    tenure: Option<Arc<Tenure>>,
     tasks: TaskSet,
 }
 
@@ -148,8 +147,10 @@ impl Log {
         let machine = StateMachine::load(&runtime, &store)
             .await
             .map_err(|error| unreadable(&config.directory, &error))?;
+        let (leaders, leadership) = watch::channel(Leadership::default());
         let network = Network {
             identity,
+            hearing: Hearing::new(&runtime, leadership.clone()),
             transport: config.transport.clone(),
             boots: Arc::default(),
             contacts: Arc::default(),
@@ -167,10 +168,10 @@ impl Log {
         .await
         .map_err(fatal)?;
         machine.set_running();
-        let leadership = watch_leadership(&raft, &tasks);
+        watch_leadership(&raft, leaders, &tasks);
         let log = Arc::new(Log {
             boot: Boot(runtime.random_u64()),
-            hearing: Hearing::new(&runtime, leadership.clone()),
+            hearing: network.hearing.clone(),
             runtime,
             identity,
             raft,
@@ -178,11 +179,13 @@ impl Log {
             found_end,
             leadership,
             contacts,
-            opening: None,
+            presence: Arc::default(),
+            tenure: None,
             tasks,
         });
         log.watch_floor();
         log.watch_room();
+        log.watch_presence(network.clone());
         log.watch_elections(network);
         if init {
             log.lead_alone(&config).await?;
@@ -203,20 +206,6 @@ impl Log {
         self.identity.group
     }
 
-    /// The same log for the sequencer that started with the entry `opening`. What
-    /// it proposes fails with 40001 once another one has started: a leader that
-    /// was replaced, and elected again, cannot complete its old transactions.
-    pub fn under(&self, opening: Index) -> Log {
-        // Raft elects only nodes that have all committed entries.
-        let is_alone = self.voters().len() <= 1;
-        let end_before = Index(opening.0.saturating_sub(1));
-        Log {
-            opening: Some(opening),
-            found_end: if is_alone { self.found_end } else { end_before },
-            ..self.clone()
-        }
-    }
-
     /// Adds a command to the log and waits until this node has applied it.
     ///
     /// After an error of kind `Unavailable` the command has no effect; after
@@ -225,8 +214,8 @@ impl Log {
     /// 53100, both without effect. A refusal is not an error here: see
     /// [`Answer`]. Dropping the future does not cancel the proposal.
     pub async fn propose(&self, command: Command) -> Result<Proposed> {
-        self.hearing.check_resigned()?;
-        let proposal = Proposal::new(command, self.opening);
+        self.check_tenure()?;
+        let proposal = Proposal::new(command, self.opening());
         let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
         if proposal.size() > MAX_COMMAND_BYTES {
             return Err(Error::new(
@@ -238,7 +227,12 @@ impl Log {
             self.machine.store().room().take(proposal.size())?;
         }
         let appended = proposal.appended.clone();
-        match self.raft.client_write(proposal).await {
+        let written = tokio::select! {
+            biased;
+            written = self.raft.client_write(proposal) => written,
+            reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
+        };
+        match written.inspect_err(|_| self.end_tenure()) {
             Ok(done) => Ok(Proposed {
                 index: Index(done.log_id.index),
                 term: Term(done.log_id.leader_id.term),
@@ -246,10 +240,7 @@ impl Log {
             }),
             // Other nodes may have received an entry that was appended here,
             // even if this node has removed it again.
-            Err(error) if appended.get() => Err(Error::new(
-                SqlState::OUTCOME_UNKNOWN,
-                format!("the outcome is unknown: {}", client_message(&error)),
-            )),
+            Err(error) if appended.get() => Err(outcome_unknown(&client_message(&error))),
             Err(error) => Err(Error::unavailable(client_message(&error))),
         }
     }
@@ -263,6 +254,20 @@ impl Log {
     /// [`Log::state`], this changes no counter that all threads share.
     pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.machine.with_state(read)
+    }
+
+    /// The receipt of the transaction with a client's request id, if it is remembered.
+    pub fn client_receipt(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
+        self.machine
+            .with_receipts(|it| it.of_client(cluster, request))
+    }
+
+    /// The last receipt of a relayed session. Fails with 08007 if there may have been one
+    /// after the entry `since` that is not remembered.
+    pub fn session_receipt(&self, session: u64, since: Index) -> Result<Option<LoggedReceipt>> {
+        self.machine
+            .with_receipts(|it| it.of_session(session, since))
+            .ok_or_else(|| outcome_unknown("the log does not remember the request"))
     }
 
     /// The index of the last entry applied here, as it changes. The state is
@@ -375,41 +380,6 @@ impl Log {
         self.leadership().term
     }
 
-    /// Asks a majority whether this node is the leader. It was at the returned
-    /// time, and it has applied all entries that were committed by then.
-    pub async fn prove_leadership(&self) -> Result<Instant> {
-        // This would keep the others from electing another leader.
-        self.hearing.check_resigned()?;
-        let asked = self.runtime.now();
-        let asking = self.raft.ensure_linearizable();
-        match self.runtime.timeout(PROOF_LIMIT, asking).await {
-            Ok(Ok(_)) => Ok(asked),
-            Ok(Err(error)) => Err(Error::unavailable(format!(
-                "leadership was not confirmed: {error}"
-            ))),
-            Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
-        }
-    }
-
-    /// Lets another node be elected, if there are others. Until then, or until
-    /// [`HAND_OVER_MAX`] has passed, this node accepts no commands.
-    pub async fn hand_over(&self) {
-        if !self.is_leader() || self.voters().len() < 2 {
-            return;
-        }
-        let mut leadership = self.watch_leadership();
-        let term = self.term();
-        self.hearing.resign(true);
-        self.raft.runtime_config().heartbeat(false);
-        let replaced = leadership.wait_for(|now| !now.leads || now.term != term);
-        let replaced = self.runtime.timeout(HAND_OVER_MAX, replaced).await;
-        self.raft.runtime_config().heartbeat(true);
-        self.hearing.resign(false);
-        if replaced.is_err() {
-            tracing::warn!("no other node was elected");
-        }
-    }
-
     /// The voters and their addresses.
     pub fn voters(&self) -> BTreeMap<NodeId, String> {
         voters(&self.raft)
@@ -501,13 +471,13 @@ impl Log {
     }
 
     fn watch_elections(&self, network: Network) {
-        let (raft, own) = (self.raft.clone(), self.node());
+        let log = self.clone();
         let others = move || {
-            let mut voters = voters(&raft);
-            voters.remove(&own)?;
+            let mut voters = log.voters();
+            voters.remove(&log.node())?;
             let others = voters.into_iter().map(|(id, address)| {
-                let other = network.connection(id.0, address);
-                async move { other.pulse().await }.boxed()
+                let other = (!log.is_quiet(id)).then(|| network.connection(id.0, address));
+                async move { other?.pulse().await }.boxed()
             });
             Some(others.collect())
         };
@@ -609,6 +579,13 @@ fn client_message(error: &RaftError<u64, ClientWriteError<u64, BasicNode>>) -> S
         }
         other => other.to_string(),
     }
+}
+
+fn outcome_unknown(reason: &str) -> Error {
+    Error::new(
+        SqlState::OUTCOME_UNKNOWN,
+        format!("the outcome is unknown: {reason}"),
+    )
 }
 
 fn compacted(from: Index) -> Error {

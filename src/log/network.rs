@@ -99,6 +99,9 @@ struct Reply {
     /// The boot of the answering node.
     boot: Boot,
     response: Response,
+    /// With a vote: the time since the node last supported a leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    since_support: Option<Duration>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,13 +136,20 @@ pub(super) async fn receive(
     } else {
         Response::Misdirected
     };
-    codec::encode(&Reply { boot, response }).ok()
+    let since_support = matches!(response, Response::Vote(_)).then(|| hearing.since_support());
+    codec::encode(&Reply {
+        boot,
+        response,
+        since_support,
+    })
+    .ok()
 }
 
 async fn answer(raft: &Raft<Group>, hearing: &Hearing, request: Request) -> Response {
     match request {
         Request::Append(request) => {
             hearing.heard(request.vote.leader_id.term);
+            hearing.note_support(Duration::ZERO);
             Response::Append(raft.append_entries(request).await)
         }
         Request::Vote(request) => {
@@ -172,6 +182,7 @@ pub(super) struct Network {
     /// The last known boots of other nodes.
     pub(super) boots: Arc<Mutex<HashMap<u64, Boot>>>,
     pub(super) contacts: Arc<Contacts>,
+    pub(super) hearing: Arc<Hearing>,
     pub(super) tasks: TaskSet,
 }
 
@@ -289,6 +300,11 @@ impl Connection {
         let reply = codec::decode(&answer);
         let reply: Reply = reply.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
         network.boots.lock().insert(self.target, reply.boot);
+        if matches!(&reply.response, Response::Vote(Ok(vote)) if vote.vote_granted) {
+            network
+                .hearing
+                .note_support(reply.since_support.unwrap_or_default());
+        }
         match reply.response {
             Response::Misdirected => Err(self.unexpected("the call was for another node")),
             response => Ok(response),

@@ -14,7 +14,7 @@ use openraft::{AnyError, EntryPayload, OptionalSend, Snapshot, StorageIOError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::apply::{Machine, State};
+use super::apply::{Machine, Receipts, State};
 use super::codec;
 use super::command::{Answer, Command};
 use super::raft::{Entry, Group, LogId, Membership, SnapshotMeta, StorageError};
@@ -91,6 +91,10 @@ impl StateMachine {
 
     pub(super) fn applied(&self) -> watch::Receiver<Index> {
         self.0.applied.subscribe()
+    }
+
+    pub(super) fn with_receipts<T>(&self, read: impl FnOnce(&Receipts) -> T) -> T {
+        read(&self.0.contents.lock().machine.receipts)
     }
 
     /// Returns a copy of the current contents.

@@ -51,6 +51,7 @@ fn batch(number: u64) -> command::Batch {
         }],
         counters: Vec::new(),
         settled: None,
+        receipts: Vec::new(),
         pieces: None,
     }
 }

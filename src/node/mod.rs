@@ -127,8 +127,7 @@ impl Node {
         let acceptor = peers.acceptor().map_err(refused_certificate)?;
         let served = peer::serve(listener, acceptor, server);
         let served = threads_of_nodes()?.spawn("peers", served);
-        self.clients
-            .spawn("peers", async move { drop(served.await) });
+        self.tasks.spawn("peers", async move { drop(served.await) });
         Ok(())
     }
 
@@ -175,11 +174,24 @@ impl Node {
         self.parts.log.failed().await
     }
 
-    /// Waits for clients to finish, and then stops everything. The log is
+    /// Waits for clients to finish, hands the lead over, and then stops everything. The log is
     /// stopped last.
     pub async fn stop(&self) {
+        let log = &self.parts.log;
         self.parts.shutdown.cancel();
+        log.retire();
+        if self.parts.peers.is_none() {
+            self.parts.stopped.cancel();
+        }
+        if let Some(dispatch) = self.serving.dispatch() {
+            dispatch.leaving(true).cancel();
+        }
+        // Meanwhile it serves the clients of other nodes as before.
         self.clients.shutdown(DRAIN_MAX).await;
+        if let Some(dispatch) = self.serving.dispatch().filter(|_| log.is_dispensable()) {
+            dispatch.hand_over().await;
+        }
+        self.parts.stopped.cancel();
         self.tasks.shutdown(TASKS_MAX).await;
         if let Some(dispatch) = self.serving.dispatch() {
             dispatch.end().await;
@@ -236,6 +248,7 @@ fn parts(
         metrics: Arc::default(),
         ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
         shutdown: CancellationToken::new(),
+        stopped: CancellationToken::new(),
         log,
     }
 }

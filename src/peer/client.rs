@@ -83,7 +83,12 @@ pub(super) async fn forward(
     client.request(request).await.map_err(|error| {
         let reason = error.source().map(ToString::to_string);
         let reason = reason.unwrap_or_else(|| error.to_string());
-        io::Error::other(format!("node {node} does not answer: {reason}"))
+        let kind = if error.is_connect() {
+            io::ErrorKind::NotConnected
+        } else {
+            io::ErrorKind::Other
+        };
+        io::Error::new(kind, format!("node {node} does not answer: {reason}"))
     })
 }
 

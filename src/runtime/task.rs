@@ -140,7 +140,7 @@ impl TaskSet {
             }
         });
         if drained.await.is_err() {
-            tracing::warn!("tasks did not end in time and are aborted");
+            tracing::info!("tasks did not end in time and are aborted");
             tasks.shutdown().await;
         }
     }

@@ -1,6 +1,7 @@
 //! Transaction blocks, explicit and implicit: their modes, savepoints and
 //! failures.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::parsed::ParsedSettings;
@@ -13,6 +14,7 @@ use crate::leader::sequence::OwnSequences;
 use crate::leader::transaction::OpenTransaction;
 use crate::plan::statement::{Isolation, TransactionModes};
 use crate::types::id::ObjectId;
+use crate::types::receipt::WriteResult;
 
 /// The state of a session's transaction block.
 #[derive(Default)]
@@ -32,6 +34,24 @@ pub(super) struct Block {
     /// Why the transaction was rolled back while the client was idle. It can no
     /// longer commit, even if the user gets access again.
     pub(super) revoked: Option<Error>,
+    pub(super) recorded: Recorded,
+}
+
+/// What a transaction collects for its receipt, or takes from that of an earlier attempt.
+#[derive(Default)]
+pub(super) struct Recorded {
+    /// The hash of the client's request id.
+    pub(super) client: Option<u128>,
+    pub(super) has_written: bool,
+    /// Whether it has begun before the current request of a relayed client.
+    pub(super) spans_requests: bool,
+    pub(super) results: Vec<WriteResult>,
+    pub(super) bytes: usize,
+    pub(super) lacks_results: bool,
+    /// If it was committed before: the results that were not returned again yet.
+    pub(super) earlier: Option<VecDeque<WriteResult>>,
+    /// Whether the client's node has sent it again, so that the client does not know.
+    pub(super) is_recalled: bool,
 }
 
 /// The state of the session to which ROLLBACK TO SAVEPOINT returns. The open

@@ -28,6 +28,10 @@ impl Session {
             let message = "cannot execute COPY FROM in a read-only transaction";
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
+        (
+            self.block.recorded.has_written,
+            self.block.recorded.lacks_results,
+        ) = (true, true);
         self.copying = Some(Copying {
             table: table.clone(),
             columns: columns.clone(),

@@ -24,6 +24,7 @@ impl Definition {
 pub(super) enum Kind {
     /// A name that is shown to users: printable ASCII of limited length.
     Name,
+    Text,
     Bool,
     Number(Quantity),
     /// One of these words, in the order in which PostgreSQL lists them.

@@ -201,6 +201,12 @@ static DEFINITIONS: &[Definition] = &[
         "The replica that answers reads, by its id or endpoint; empty: any.",
     ),
     definition(
+        "pyql.request_id",
+        "",
+        Kind::Text,
+        "Names the next transaction that writes, so that a repetition is applied once.",
+    ),
+    definition(
         "role",
         "none",
         Kind::Fixed,

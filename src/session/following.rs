@@ -1,4 +1,5 @@
-//! Sessions that answer reads for clients whose session is on the node that leads.
+//! Sessions that answer reads for clients whose session is on the node that leads, and
+//! sessions that continue one of an earlier leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,9 +7,15 @@ use std::sync::atomic::Ordering;
 use serde::{Deserialize, Serialize};
 
 use super::Session;
+use super::block::Kind;
+use super::effects::{Action, Pending};
 use super::parsed::Consistency;
+use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
+use crate::catalog::SYSTEM_CLUSTER;
 use crate::dispatch::Dispatch;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::{dropped, no_access};
 use crate::plan::Plan;
 use crate::types::id::{ClusterId, Index, UserId};
 
@@ -20,6 +27,8 @@ pub struct SessionState {
     /// The name under which the user sees the data cluster.
     database: Arc<str>,
     settings: Vec<(String, String)>,
+    #[serde(default)]
+    initial_settings: Vec<(String, String)>,
     /// Whether it has temporary objects, which may hide any table. Only the leader knows them.
     #[serde(default)]
     has_temporary: bool,
@@ -40,14 +49,88 @@ impl Session {
         let has_temporary = self.temporary.is_used();
         self.state_due |=
             std::mem::replace(&mut self.had_temporary, has_temporary) != has_temporary;
-        std::mem::take(&mut self.state_due).then(|| SessionState {
+        std::mem::take(&mut self.state_due).then(|| self.state())
+    }
+
+    /// Returns the state that the session has if its transaction is rolled back.
+    pub fn state(&self) -> SessionState {
+        let variables = self
+            .block
+            .outside
+            .as_ref()
+            .map_or(&self.variables, |(before, _)| before);
+        SessionState {
             user: self.user.id,
             cluster: self.cluster.id,
             database: self.database.clone(),
-            settings: self.variables.values(),
-            has_temporary,
+            settings: variables.values(),
+            initial_settings: variables.initial_values(),
+            has_temporary: self.temporary.is_used(),
             listens: self.inbox.is_some(),
-        })
+        }
+    }
+
+    /// Whether the session has something, now or after its commit, that no other leader can restore.
+    pub fn is_bound(&self) -> bool {
+        let listens = |it: &Pending| {
+            matches!(
+                it,
+                Pending::Commit {
+                    action: Action::Listen(_),
+                    ..
+                }
+            )
+        };
+        self.temporary.is_used()
+            || self.inbox.is_some()
+            || !self.prepared.is_empty()
+            || self.cursors.values().any(|it| it.hold)
+            || self
+                .block
+                .outside
+                .as_ref()
+                .is_some_and(|(before, after)| before != after)
+            || self.effects.has_locked()
+                && self.cluster.advisory.has_session_lock(self.effects.owner)
+            || self.in_block() && self.effects.state.lock().pending.iter().any(listens)
+    }
+
+    /// Continues a session of an earlier leader. A transaction that was open fails with 40001.
+    pub fn resume(
+        dispatch: &Arc<Dispatch>,
+        state: &SessionState,
+        status: TransactionStatus,
+    ) -> Result<Session> {
+        let catalog = dispatch.catalog();
+        let user = catalog
+            .users
+            .get(&state.user)
+            .cloned()
+            .ok_or_else(|| no_access(&state.database))?;
+        let cluster = match catalog.system_cluster == Some(state.cluster) {
+            true => dispatch.cluster_named(SYSTEM_CLUSTER, &user)?,
+            false => dispatch.cluster(state.cluster).map_err(|_| dropped())?,
+        };
+        let variables = SessionVariables::of(&state.settings, &state.initial_settings);
+        let mut session = Session::over(
+            dispatch.clone(),
+            cluster,
+            user,
+            state.database.clone(),
+            variables,
+        );
+        session.take_reports();
+        session.seen = session.cluster.replicas.unclaimed();
+        if status != TransactionStatus::Idle {
+            let error = Error::new(
+                SqlState::SERIALIZATION_FAILURE,
+                "could not complete the transaction because the leader has changed",
+            );
+            session.block.kind = Kind::Explicit;
+            session.block.failed = status == TransactionStatus::Failed;
+            session.block.revoked = Some(error.hint("The transaction might succeed if retried."));
+        }
+        Ok(session)
     }
 
     /// How far all replicas of the data cluster have applied the log.
@@ -68,7 +151,7 @@ impl Session {
         }
         let cluster = dispatch.followed(state.cluster)?;
         let user = dispatch.catalog().users.get(&state.user)?.clone();
-        let variables = SessionVariables::of(&state.settings);
+        let variables = SessionVariables::of(&state.settings, &state.initial_settings);
         let database = state.database.clone();
         let (dispatch, cluster) = (dispatch.clone(), cluster.clone());
         let mut session = Session::over(dispatch, cluster, user, database, variables);
@@ -84,7 +167,7 @@ impl Session {
             !state.needs_leader() && (state.user, state.cluster) == (self.user.id, self.cluster.id);
         if is_same {
             self.database = state.database.clone();
-            self.variables = SessionVariables::of(&state.settings);
+            self.variables = SessionVariables::of(&state.settings, &state.initial_settings);
             self.settings_changed();
             self.take_reports();
         }

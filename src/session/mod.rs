@@ -19,6 +19,7 @@ mod following;
 pub mod joining;
 mod limit;
 mod listing;
+mod notices;
 mod notifications;
 mod ownership;
 mod parsed;
@@ -27,6 +28,7 @@ mod plans;
 mod procedures;
 mod quantity;
 mod read_now;
+mod repeat;
 mod reply;
 mod script;
 mod session_functions;
@@ -69,6 +71,7 @@ use crate::runtime::Instant;
 use crate::system::PreparedView;
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::Index;
+use crate::types::receipt::Relayed;
 use crate::types::settings::Settings;
 use crate::types::{Type, Value};
 use arrival::hiding::Hiding;
@@ -139,6 +142,10 @@ pub struct Session {
     /// Lists the session in `pg_stat_activity` until it is dropped.
     present: Option<Present>,
     hiding: Hiding,
+    /// The current request, if the client is at another node.
+    relayed: Option<Relayed>,
+    /// Whether an earlier leader may have received that request.
+    is_resent: bool,
 }
 
 /// A statement that was prepared by the SQL statement PREPARE.
@@ -224,6 +231,8 @@ impl Session {
             seen: Index(0),
             present: None,
             hiding: Hiding::default(),
+            relayed: None,
+            is_resent: false,
         }
     }
 
@@ -386,6 +395,20 @@ impl Session {
     }
 
     async fn execute_plan(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
+        match self.is_resent
+            || self.parsed.request_id.is_some()
+            || self.block.recorded.client.is_some()
+        {
+            true => Box::pin(self.execute_once(plan, parameters)).await,
+            false => self.execute_statement(plan, parameters).await,
+        }
+    }
+
+    async fn execute_statement(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply> {
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) => {
@@ -475,6 +498,7 @@ impl Session {
             used_sequence: self.used_sequence.clone(),
             sequences,
             temporary: &self.temporary,
+            relayed: self.relayed,
             user: self.user.clone(),
             session: plan.system.then(|| Arc::new(self.objects())),
         };
@@ -482,6 +506,7 @@ impl Session {
             .dispatch
             .run(&self.cluster, &call, self.block.open_transaction())
             .await;
+        let parameters = call.parameters;
         if let Statement::Schema(statement) = &plan.statement
             && !matches!(ran, Err(Refused::Replan))
         {
@@ -490,6 +515,7 @@ impl Session {
             }
         }
         let ran = ran?;
+        self.record(plan, &parameters, &ran);
         self.seen = self.seen.max(self.cluster.replicas.stable());
         Ok(reply_of(plan, ran))
     }
@@ -502,7 +528,7 @@ impl Session {
                 // All in-sync replicas have applied what was acknowledged
                 // before this check.
                 Box::pin(self.dispatch.prove_leadership()).await?;
-                Level::Quorum(self.cluster.replicas.stable())
+                Level::Quorum(self.cluster.replicas.unclaimed())
             }
             Consistency::Strong => Level::Strong,
         })
@@ -547,35 +573,6 @@ impl Session {
             lock_timeout: self.parsed.lock_timeout,
             session: self.effects.owner,
         }
-    }
-
-    fn notice(&mut self, message: String) {
-        if matches!(self.least_message().as_str(), "warning" | "error") {
-            return;
-        }
-        self.notices.push(Notice {
-            severity: "NOTICE",
-            state: notice_state(&message),
-            message,
-        });
-    }
-
-    /// Returns `client_min_messages`. Less severe messages are not sent.
-    fn least_message(&self) -> String {
-        self.variables
-            .get("client_min_messages")
-            .unwrap_or_default()
-    }
-
-    fn warning(&mut self, state: SqlState, message: &str) {
-        if self.least_message() == "error" {
-            return;
-        }
-        self.notices.push(Notice {
-            severity: "WARNING",
-            state,
-            message: message.to_owned(),
-        });
     }
 
     /// Marks the transaction as failed after an error of the front end, such as
@@ -672,20 +669,4 @@ fn ends_block(statement: &Statement) -> bool {
         Statement::Transaction(T::Commit { .. } | T::Rollback { .. } | T::RollbackTo(_))
             | Statement::Empty
     )
-}
-
-/// Returns the SQLSTATE of a notice. As in PostgreSQL, notices about an object
-/// that already exists have the state of the corresponding error. All others
-/// have the state of success.
-fn notice_state(message: &str) -> SqlState {
-    let Some(what) = message.strip_suffix(" already exists, skipping") else {
-        return SqlState::SUCCESS;
-    };
-    match what.split(' ').next() {
-        Some("relation") => SqlState::DUPLICATE_TABLE,
-        Some("column") => SqlState::DUPLICATE_COLUMN,
-        Some("extension") => SqlState::DUPLICATE_OBJECT,
-        Some("schema") => SqlState::DUPLICATE_SCHEMA,
-        _ => SqlState::SUCCESS,
-    }
 }

@@ -13,6 +13,7 @@ pub(super) struct ParsedSettings {
     pub(super) idle_session_timeout: Option<Duration>,
     pub(super) idle_in_transaction_timeout: Option<Duration>,
     pub(super) consistency: Consistency,
+    pub(super) request_id: Option<String>,
     /// The replica that answers reads; `None` if any may.
     pub(super) replica: Option<Chosen>,
     /// The isolation level of new transactions.
@@ -43,6 +44,10 @@ impl ParsedSettings {
                 "quorum" => Consistency::Quorum,
                 _ => Consistency::Strong,
             },
+            request_id: variables
+                .get("pyql.request_id")
+                .ok()
+                .filter(|it| !it.is_empty()),
             replica: Chosen::named(variables.replica()),
             isolation: variables.isolation("default_transaction_isolation"),
             read_only: variables.flag("default_transaction_read_only"),

@@ -26,7 +26,11 @@ impl Session {
             // This level has to ask a majority of the voters.
             Consistency::Quorum => return None,
         };
-        if !self.block.reads_newest() || self.cluster.is_system() || self.cancel.is_cancelled() {
+        if self.is_resent
+            || !self.block.reads_newest()
+            || self.cluster.is_system()
+            || self.cancel.is_cancelled()
+        {
             return None;
         }
         let rows = self.cluster.log.with_state(|state| {

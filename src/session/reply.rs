@@ -98,7 +98,7 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
                 Statement::Truncate { .. } => "TRUNCATE TABLE".to_owned(),
                 Statement::Schema(schema) if schema.tag == "SELECT" => format!("SELECT {rows}"),
                 Statement::Schema(schema) => schema.tag.to_owned(),
-                _ => "SELECT".to_owned(),
+                _ => format!("SELECT {rows}"),
             });
             match returning {
                 Some(returned) => Reply::Rows {

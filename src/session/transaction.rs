@@ -191,9 +191,11 @@ impl Session {
         let mut block = std::mem::take(&mut self.block);
         self.close_cursors();
         self.restore_settings(block.outside.take(), true);
-        let Some(transaction) = block.transaction.take() else {
+        let receipt = self.receipt(std::mem::take(&mut block.recorded));
+        let Some(mut transaction) = block.transaction.take() else {
             return Ok(());
         };
+        transaction.receipt = receipt;
         let schema = match transaction.schema.clone() {
             Some(schema) => self.temporary.over(schema),
             None => self.schema()?,
@@ -208,6 +210,9 @@ impl Session {
     }
 
     pub(super) fn end_rolled_back(&mut self) {
+        if let Some(relayed) = &mut self.relayed {
+            relayed.is_first = false;
+        }
         let outside = self.block.outside.take();
         self.block.abandon();
         self.effects.end_transaction();

@@ -61,6 +61,7 @@ pub(super) fn normalise(
     };
     Ok(match definition.kind {
         Kind::Name => plain_name(&value),
+        Kind::Text => value,
         Kind::Bool => on_or_off(boolean(definition.name, &lower)?).to_owned(),
         Kind::Number(quantity) => quantity
             .read(&value)

@@ -25,7 +25,7 @@ use crate::types::settings::Settings;
 const VALUES_MAX: usize = 1000;
 
 /// All settings of a session.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct SessionVariables {
     /// The settings that were set, by the name in the definition. Custom
     /// settings such as `app.name` have no definition and are stored under
@@ -219,13 +219,16 @@ impl SessionVariables {
         self.values.iter().map(pair).collect()
     }
 
-    /// Returns the settings of a session on another node, from
-    /// [`SessionVariables::values`].
-    pub fn of(values: &[(String, String)]) -> SessionVariables {
-        let values: BTreeMap<String, String> = values.iter().cloned().collect();
+    /// Returns the values that RESET restores.
+    pub fn initial_values(&self) -> Vec<(String, String)> {
+        self.initial.clone().into_iter().collect()
+    }
+
+    /// Returns the settings of a session on another node.
+    pub fn of(values: &[(String, String)], initial: &[(String, String)]) -> SessionVariables {
         SessionVariables {
-            initial: values.clone(),
-            values,
+            values: values.iter().cloned().collect(),
+            initial: initial.iter().cloned().collect(),
             ..SessionVariables::default()
         }
     }

@@ -24,6 +24,7 @@ pub mod numeric;
 pub mod ordered;
 pub mod overlay;
 pub mod piece;
+pub mod receipt;
 mod record;
 pub mod settings;
 #[cfg(test)]

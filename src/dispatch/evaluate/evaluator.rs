@@ -166,7 +166,7 @@ impl Evaluator<'_> {
             }
             None => {
                 let index = snapshot.as_ref().map(|held| held.index);
-                let stable = || self.transaction.cluster.replicas.stable();
+                let stable = || self.transaction.cluster.replicas.unclaimed();
                 let level = Level::Evaluate(index.unwrap_or_else(stable));
                 (level, snapshot, self.transaction.written.overlay()?)
             }
@@ -222,7 +222,7 @@ impl Evaluator<'_> {
             parameters,
             context: self.context.clone(),
             schema: self.transaction.stored_schema(&self.schema).version,
-            level: Level::Evaluate(self.transaction.cluster.replicas.stable()),
+            level: Level::Evaluate(self.transaction.cluster.replicas.unclaimed()),
             replica: None,
             overlay: None,
             snapshot: None,

@@ -51,7 +51,7 @@ impl StatementSnapshot {
             Some(held) => (held, None),
             None => {
                 let version = transaction.read_version(schema, tables)?;
-                let level = Level::Evaluate(transaction.cluster.replicas.stable());
+                let level = Level::Evaluate(transaction.cluster.replicas.unclaimed());
                 let (cluster, user) = (&transaction.cluster, transaction.user);
                 let held = read::hold_snapshot(cluster, None, level, version, user).await?;
                 let closer = Closer::new(&transaction.cluster, &held);

@@ -246,7 +246,7 @@ impl Evaluator<'_> {
         let snapshot = read::snapshot_of(self.transaction, &self.schema).await?;
         let level = match &snapshot {
             Some(held) => Level::Evaluate(held.index),
-            None => Level::Evaluate(cluster.replicas.stable()),
+            None => Level::Evaluate(cluster.replicas.unclaimed()),
         };
         let from = vec![from_table(table, CHILD)];
         let question = Question {

@@ -76,6 +76,7 @@ fn schema(index: u64) -> Delivery {
         pieces: None,
         counters: Vec::new(),
         settled: None,
+        receipts: Vec::new(),
     };
     Delivery {
         index: Index(index),
@@ -100,6 +101,7 @@ fn insert(index: u64) -> Delivery {
         }],
         counters: Vec::new(),
         settled: None,
+        receipts: Vec::new(),
         pieces: None,
     };
     Delivery {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::layout::Layout;
-use super::names::{joined, table_name};
+use super::names::table_name;
 use super::position::{self, Document};
 use super::rows::Inserts;
 use super::session::Session;
@@ -16,9 +16,10 @@ use super::switch::{self, Move, Switch};
 use super::{edits, entries};
 use crate::catalog::schema::{Schema, Table};
 use crate::engine::server::connection::Result;
-use crate::engine::server::pages::key_of;
+use crate::engine::sqlite::hash::key_of;
 use crate::engine::sqlite::transfer::Source;
 use crate::types::id::Index;
+use crate::types::name::joined;
 
 /// The number of pages of a table after which a second connection helps to insert them.
 const PAGES_ALONE: u64 = 8;

@@ -5,7 +5,6 @@
 use std::collections::HashSet;
 
 use crate::catalog::schema::Table;
-pub(super) use crate::types::name::joined;
 
 /// The maximum number of characters in a name.
 pub(super) const NAME_CHARACTERS_MAX: usize = 64;

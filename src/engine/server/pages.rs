@@ -1,7 +1,7 @@
 //! Divides the rows of tables into parts of limited size.
 
 use crate::catalog::schema::Table;
-pub(in crate::engine) use crate::engine::sqlite::hash::key_of;
+use crate::engine::sqlite::hash::key_of;
 use crate::types::{Row, row_bytes};
 
 /// The maximum number of rows that are read or written by one statement.

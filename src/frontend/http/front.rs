@@ -1,36 +1,24 @@
 //! Decides which node answers a request: the leader, except for questions about
 //! the state of this node.
 
-use std::io;
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::http::header::{CONNECTION, EXPECT, TRANSFER_ENCODING};
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::Router;
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::{Router, middleware};
-use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::error::Failure;
-use super::server::{Answer, around, route};
+use super::quorum::quorum_json;
+use super::relay::{self, ATTEMPT, Attempt};
+use super::server::{Answer, route};
 use super::{Http, router, system};
 use crate::dispatch::Dispatch;
 use crate::dispatch::serving::{Role, Serving};
-use crate::error::Error;
-use crate::peer;
-use crate::types::id::NodeId;
-
-/// Headers that concern one connection only (RFC 9110, section 7.6.1).
-const OF_CONNECTION: [HeaderName; 4] = [
-    CONNECTION,
-    EXPECT,
-    TRANSFER_ENCODING,
-    HeaderName::from_static("keep-alive"),
-];
+use crate::error::{Error, Result};
 
 /// The REST API of a node, whoever leads.
 pub struct Front {
@@ -45,12 +33,13 @@ pub struct Front {
 
 impl Front {
     pub fn new(serving: Arc<Serving>) -> Arc<Front> {
-        let following = system::routes_of_follower().with_state(serving.clone());
+        let local_key = rand::random();
+        let following = router(Http::new(serving.following().clone(), local_key));
         Arc::new(Front {
             serving,
-            local_key: rand::random(),
+            local_key,
             leading: Mutex::default(),
-            following: following.layer(middleware::from_fn(around)),
+            following,
         })
     }
 
@@ -65,9 +54,26 @@ impl Front {
 
     /// Answers a request that another node has passed on.
     pub async fn answer_node(&self, request: Request<Incoming>) -> Response {
-        match self.serving.dispatch() {
-            Some(dispatch) => route(self.routes(dispatch), request).await,
-            None => Failure::read(&Error::unavailable("the leader has changed")).into_response(),
+        let attempt = Attempt::of(request.headers());
+        let dispatch = match (self.serving.dispatch(), attempt) {
+            (Some(dispatch), _)
+                if attempt.is_none_or(|it| Some(it.opening) == dispatch.opening()) =>
+            {
+                dispatch
+            }
+            (dispatch, Some(_)) => return relay::refusal(dispatch.and_then(|it| it.opening())),
+            _ if system::is_about_node(request.uri().path()) => {
+                return route(self.following.clone(), request).await;
+            }
+            _ => {
+                return Failure::read(&Error::unavailable("the leader has changed"))
+                    .into_response();
+            }
+        };
+        let answer = route(self.routes(dispatch.clone()), request).await;
+        match attempt.is_some() && !answer.status().is_success() && dispatch.check_term().is_err() {
+            true => StatusCode::MISDIRECTED_REQUEST.into_response(),
+            false => answer,
         }
     }
 
@@ -83,56 +89,35 @@ impl Front {
         }
     }
 
-    async fn pass_on(&self, leader: NodeId, request: Request<Incoming>) -> Response {
-        let Some(peers) = &self.serving.parts().peers else {
-            return StatusCode::SERVICE_UNAVAILABLE.into_response();
-        };
-        let mut request = request.map(|body| peer::Body::new(body.map_err(Into::into)));
-        remove_connection_headers(request.headers_mut());
-        let answered = tokio::select! {
-            answered = peers.forward(leader, request) => answered,
-            () = self.serving.replaced(leader) => Err(io::Error::other("another node leads")),
-        };
-        match answered {
-            Ok(answer) => {
-                let mut answer = answer.map(Body::new);
-                remove_connection_headers(answer.headers_mut());
-                answer
+    async fn answer_client(&self, request: Request<Incoming>) -> Result<Response> {
+        let role = match self.serving.role() {
+            role @ Role::Leads(_) => role,
+            _ if system::is_about_node(request.uri().path()) => {
+                return Ok(route(self.following.clone(), request).await);
             }
-            Err(error) => {
-                // The leader may have executed the request before it was lost.
-                let text = format!("the leader was lost: {error}");
-                let body = serde_json::json!({"message": text, "code": "08007"});
-                Failure::new(StatusCode::GATEWAY_TIMEOUT, body).into_response()
-            }
+            _ => self.serving.known_role().await?,
+        };
+        match role {
+            Role::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
+            _ => Box::pin(relay::pass_on(&self.serving, request)).await,
         }
     }
 }
 
 impl Answer for Front {
-    async fn answer(&self, request: Request<Incoming>) -> Response {
-        let role = match self.serving.role() {
-            known @ (Role::Leads(_) | Role::Follows(_)) => Ok(known),
-            _ if system::is_about_node(request.uri().path()) => Ok(Role::Unknown),
-            _ => self.serving.known_role().await,
+    async fn answer(&self, mut request: Request<Incoming>) -> Response {
+        request.headers_mut().remove(ATTEMPT);
+        let mut failure = match self.answer_client(request).await {
+            Ok(answer) => return answer,
+            Err(error) => Failure::read(&error),
         };
-        match role {
-            Ok(Role::Leads(dispatch)) => route(self.routes(dispatch), request).await,
-            Ok(Role::Follows(leader)) if !system::is_about_node(request.uri().path()) => {
-                self.pass_on(leader, request).await
-            }
-            Ok(_) => route(self.following.clone(), request).await,
-            Err(error) => Failure::read(&error).into_response(),
+        if failure.status == StatusCode::SERVICE_UNAVAILABLE {
+            failure.body["quorum"] = quorum_json(&self.serving.following().quorum().await);
         }
+        failure.into_response()
     }
 
     fn is_probe(&self, path: &str) -> bool {
         system::is_probe(path)
-    }
-}
-
-fn remove_connection_headers(headers: &mut HeaderMap) {
-    for name in OF_CONNECTION {
-        headers.remove(name);
     }
 }

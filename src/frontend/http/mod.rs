@@ -24,6 +24,7 @@ mod metrics;
 mod occupied;
 mod plans;
 mod quorum;
+mod relay;
 mod request;
 mod rows;
 pub mod server;
@@ -79,7 +80,7 @@ impl Http {
     async fn recent_quorum(&self) -> Quorum {
         let kept = self.quorum.lock().clone();
         match kept {
-            Some((at, quorum)) if at.elapsed() < QUORUM_AGE => quorum,
+            Some((at, quorum)) if quorum.in_quorum && at.elapsed() < QUORUM_AGE => quorum,
             _ => self.check_quorum().await,
         }
     }

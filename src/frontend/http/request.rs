@@ -11,12 +11,16 @@ use uuid::Uuid;
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::quorum::quorum_json;
+use super::relay::Attempt;
 use super::{Http, now};
 use crate::auth::header::Credentials;
 use crate::auth::token::{Purpose, TokenError};
 use crate::auth::{rights, token};
 use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
 use crate::types::id::{ClusterId, UserId};
+
+/// The headers in which a client may name a write, so that a repetition is applied once.
+const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
 
 /// Authentication level `cluster`: any user, on a node that is in quorum.
 pub(super) struct Caller {
@@ -25,6 +29,9 @@ pub(super) struct Caller {
     pub(super) user: Arc<User>,
     /// The id in the credentials.
     pub(super) id: UserId,
+    pub(super) request_id: Option<String>,
+    /// `None` unless another node has passed the request on.
+    pub(super) attempt: Option<Attempt>,
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
@@ -125,14 +132,27 @@ fn refuse_join(purpose: Purpose) -> Result<(), Failure> {
 }
 
 async fn authenticate(http: &Http, headers: &HeaderMap) -> Result<(Caller, Purpose), Failure> {
-    match credentials(headers)? {
+    let (user, id, purpose) = match credentials(headers)? {
         Credentials::Password { user, password } => {
             let user = check_password(http, &user, password).await?;
             let id = user.id;
-            Ok((Caller { user, id }, Purpose::Use))
+            (user, id, Purpose::Use)
         }
-        Credentials::Token(text) => check_token(&http.dispatch.catalog(), &text),
-    }
+        Credentials::Token(text) => check_token(&http.dispatch.catalog(), &text)?,
+    };
+    let request_id = REQUEST_ID
+        .iter()
+        .find_map(|name| headers.get(*name))
+        .map(|it| it.as_bytes().escape_ascii().to_string());
+    Ok((
+        Caller {
+            user,
+            id,
+            request_id,
+            attempt: Attempt::of(headers),
+        },
+        purpose,
+    ))
 }
 
 async fn check_password(http: &Http, name: &str, text: String) -> Result<Arc<User>, Failure> {
@@ -149,7 +169,7 @@ async fn check_password(http: &Http, name: &str, text: String) -> Result<Arc<Use
     user.ok_or_else(wrong_password)
 }
 
-fn check_token(catalog: &Catalog, text: &str) -> Result<(Caller, Purpose), Failure> {
+fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purpose), Failure> {
     let refused = |error: TokenError| Failure::error(StatusCode::UNAUTHORIZED, error.to_string());
     let user = token::claimed_id(text).and_then(|id| catalog.principal(id));
     let key = user.and_then(|user| token_key(catalog, user));
@@ -157,11 +177,7 @@ fn check_token(catalog: &Catalog, text: &str) -> Result<(Caller, Purpose), Failu
         return Err(refused(TokenError::Invalid));
     };
     let checked = token::check(&key, text, now()).map_err(refused)?;
-    let caller = Caller {
-        user,
-        id: checked.id,
-    };
-    Ok((caller, checked.purpose))
+    Ok((user, checked.id, checked.purpose))
 }
 
 /// Returns the key that signs a user's tokens, or `None` for a user without a

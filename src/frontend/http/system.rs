@@ -2,12 +2,15 @@
 //! and for requesting repairs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use futures::future::join_all;
+use http_body_util::BodyExt;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
@@ -21,12 +24,16 @@ use super::{Http, rows};
 use crate::auth::rights;
 use crate::catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER};
 use crate::dispatch::Quorum;
-use crate::dispatch::serving::Serving;
+use crate::peer;
 use crate::plan::pyql;
+use crate::types::id::NodeId;
 
 const READY: &str = "/cluster/pyql/ready";
 const METRICS: &str = "/metrics";
 const NODE: &str = "/pyql/node";
+
+/// The time limit for another node to tell its view of the quorum.
+const QUORUM_ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Whether monitoring systems use this path to check the node.
 pub(super) fn is_probe(path: &str) -> bool {
@@ -35,27 +42,7 @@ pub(super) fn is_probe(path: &str) -> bool {
 
 /// Whether a request asks for the state of the node that receives it.
 pub(super) fn is_about_node(path: &str) -> bool {
-    is_probe(path) || path == NODE
-}
-
-/// The routes about the state of a node that does not lead.
-pub(super) fn routes_of_follower() -> Router<Arc<Serving>> {
-    Router::new()
-        .route(
-            READY,
-            get(async |State(serving): State<Arc<Serving>>| readiness(&serving.quorum().await)),
-        )
-        .route(
-            METRICS,
-            get(async |State(serving): State<Arc<Serving>>| metrics::render(serving.following())),
-        )
-        .route(
-            NODE,
-            get(async |State(serving): State<Arc<Serving>>| {
-                let quorum = serving.quorum().await;
-                ok(&json!({"uuid": quorum.node}))
-            }),
-        )
+    is_probe(path) || [NODE, "/pyql/quorum", "/auth/token/local"].contains(&path)
 }
 
 pub(super) fn routes() -> Router<Arc<Http>> {
@@ -66,7 +53,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
             get(async |State(http): State<Arc<Http>>| metrics::render(&http.dispatch)),
         )
         .route(NODE, get(node))
-        .route("/pyql/quorum", get(local_quorum).post(update_quorum))
+        .route("/pyql/quorum", get(local_quorum).post(local_quorum))
         .route("/pyql/quorum/check", post(check_quorum))
         .route(
             "/cluster/{cluster}/table/{table}/state/{endpoint}",
@@ -108,10 +95,6 @@ fn node_name(http: &Http) -> String {
 }
 
 async fn local_quorum(State(http): State<Arc<Http>>, _: Local) -> Response {
-    ok(&quorum_json(&http.recent_quorum().await))
-}
-
-async fn update_quorum(State(http): State<Arc<Http>>, _: Local) -> Response {
     ok(&quorum_json(&http.check_quorum().await))
 }
 
@@ -124,12 +107,41 @@ async fn check_quorum(State(http): State<Arc<Http>>, _: Admin) -> Result<Respons
             format!("node {node} is not in quorum"),
         ));
     }
-    let message = format!("cluster_quorum_update on node {node} updated successfully");
-    let content = json!({"message": message, "quorum": quorum_json(&quorum)});
-    Ok(ok(&json!({
-        "message": format!("cluster_quorum_check completed on {node}"),
-        "results": { node: {"content": content, "status": 200} },
-    })))
+    let catalog = http.dispatch.catalog();
+    let others = catalog.nodes.values().filter(|it| it.name != node);
+    let mut quorums =
+        join_all(others.map(async |it| (it.name.clone(), quorum_of(&http, it.id).await))).await;
+    quorums.push((node.clone(), Some(quorum_json(&quorum))));
+    let result = |(node, quorum): (String, Option<Json>)| {
+        let (status, message) = match quorum {
+            Some(_) => (
+                200,
+                format!("cluster_quorum_update on node {node} updated successfully"),
+            ),
+            None => (503, format!("node {node} does not answer")),
+        };
+        (
+            node,
+            json!({"content": {"message": message, "quorum": quorum}, "status": status}),
+        )
+    };
+    let results: Map<String, Json> = quorums.into_iter().map(result).collect();
+    Ok(ok(
+        &json!({"message": format!("cluster_quorum_check completed on {node}"), "results": results}),
+    ))
+}
+
+/// Asks another node for its view of the quorum.
+async fn quorum_of(http: &Http, node: NodeId) -> Option<Json> {
+    let asking = async {
+        let request = hyper::Request::get(READY)
+            .body(peer::body(Vec::new()))
+            .ok()?;
+        let answer = http.dispatch.peers()?.forward(node, request).await.ok()?;
+        let body: Json = serde_json::from_slice(&answer.collect().await.ok()?.to_bytes()).ok()?;
+        Some(body.get("quorum").unwrap_or(&body).clone())
+    };
+    tokio::time::timeout(QUORUM_ANSWER_MAX, asking).await.ok()?
 }
 
 /// Handles `GET …/path`: the URL of the table at each endpoint.

@@ -35,16 +35,29 @@ pub(super) async fn start(
     cluster: &str,
     statement: Translation,
 ) -> Result<Running> {
-    let startup = [
+    let mut startup = vec![
         ("application_name".to_owned(), "rest".to_owned()),
         (
             "statement_timeout".to_owned(),
             STATEMENT_LIMIT_MILLISECONDS.to_owned(),
         ),
     ];
+    startup.extend(
+        caller
+            .request_id
+            .clone()
+            .map(|id| ("pyql.request_id".to_owned(), id)),
+    );
     let user = caller.user.clone();
     let mut session = Session::open(http.dispatch.clone(), user, cluster, &startup)?;
-    let plan = plan(http, &mut session, &statement)?;
+    if let Some(attempt) = caller.attempt {
+        session.begin_relayed(attempt.key, 0, attempt.lost.is_some());
+        if attempt.lost.is_some() {
+            Box::pin(session.recall(attempt.since)).await?;
+        }
+    }
+    let plan = plan(http, &mut session, &statement)
+        .map_err(|error| session.take_lost_answer().unwrap_or(error))?;
     let reply = match session.read_now(&plan, &statement.parameters) {
         Some(reply) => reply,
         None => session.execute(&plan, statement.parameters).await?,

@@ -66,7 +66,7 @@ pub async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<Server>)
         connections: CONNECTIONS_MAX,
         drain: DRAIN_MAX,
     };
-    let shutdown = server.parts.shutdown.clone();
+    let shutdown = server.parts.stopped.clone();
     super::serve(listener, limits, shutdown, |stream, peer, place| {
         server.clone().connection(tls.clone(), stream, peer, place)
     })
@@ -106,7 +106,7 @@ impl Server {
         peer: SocketAddr,
         place: &Arc<Place>,
     ) {
-        let shutdown = self.parts.shutdown.clone();
+        let shutdown = self.parts.stopped.clone();
         let certificates = stream.get_ref().1.peer_certificates();
         let certificate = certificates.and_then(|chain| Some(chain.first()?.to_vec()));
         let certificate: Arc<[u8]> = certificate.unwrap_or_default().into();

@@ -26,7 +26,6 @@ const LOOKS: u32 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// The sessions that can be cancelled, by process id.
-#[derive(Default)]
 pub(super) struct Cancels {
     sessions: DashMap<i32, Entry>,
     last: AtomicI32,
@@ -44,6 +43,17 @@ pub(super) struct Registration {
     cancels: Arc<Cancels>,
     pub(super) process: i32,
     pub(super) secret: Vec<u8>,
+}
+
+impl Default for Cancels {
+    fn default() -> Cancels {
+        // Sessions keep their ids when they move to another leader.
+        let last = AtomicI32::new(rand::random_range(0..1 << 30));
+        Cancels {
+            sessions: DashMap::new(),
+            last,
+        }
+    }
 }
 
 impl Cancels {
@@ -74,8 +84,8 @@ impl Cancels {
         }
     }
 
-    /// Registers the reads of a client whose session is at another node, under the key
-    /// that it got there. Returns `None` if that is in use.
+    /// Registers a session under the key that its client has got from another node.
+    /// Returns `None` if that is in use.
     pub(super) fn register_as(
         self: &Arc<Self>,
         process: i32,
@@ -132,9 +142,9 @@ impl Cancels {
         is_known.then(|| (entry.canceller.clone(), entry.reader))
     }
 
-    /// Cancels the statements of all sessions.
+    /// Cancels the statements of this node's own clients.
     pub(super) fn all(&self) {
-        for entry in &self.sessions {
+        for entry in self.sessions.iter().filter(|it| it.reader.is_none()) {
             entry.canceller.cancel();
         }
     }

@@ -2,10 +2,12 @@
 //!
 //! After an error in the extended protocol, all messages up to Sync are
 //! skipped. The loop ends when the client disconnects, after a protocol error
-//! from which it cannot recover, or between two statements with 57P01 when the
-//! server shuts down or no longer leads.
+//! from which it cannot recover, or between two requests when the server shuts down or no
+//! longer leads. The session then continues at the next leader if it can; otherwise the
+//! client gets 57P01.
 
 use std::future::Future;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +17,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Server;
+use super::attachment::{Attachment, Holder};
 use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_error, put_notice};
 use super::frame::put_message;
-use super::introduction::{NEWS, News};
+use super::introduction::{Introduction, NEWS, News, Progress};
 use super::named::Named;
 use super::portal::Portal;
 use super::prepared::Prepared;
@@ -51,38 +54,90 @@ pub(super) struct Connection {
     /// Whether the client's session is at another node and only its reads are
     /// answered here.
     pub(super) only_reads: bool,
+    /// Whether the last statement was such a read.
+    pub(super) is_plain_read: bool,
     /// Whether the client is at a node that answers its reads.
     pub(super) tells_news: bool,
     /// The last stable index that the client's node was told.
     told_stable: Index,
-    shutdown: CancellationToken,
-    /// Completes at shutdown. It is stored because polling the same future
+    /// Whether the unnamed statement was bound since it was prepared.
+    pub(super) is_unnamed_used: bool,
+    dispatch: Arc<Dispatch>,
+    /// Asks the session to leave after its transaction.
+    leaving: CancellationToken,
+    /// Completes when that is cancelled. It is stored because polling the same future
     /// again is cheap.
-    ended: Pin<Box<WaitForCancellationFutureOwned>>,
-    _permit: Option<OwnedSemaphorePermit>,
+    asked_to_leave: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// After that, each of these also ends an open transaction.
+    closing: [CancellationToken; 2],
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+    /// The last field, so that the next connection of the session finds all else released.
+    resumable: Option<Resumable>,
+}
+
+/// What is needed for a session that the client's node can resume elsewhere.
+struct Resumable {
+    attachment: Attachment,
+    /// The bytes of the session's requests that an earlier connection has received as well.
+    resent: Range<u64>,
+    /// The bytes that this connection has received before them.
+    before: usize,
+    /// Whether the node was told that it cannot resume the session at present.
+    is_bound: bool,
 }
 
 impl Connection {
     pub(super) fn new(
-        server: &Server,
-        dispatch: &Dispatch,
+        dispatch: &Arc<Dispatch>,
         mut wire: Wire,
         session: Session,
-        permit: OwnedSemaphorePermit,
-        long_keys: bool,
+        permit: Option<OwnedSemaphorePermit>,
+        registration: Registration,
     ) -> Connection {
         wire.open(dispatch.limits().clone());
-        let registration = server.cancels.register(session.canceller(), long_keys);
         Connection {
-            _permit: Some(permit),
+            permit,
             ..Connection::over(wire, session, registration, dispatch)
         }
+    }
+
+    /// Makes this the connection of another node's client, whose requests begin with `resent`.
+    pub(super) async fn attach(
+        &mut self,
+        server: &Server,
+        introduction: &Introduction,
+        resent: Range<u64>,
+    ) {
+        self.tells_news = introduction.reader.is_some();
+        server
+            .cancels
+            .set_reader(self.registration.process, introduction.reader);
+        self.leaving = self.dispatch.leaving(false).child_token();
+        self.asked_to_leave
+            .set(self.leaving.clone().cancelled_owned());
+        let Some(session) = introduction.session else {
+            return;
+        };
+        let holder = Holder {
+            stops: [self.leaving.clone(), self.closing[1].clone()],
+            canceller: self.session.canceller(),
+            gone: CancellationToken::new(),
+        };
+        let attachment = server.attachments.attach(session, holder).await;
+        self.session
+            .begin_relayed(session, resent.start, !resent.is_empty());
+        self.resumable = Some(Resumable {
+            attachment,
+            resent,
+            before: self.wire.taken(),
+            is_bound: false,
+        });
     }
 
     /// Creates a connection for the reads of a client whose session is at another node.
     /// It has no stream of its own.
     pub(super) fn for_reads(
-        dispatch: &Dispatch,
+        dispatch: &Arc<Dispatch>,
         session: Session,
         registration: Registration,
     ) -> Connection {
@@ -97,11 +152,11 @@ impl Connection {
         wire: Wire,
         session: Session,
         registration: Registration,
-        dispatch: &Dispatch,
+        dispatch: &Arc<Dispatch>,
     ) -> Connection {
         // Every message checks the token. A token of its own saves the lock
         // that all connections would share.
-        let shutdown = dispatch.ended().child_token();
+        let leaving = dispatch.leaving(true).child_token();
         Connection {
             registration,
             wire,
@@ -113,16 +168,29 @@ impl Connection {
             skipping: false,
             is_ready: false,
             only_reads: false,
+            is_plain_read: false,
             tells_news: false,
             told_stable: Index(0),
-            ended: Box::pin(shutdown.clone().cancelled_owned()),
-            shutdown,
-            _permit: None,
+            is_unnamed_used: false,
+            dispatch: dispatch.clone(),
+            asked_to_leave: Box::pin(leaving.clone().cancelled_owned()),
+            leaving,
+            closing: [dispatch.ended().clone(), CancellationToken::new()],
+            permit: None,
+            resumable: None,
         }
     }
 
-    /// Serves the client until the connection ends.
-    pub(super) async fn run(mut self, client: ClientSocket) {
+    /// Serves the client until the connection ends. Returns the connection of a client of this
+    /// node whose session is to continue at another leader.
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        server: &Server,
+        client: ClientSocket,
+    ) -> Option<Box<Self>> {
+        if !self.tells_news {
+            self.closing[1] = server.closing.clone();
+        }
         let watched = client.clone();
         self.session.watch_client(move || watched.is_gone());
         self.wire.watch(client);
@@ -134,8 +202,16 @@ impl Connection {
             }
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {
                 tracing::debug!(%error, "connection ended");
+                let must_leave = error.state() == SqlState::ADMIN_SHUTDOWN;
+                if must_leave && self.is_resumable() {
+                    return None;
+                }
+                let may_stay = !self.tells_news && !server.shutdown.is_cancelled();
+                if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
+                    return Some(self);
+                }
                 put_error(&mut self.wire.out, "FATAL", &error);
-                error.state() != SqlState::ADMIN_SHUTDOWN
+                !must_leave
             }
         };
         // If the client has already disconnected, this error can be ignored.
@@ -144,6 +220,17 @@ impl Connection {
         if may_send_more && closed.is_ok() {
             self.wire.linger().await;
         }
+        None
+    }
+
+    fn is_resumable(&self) -> bool {
+        self.resumable.as_ref().is_some_and(|it| !it.is_bound)
+    }
+
+    /// Whether a session that was asked to leave may finish its transaction or request first.
+    fn may_finish(&self) -> bool {
+        let is_busy = !self.is_ready || self.session.status() != TransactionStatus::Idle;
+        is_busy && !self.closing.iter().any(CancellationToken::is_cancelled)
     }
 
     async fn messages(&mut self) -> Result<(), Stop> {
@@ -175,6 +262,7 @@ impl Connection {
 
     /// Returns the next message, or 57P01 if the server shuts down first.
     pub(super) async fn next_frame(&mut self) -> Result<Frame, Stop> {
+        let mut is_leaving = false;
         loop {
             if let Some(frame) = self.wire.buffered()? {
                 return Ok(frame);
@@ -186,7 +274,12 @@ impl Connection {
             tokio::select! {
                 biased;
                 filled = self.wire.fill() => filled?,
-                () = &mut self.ended => return Err(shut_down()),
+                () = &mut self.asked_to_leave, if !is_leaving => match self.may_finish() {
+                    true => is_leaving = true,
+                    false => return Err(shut_down()),
+                },
+                () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
+                () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
                 Some(()) = arrived => {
                     self.put_notifications()?;
                     self.wire.flush().await?;
@@ -261,6 +354,12 @@ impl Connection {
     /// Sends an error of the running statement and marks the transaction as
     /// failed.
     pub(super) fn fail(&mut self, error: &Error) {
+        if self.is_resumable() && self.dispatch.check_term().is_err() {
+            // The next leader knows better.
+            self.wire.abandon();
+        }
+        let lost = self.session.take_lost_answer();
+        let error = lost.as_ref().unwrap_or(error);
         self.session.fail();
         self.session.forget_cancel();
         self.put_notices();
@@ -297,13 +396,55 @@ impl Connection {
         }
     }
 
+    /// Returns the changes for resuming the session since the last call.
+    pub(super) fn progress(&mut self) -> Progress {
+        let changed = self.statements.take_changed().into_iter().map(|name| {
+            // Drivers prepare the unnamed statement again for each use.
+            let kept = self
+                .statements
+                .get(&name)
+                .filter(|_| !name.is_empty() || !self.is_unnamed_used);
+            (name, kept.map(|it| it.described()))
+        });
+        let mut progress = Progress {
+            answered: 0,
+            is_bound: self.session.is_bound(),
+            statements: changed.collect(),
+        };
+        if let Some(own) = &mut self.resumable {
+            progress.answered = own.resent.start + (self.wire.taken() - own.before) as u64;
+            own.is_bound = progress.is_bound;
+            self.session.begin_relayed(
+                own.attachment.session,
+                progress.answered,
+                own.resent.contains(&progress.answered),
+            );
+        }
+        progress
+    }
+
+    /// The transaction status for ReadyForQuery.
+    pub(super) fn status(&self) -> u8 {
+        match self.session.status() {
+            TransactionStatus::Idle => b'I',
+            TransactionStatus::InTransaction => b'T',
+            TransactionStatus::Failed => b'E',
+        }
+    }
+
     /// Appends what the client's node does not know yet.
     fn put_news(&mut self) {
         let state = self.session.take_state();
         let stable = self.session.stable();
-        if state.is_some() || stable > self.told_stable {
+        let progress = self.resumable.is_some().then(|| self.progress());
+        if progress.is_some() || state.is_some() || stable > self.told_stable {
             self.told_stable = stable;
-            let news = rmp_serde::to_vec_named(&News { state, stable }).unwrap_or_default();
+            let news = rmp_serde::to_vec_named(&News {
+                state,
+                stable,
+                progress,
+            })
+            .unwrap_or_default();
             put_message(&mut self.wire.out, NEWS, |out| out.extend_from_slice(&news));
         }
     }
@@ -313,18 +454,14 @@ impl Connection {
         self.is_ready = true;
         self.put_notifications()?;
         self.put_reports();
-        let status = match self.session.status() {
-            TransactionStatus::Idle => b'I',
-            TransactionStatus::InTransaction => b'T',
-            TransactionStatus::Failed => b'E',
-        };
-        if self.tells_news && status == b'I' {
+        let status = self.status();
+        if self.tells_news {
             self.put_news();
         }
         self.wire.out.extend_from_slice(&[b'Z', 0, 0, 0, 5, status]);
         self.wire.flush().await?;
         self.wire.shrink();
-        if self.shutdown.is_cancelled() {
+        if self.leaving.is_cancelled() && !self.may_finish() {
             return Err(shut_down());
         }
         Ok(())

@@ -1,7 +1,9 @@
 //! Opens connections to another node on behalf of a client: for its session, or to cancel
 //! a statement.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
@@ -14,6 +16,7 @@ use tokio_rustls::client::TlsStream;
 use crate::error::{Error, Result};
 use crate::peer::Peers;
 use crate::session::SessionState;
+use crate::types::Type;
 use crate::types::id::{Index, NodeId};
 
 /// The type of the message in which the leader sends [`News`] of a session to the
@@ -26,6 +29,8 @@ const ACCEPT_MAX: Duration = Duration::from_secs(2);
 /// What the leader answers to an introduction.
 pub(super) const LEADS: u8 = b'L';
 pub(super) const DOES_NOT_LEAD: u8 = b'N';
+/// It has accepted a [`Resumption`]. Older versions answer that they lead.
+pub(super) const RESUMES: u8 = b'R';
 
 /// What the client's node must know to answer the next read itself.
 #[derive(Serialize, Deserialize)]
@@ -35,6 +40,43 @@ pub(super) struct News {
     /// The entry of the log up to which all replicas have applied it. Without this, a read
     /// after a write would wait for the leader's next message to the replica.
     pub(super) stable: Index,
+    /// `None` from leaders whose sessions cannot be resumed.
+    #[serde(default)]
+    pub(super) progress: Option<Progress>,
+}
+
+/// What the client's node must know to resume the session after a request.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The number of bytes of all requests that are answered.
+    pub(super) answered: u64,
+    /// Whether the session has something that cannot be resumed.
+    pub(super) is_bound: bool,
+    /// The prepared statements that have changed; `None` for those that were closed.
+    pub(super) statements: Vec<(String, Option<Described>)>,
+}
+
+/// A prepared statement as its client knows it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Described {
+    pub(super) sql: Arc<str>,
+    pub(super) types: Vec<Option<Type>>,
+    /// A hash of the names and types of its columns.
+    pub(super) columns: u64,
+}
+
+/// What a leader needs to continue a session. It replaces the startup message.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Resumption {
+    pub(super) state: SessionState,
+    /// The transaction status in the last ReadyForQuery.
+    pub(super) status: u8,
+    pub(super) cancel_key: (i32, Vec<u8>),
+    pub(super) statements: BTreeMap<String, Described>,
+    /// The bytes of the session's requests that were sent but not answered. They follow.
+    pub(super) unanswered: std::ops::Range<u64>,
+    /// How far the client's node had applied the log before it sent them.
+    pub(super) since: Index,
 }
 
 /// What the leader must know about a client of another node.
@@ -49,6 +91,11 @@ pub(super) struct Introduction {
     /// that receives it.
     #[serde(default)]
     pub(super) cancels_read: bool,
+    /// A random number that names the session at every leader.
+    #[serde(default)]
+    pub(super) session: Option<u64>,
+    #[serde(default)]
+    pub(super) resumes: bool,
 }
 
 impl Introduction {
@@ -81,6 +128,7 @@ pub(super) async fn open(
     introduction: &Introduction,
     startup: &[u8],
 ) -> io::Result<TlsStream<TcpStream>> {
+    let resumes = introduction.resumes;
     let connected = async {
         let mut stream = peers.connect(leader).await?;
         let introduction = rmp_serde::to_vec_named(introduction).map_err(io::Error::other)?;
@@ -92,7 +140,8 @@ pub(super) async fn open(
         stream.write_all(&out).await?;
         stream.flush().await?;
         match stream.read_u8().await? {
-            LEADS => Ok(stream),
+            LEADS if resumes => Err(io::ErrorKind::Unsupported.into()),
+            LEADS | RESUMES => Ok(stream),
             _ => Err(io::Error::other("it does not lead")),
         }
     };

@@ -9,6 +9,7 @@
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
 //! connections, function calls, and client encodings other than UTF-8.
 
+mod attachment;
 mod authenticate;
 mod cancel;
 mod client_socket;
@@ -25,6 +26,7 @@ mod named;
 mod portal;
 mod prepared;
 mod relay;
+mod resume;
 mod rows;
 mod scram;
 mod simple;
@@ -46,10 +48,12 @@ use super::Limits;
 use super::waiting::Place;
 use crate::dispatch::serving::Serving;
 use crate::tls::ServerTls;
+use attachment::Attachments;
 use cancel::Cancels;
 use client_socket::ClientSocket;
 use error::Stop;
-use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
+use introduction::{DOES_NOT_LEAD, Introduction, LEADS, RESUMES};
+use relay::Relay;
 use startup::{Protection, Started};
 use wire::Wire;
 
@@ -60,6 +64,9 @@ pub const RESERVED_SESSIONS: usize = 3;
 /// The time for running statements to finish at shutdown. After that they are
 /// cancelled.
 const STATEMENT_GRACE: Duration = Duration::from_secs(3);
+
+/// The same for the open transactions of a node in a group, whose other nodes serve meanwhile.
+const TRANSACTION_GRACE: Duration = Duration::from_secs(8);
 
 /// The time after which connections are closed at shutdown, even if a client
 /// does not read its results.
@@ -87,6 +94,9 @@ pub struct Server {
     scram_over_tls: Arc<ScramServerAuth>,
     scram: Arc<ScramServerAuth>,
     cancels: Arc<Cancels>,
+    /// The same for the reads that this node answers for sessions at the leader.
+    read_cancels: Arc<Cancels>,
+    attachments: Arc<Attachments>,
     /// Has one permit for each session.
     sessions: Arc<Semaphore>,
     limits: PgLimits,
@@ -94,6 +104,8 @@ pub struct Server {
     /// for this.
     mock_secret: [u8; 32],
     shutdown: CancellationToken,
+    /// Cancelled when the time is over that this node's clients have to finish.
+    closing: CancellationToken,
 }
 
 /// Serves clients until the node stops. Idle clients then get the error 57P01,
@@ -106,8 +118,16 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
     };
     let cut_short = async {
         shutdown.cancelled().await;
-        tokio::time::sleep(STATEMENT_GRACE).await;
+        let is_alone = server.serving.parts().peers.is_none();
+        tokio::time::sleep(if is_alone {
+            STATEMENT_GRACE
+        } else {
+            TRANSACTION_GRACE
+        })
+        .await;
+        server.closing.cancel();
         server.cancels.all();
+        server.read_cancels.all();
         std::future::pending().await
     };
     tokio::select! {
@@ -131,6 +151,9 @@ impl Server {
             scram: Arc::new(ScramServerAuth::new()),
             tls,
             cancels: Arc::default(),
+            read_cancels: Arc::default(),
+            attachments: Arc::default(),
+            closing: CancellationToken::new(),
             sessions: Arc::new(Semaphore::new(limits.sessions)),
             limits,
             mock_secret,
@@ -156,13 +179,19 @@ impl Server {
         let introduced = async {
             let packet = wire.startup_packet().await?;
             let introduction = Introduction::decode(&packet)?;
-            let leads = self.serving.dispatch().is_some() || introduction.cancels_read;
-            wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
+            let dispatch = self.serving.dispatch().filter(|it| it.check_term().is_ok());
+            let leads = dispatch.is_some() || introduction.cancels_read;
+            let accepted = if introduction.resumes { RESUMES } else { LEADS };
+            wire.out.push(if leads { accepted } else { DOES_NOT_LEAD });
             wire.flush().await?;
-            Ok(leads.then_some(introduction))
+            Ok(leads.then_some((introduction, dispatch)))
         };
         match introduced.await {
-            Ok(Some(introduction)) => {
+            Ok(Some((introduction, Some(dispatch)))) if introduction.resumes => {
+                drop(place);
+                Box::pin(resume::serve(&self, &dispatch, wire, client, &introduction)).await;
+            }
+            Ok(Some((introduction, _))) => {
                 let protection = Protection::Told(introduction);
                 self.run(wire, protection, client, peer, place).await;
             }
@@ -186,11 +215,14 @@ impl Server {
         // From here on the connection either counts as a session or ends.
         drop(place);
         match started {
-            Ok(Started::Session(connection)) => connection.run(client).await,
-            Ok(Started::Relayed(relay)) => {
-                let replaced = self.serving.replaced(relay.leader());
-                relay.run(replaced, &self.shutdown).await;
+            Ok(Started::Session(connection)) => {
+                if let Some(deposed) = connection.run(&self, client.clone()).await
+                    && let Some(relay) = Relay::of_deposed(&self, deposed, client)
+                {
+                    Box::pin(relay.run()).await;
+                }
             }
+            Ok(Started::Relayed(relay)) => Box::pin(relay.run()).await,
             Ok(Started::Ended) => {}
             Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "client left at startup"),
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {

@@ -1,11 +1,13 @@
 //! The prepared statements and portals of a connection, by name.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 /// A map by name. The unnamed entry has a field of its own for fast access.
 pub(super) struct Named<T> {
     unnamed: Option<T>,
     named: HashMap<String, T>,
+    /// The names that were added or removed, if somebody asks for them.
+    changed: Option<BTreeSet<String>>,
 }
 
 impl<T> Named<T> {
@@ -24,6 +26,7 @@ impl<T> Named<T> {
     }
 
     pub(super) fn insert(&mut self, name: &str, thing: T) {
+        self.note(name);
         match name {
             "" => self.unnamed = Some(thing),
             name => drop(self.named.insert(name.to_owned(), thing)),
@@ -31,10 +34,11 @@ impl<T> Named<T> {
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Option<T> {
-        match name {
+        let removed = match name {
             "" => self.unnamed.take(),
             name => self.named.remove(name),
-        }
+        };
+        removed.inspect(|_| self.note(name))
     }
 
     pub(super) fn remove_named(&mut self, name: &str) -> Option<T> {
@@ -47,7 +51,22 @@ impl<T> Named<T> {
     }
 
     pub(super) fn clear_named(&mut self) {
+        if let Some(changed) = &mut self.changed {
+            changed.extend(self.named.keys().cloned());
+        }
         self.named.clear();
+    }
+
+    fn note(&mut self, name: &str) {
+        if let Some(changed) = &mut self.changed {
+            changed.insert(name.to_owned());
+        }
+    }
+
+    /// Returns the names that have changed since the last call; at the first call all.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<String> {
+        let changed = self.changed.replace(BTreeSet::new());
+        changed.unwrap_or_else(|| self.named.keys().cloned().chain([String::new()]).collect())
     }
 
     /// Returns the number of named entries.
@@ -61,6 +80,7 @@ impl<T> Default for Named<T> {
         Named {
             unnamed: None,
             named: HashMap::new(),
+            changed: None,
         }
     }
 }

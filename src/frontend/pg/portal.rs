@@ -62,6 +62,7 @@ impl Connection {
     pub(super) fn bind(&mut self, body: &[u8]) -> Result<(), Stop> {
         let message = Bind::decode(body)?;
         let prepared = self.current(message.statement)?;
+        self.is_unnamed_used |= message.statement.is_empty();
         let plan = prepared.plan.clone();
         refuse_if_failed(&self.session, &plan)?;
         let known = self.portals.get(message.portal).is_some()
@@ -173,7 +174,8 @@ impl Connection {
         plan: &Arc<Plan>,
         parameters: Vec<Value>,
     ) -> Result<Reply, Stop> {
-        if self.only_reads && !self.session.reads_anywhere(plan) {
+        self.is_plain_read = self.only_reads && self.session.reads_anywhere(plan);
+        if self.only_reads && !self.is_plain_read {
             return Err(Error::unavailable("the leader runs this statement").into());
         }
         if let Some(reply) = self.session.read_now(plan, &parameters) {

@@ -1,6 +1,8 @@
 //! Prepared statements: Parse, Describe and Close messages, and DEALLOCATE for
 //! such statements.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use std::sync::Arc;
 
 use super::connection::Connection;
@@ -8,12 +10,13 @@ use super::describe::{put_parameters, put_result};
 use super::encode::Formats;
 use super::error::Stop;
 use super::frame::put_empty;
+use super::introduction::Described;
 use super::message::{Parse, Target};
 use super::portal::no_portal;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
-use crate::plan::Plan;
 use crate::plan::statement::{SessionStatement, Statement, TransactionStatement};
+use crate::plan::{CHANGED_RESULT, Plan};
 use crate::session::{Session, TransactionStatus};
 use crate::types::{Type, Value, row_bytes};
 
@@ -38,10 +41,29 @@ pub(super) struct Prepared {
     /// Whether the plan was made for an uncommitted schema. Another schema may
     /// get the same version, so the plan is not reused.
     provisional: bool,
+    /// If it was prepared at an earlier leader and has no plan yet: the hash of its columns.
+    told_columns: Option<u64>,
     _kept: Kept,
 }
 
 impl Prepared {
+    pub(super) fn described(&self) -> Described {
+        let columns = self.told_columns.unwrap_or_else(|| {
+            let text: String = self
+                .plan
+                .columns
+                .iter()
+                .map(|it| format!("{}\0{} {}\0", it.name, it.ty.oid(), it.ty.modifier()))
+                .collect();
+            xxh3_64(text.as_bytes())
+        });
+        Described {
+            sql: self.sql.clone(),
+            types: self.types.clone(),
+            columns,
+        }
+    }
+
     /// Returns the types of the parameters that the client provides.
     pub(super) fn parameters(&self) -> &[Type] {
         match self.literals.is_empty() {
@@ -104,6 +126,7 @@ impl Connection {
             plan,
             literals,
             provisional: self.session.changes_schema(),
+            told_columns: None,
         })
     }
 
@@ -120,6 +143,7 @@ impl Connection {
         let message = Parse::decode(body)?;
         if message.name.is_empty() {
             self.statements.remove("");
+            self.is_unnamed_used = false;
         } else if self.statements.get(message.name).is_some() {
             return Err(Stop::Statement(Error::new(
                 SqlState::DUPLICATE_PREPARED_STATEMENT,
@@ -143,6 +167,33 @@ impl Connection {
         Ok(())
     }
 
+    /// Takes over a statement from an earlier leader. It is planned when it is used.
+    pub(super) fn restore(
+        &mut self,
+        name: &str,
+        Described {
+            sql,
+            types,
+            columns,
+        }: Described,
+    ) -> Result<()> {
+        let plan = Arc::new(Plan::empty());
+        if !name.is_empty() {
+            self.session.list_statement(name, &sql, &plan);
+        }
+        let prepared = Prepared {
+            _kept: self.session.keep(sql.len())?,
+            sql,
+            types,
+            plan,
+            literals: Vec::new(),
+            provisional: true,
+            told_columns: Some(columns),
+        };
+        self.statements.insert(name, Arc::new(prepared));
+        Ok(())
+    }
+
     /// Returns a prepared statement. Plans it again if the schema has changed.
     pub(super) fn current(&mut self, name: &str) -> Result<Arc<Prepared>> {
         let prepared = self.prepared(name)?.clone();
@@ -150,7 +201,11 @@ impl Connection {
             return Ok(prepared);
         }
         let renewed = self.prepare(&prepared.sql, prepared.types.clone())?;
-        renewed.plan.check_columns(&prepared.plan.columns)?;
+        match prepared.told_columns {
+            None => renewed.plan.check_columns(&prepared.plan.columns)?,
+            Some(told) if told == renewed.described().columns => {}
+            Some(_) => return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),
+        }
         let renewed = Arc::new(renewed);
         self.statements.insert(name, renewed.clone());
         Ok(renewed)

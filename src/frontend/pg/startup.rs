@@ -44,8 +44,8 @@ const VERSION_3_2: u32 = (3 << 16) | 2;
 
 /// How often, and at which interval, a session is opened at the leader before
 /// the client gets an error.
-const LEADER_TRIES: u32 = 20;
-const LEADER_RETRY: Duration = Duration::from_millis(100);
+const LEADER_TRIES: u32 = 100;
+const LEADER_RETRY: Duration = Duration::from_millis(30);
 
 /// The content of a startup message.
 #[derive(Debug, Default, PartialEq)]
@@ -92,7 +92,7 @@ pub(super) async fn start(
             // message if the client exceeds the time limit.
             started.unwrap_or(Ok(Started::Ended))
         }
-        () = server.shutdown.cancelled() => Ok(Started::Ended),
+        () = server.serving.parts().stopped.cancelled() => Ok(Started::Ended),
         () = place.dropped() => Ok(Started::Ended),
     }
 }
@@ -132,10 +132,12 @@ async fn start_in_time(
         }
     };
     place.heard();
-    let dispatch = match find_leader(server, &protection, &packet).await {
+    let introduction = protection.introduction(server);
+    let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
         Ok(Leader::Here(dispatch)) => dispatch,
         Ok(Leader::There(session, permit)) => {
-            let relay = Relay::new(server, wire, client, *session, permit);
+            let relay =
+                Relay::new(server, wire, client, permit).with_leader(&introduction, *session);
             return Ok(Started::Relayed(Box::new(relay)));
         }
         Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
@@ -143,12 +145,16 @@ async fn start_in_time(
     let scram = protection.scram(server);
     match establish(server, &dispatch, &mut wire, packet, &scram).await {
         Ok((session, permit, long_keys)) => {
-            let connection = Connection::new(server, &dispatch, wire, session, permit, long_keys);
-            let mut connection = Box::new(connection);
+            let registration = server.cancels.register(session.canceller(), long_keys);
+            let mut connection = Box::new(Connection::new(
+                &dispatch,
+                wire,
+                session,
+                Some(permit),
+                registration,
+            ));
             if let Protection::Told(introduction) = &protection {
-                connection.tells_news = introduction.reader.is_some();
-                let process = connection.registration.process;
-                server.cancels.set_reader(process, introduction.reader);
+                connection.attach(server, introduction, 0..0).await;
             }
             connection.greet().await?;
             Ok(Started::Session(connection))
@@ -159,7 +165,7 @@ async fn start_in_time(
 
 /// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
 async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
-    let here = server.cancels.request(&packet[4..]);
+    let here = server.read_cancels.request(&packet[4..]);
     if matches!(protection, Protection::Told(told) if told.cancels_read) {
         here.await;
         return;
@@ -170,7 +176,8 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
             tokio::join!(here, introduction::cancel(peers, leader, false, packet));
         }
         (_, peers) => {
-            if let (Some(reader), Some(peers)) = (here.await, peers) {
+            if let (Some(reader), Some(peers)) = (server.cancels.request(&packet[4..]).await, peers)
+            {
                 introduction::cancel(peers, reader, true, packet).await;
             }
         }
@@ -188,6 +195,7 @@ enum Leader {
 async fn find_leader(
     server: &Server,
     protection: &Protection,
+    introduction: &Introduction,
     packet: &[u8],
 ) -> Result<Leader, Error> {
     let mut tries = 0;
@@ -195,7 +203,7 @@ async fn find_leader(
         let leader = match server.serving.known_role().await? {
             Role::Leads(dispatch) => return Ok(Leader::Here(dispatch)),
             Role::Follows(leader) => leader,
-            Role::Unknown | Role::Failed(_) => continue,
+            Role::Unknown | Role::Failed(_) | Role::CutOff(_) => continue,
         };
         if matches!(protection, Protection::Told(_)) {
             return Err(Error::unavailable("this node no longer leads"));
@@ -205,8 +213,11 @@ async fn find_leader(
         };
         let permit = server.sessions.clone().try_acquire_owned();
         let permit = permit.map_err(|_| too_many("sorry, too many clients already"))?;
-        let introduction = protection.introduction(server);
-        match introduction::open(peers, leader, &introduction, packet).await {
+        let opened = tokio::select! {
+            opened = introduction::open(peers, leader, introduction, packet) => opened,
+            () = server.serving.replaced(leader) => Err(std::io::Error::other("it was replaced")),
+        };
+        match opened {
             Ok(session) => return Ok(Leader::There(Box::new((leader, session)), permit)),
             Err(error) if tries == LEADER_TRIES => {
                 let message = format!("the leader, node {leader}, cannot be reached: {error}");
@@ -230,7 +241,8 @@ impl Protection {
         Introduction {
             certificate,
             reader: Some(server.serving.parts().log.node()),
-            cancels_read: false,
+            session: Some(rand::random()),
+            ..Introduction::default()
         }
     }
 
@@ -307,7 +319,7 @@ async fn establish(
 
 /// Reserves a session. The last ones are for administrators, so that they can
 /// still connect when all others are in use.
-fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Stop> {
+pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Stop> {
     let permit = server.sessions.clone().try_acquire_owned();
     let full = |_| Stop::Fatal(too_many("sorry, too many clients already"));
     let permit = permit.map_err(full)?;

@@ -77,6 +77,7 @@ pub(super) struct Wire {
     taken: usize,
     /// The number of times that responses were written.
     sent: usize,
+    is_abandoned: bool,
 }
 
 /// Shorter message bodies are copied, which is cheaper than sharing the buffer.
@@ -135,6 +136,7 @@ impl Wire {
             open: None,
             taken: 0,
             sent: 0,
+            is_abandoned: false,
         }
     }
 
@@ -147,7 +149,7 @@ impl Wire {
     /// Keeps `client` informed about unprocessed messages until the connection
     /// ends.
     pub(super) fn watch(&mut self, client: ClientSocket) {
-        self.client = Some(ClosedOnDrop(client));
+        self.client.get_or_insert_with(|| ClosedOnDrop(client));
     }
 
     /// Fails if a value of so many bytes cannot be encoded, because the process
@@ -238,10 +240,15 @@ impl Wire {
     /// Waits for the next packet of the startup phase, which has a length but
     /// no type.
     pub(super) async fn startup_packet(&mut self) -> Result<Bytes, Stop> {
+        self.packet(MAX_STARTUP_PACKET).await
+    }
+
+    /// The same for a packet of up to so many bytes.
+    pub(super) async fn packet(&mut self, length_max: usize) -> Result<Bytes, Stop> {
         loop {
             if let Some(length) = self.input.first_chunk::<4>() {
                 let length = u32::from_be_bytes(*length) as usize;
-                if !(8..=MAX_STARTUP_PACKET).contains(&length) {
+                if !(8..=length_max).contains(&length) {
                     return Err(protocol_fatal("invalid length of startup packet"));
                 }
                 if self.input.len() >= length {
@@ -329,6 +336,9 @@ impl Wire {
     /// Writes the collected responses. Waits until the client has read enough
     /// of them.
     pub(super) async fn flush(&mut self) -> Result<(), Stop> {
+        if self.is_abandoned {
+            return Err(Stop::Gone(io::ErrorKind::ConnectionAborted.into()));
+        }
         if !self.out.is_empty() {
             self.stream.write_all(&self.out).await?;
             self.stream.flush().await?;
@@ -363,6 +373,11 @@ impl Wire {
         // If the client stays connected without sending anything, the
         // connection is closed.
         let _ = tokio::time::timeout(LINGER_MAX, rest).await;
+    }
+
+    /// Lets every later write fail, including that of the collected responses.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
     }
 
     /// Frees the memory of large messages.

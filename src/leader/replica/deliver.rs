@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::void::Poison;
 use super::{Member, Replicas};
-use crate::catalog::{Replica, ReplicaState};
+use crate::catalog::{Place, Replica, ReplicaState};
 use crate::endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
 use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
 use crate::runtime::Instant;
@@ -104,7 +104,7 @@ impl Replicas {
         let Some(replica) = self.replica(member.id) else {
             return false;
         };
-        if self.leadership.opening().is_none() {
+        if self.leadership.opening().is_none() || self.log.check_tenure().is_err() {
             return false;
         }
         match replica.state {
@@ -156,6 +156,11 @@ impl Replicas {
     pub(super) async fn known_position(&self, member: &Member) -> Result<Position, Fault> {
         if let Some(position) = member.status().position {
             return Ok(position);
+        }
+        if let Some(Place::Embedded(node)) = self.replica(member.id).map(|it| it.place)
+            && self.log.is_quiet(node)
+        {
+            return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
         // A distant database has more time if no other replica could take its place.
         let limit = match member.endpoint.queries() == Queries::Run || self.has_source(member) {
@@ -213,8 +218,10 @@ impl Replicas {
         for attempt in 1.. {
             match self.attempt(member, &request).await {
                 Ok(applied) => {
+                    // Its first request for a lease is answered at once.
+                    let has_asked = member.update(|status| status.lease_request.is_some());
                     self.accept(member, &request, applied);
-                    return more;
+                    return more || !has_asked;
                 }
                 Err(fault) => {
                     // Each try may take long, for example to wait for a lock.

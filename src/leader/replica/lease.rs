@@ -28,6 +28,11 @@ pub const LEASE_MAX: Duration = LEASE.saturating_add(LEASE.checked_div(10).unwra
 /// The maximum age of a proof of leadership when a lease is granted.
 pub const PROOF_AGE_MAX: Duration = Duration::from_millis(150);
 
+/// The time after a proof of leadership at which all leases that rest on it have ended.
+const AFTER_PROOF_MAX: Duration = LEASE_MAX
+    .saturating_add(PROOF_AGE_MAX)
+    .saturating_add(PROOF_AGE_MAX.checked_div(10).unwrap());
+
 /// The interval at which leadership is proven.
 const PROOF_EVERY: Duration = Duration::from_millis(60);
 
@@ -136,11 +141,19 @@ impl Replicas {
         if matches!(revoked, Ok(Ok(()))) {
             return now;
         }
-        let status = member.status();
-        match (status.lease_granted_at, self.leadership.opened_at()) {
-            (Some(granted), _) => granted + LEASE_MAX,
-            (None, Some(opened)) => opened + (LEASE + PROOF_AGE_MAX).mul_f64(1.1),
-            (None, None) => now + (LEASE + PROOF_AGE_MAX).mul_f64(1.1),
+        let earlier = self.log.earlier_proofs_end();
+        let proven = earlier.or(self.leadership.opened_at()).unwrap_or(now);
+        match member.status().lease_granted_at {
+            Some(granted) if earlier.is_none() => granted + LEASE_MAX,
+            Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),
+            None => proven + AFTER_PROOF_MAX,
         }
+    }
+
+    /// Whether a replica may still have a lease of an earlier leader.
+    pub(super) fn may_have_earlier_lease(&self, now: Instant) -> bool {
+        self.log
+            .earlier_proofs_end()
+            .is_some_and(|end| now < end + AFTER_PROOF_MAX)
     }
 }

@@ -14,6 +14,7 @@ pub(crate) mod floor;
 mod incarnation;
 mod kept;
 pub mod lease;
+mod outcome;
 mod progress;
 pub mod repair;
 pub mod tally;
@@ -40,6 +41,7 @@ use crate::types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
 use crate::types::write::Outcome;
 use agreed::Agreed;
 use lease::Leadership;
+pub use outcome::Effect;
 pub use progress::{Pace, Progress};
 use tally::{Tally, Voter};
 
@@ -253,7 +255,8 @@ impl Replicas {
         members.values().any(|member| {
             let status = member.status.lock();
             let granted = status.lease_granted_at;
-            let has_lease = granted.is_some_and(|at| now.since(at) <= lease::LEASE_MAX);
+            let has_lease = granted.is_some_and(|at| now.since(at) <= lease::LEASE_MAX)
+                || self.may_have_earlier_lease(now);
             has_lease
                 && status.log_at_grant < index
                 && member.endpoint.queries() == Queries::OnItsNode
@@ -339,6 +342,12 @@ impl Replicas {
     /// The index up to which all in-sync replicas have applied the log.
     pub fn stable(&self) -> Index {
         self.stable.get()
+    }
+
+    /// The index that a replica must have applied for a write to be evaluated on it. Writes of
+    /// earlier leaders have no claims here, and may not be stable yet.
+    pub fn unclaimed(&self) -> Index {
+        self.stable().max(self.log.opening().unwrap_or_default())
     }
 
     /// Tells the replicas how far all of them have applied the log.
@@ -502,7 +511,11 @@ impl Replicas {
                 .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
                 voters.push(Voter::of(replica, applied));
-            } else if status.leaving.is_some_and(|leaving| leaving.holds(now)) {
+            } else if status.leaving.map_or_else(
+                // The earlier leader may have been lost while it waited for the end of the lease.
+                || self.may_have_earlier_lease(now),
+                |leaving| leaving.holds(now),
+            ) {
                 hold = Some(hold.map_or(applied, |hold| hold.min(applied)));
             }
         }

@@ -54,6 +54,7 @@ impl OpenTransaction {
                     pieces,
                     counters: Vec::new(),
                     settled: None,
+                    receipts: Vec::new(),
                 });
                 Content::Schema {
                     entry,
@@ -69,6 +70,7 @@ impl OpenTransaction {
             schema,
             read,
             counters: self.sequences.moved(),
+            receipt: self.receipt.take().filter(|_| logged),
         };
         let decided = submit(&self.cluster, Held::Of(self.owner), order, cancel).await;
         self.snapshot = None;

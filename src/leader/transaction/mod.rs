@@ -30,6 +30,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
 use crate::plan::statement::Isolation;
 use crate::types::id::{Index, SchemaVersion, TableId, UserId};
+use crate::types::receipt::Receipt;
 
 /// A transaction that has not ended yet.
 pub struct OpenTransaction {
@@ -77,6 +78,8 @@ pub struct OpenTransaction {
     /// The sequences that the transaction has created or restarted.
     pub sequences: Arc<OwnSequences>,
     pub whole: TableClaims,
+    /// What the log is to remember of its request.
+    pub receipt: Option<Arc<Receipt>>,
     snapshot: Option<Snapshot>,
     savepoints: Vec<Savepoint>,
     /// Whether the claims are released by the submission instead of by dropping
@@ -234,6 +237,7 @@ impl OpenTransaction {
             whole: TableClaims::default(),
             snapshot: None,
             savepoints: Vec::new(),
+            receipt: None,
             submitted: false,
         }
     }

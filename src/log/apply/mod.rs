@@ -6,6 +6,7 @@
 //! changes nothing; applying never fails.
 
 mod directory;
+mod receipts;
 mod recent;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::receipts::LoggedReceipt;
+pub(super) use self::receipts::Receipts;
 use self::recent::{Recent, Seen};
 use super::command::{Answer, Batch, Command, PieceEntry, PieceList, SchemaEntry};
 use crate::catalog::schema::Schema;
@@ -45,6 +48,8 @@ pub struct Opening {
     pub boot: Boot,
     pub index: Index,
     pub term: Term,
+    #[serde(default)]
+    pub logs_receipts: bool,
 }
 
 /// The complete replicated state, including data that are needed only to apply
@@ -56,6 +61,8 @@ pub(super) struct Machine {
     term: Term,
     opening: Option<Opening>,
     recent: Recent,
+    #[serde(default)]
+    pub(super) receipts: Receipts,
     /// The pieces of transactions whose last entry has not arrived yet, by the
     /// id that they have in common.
     parts: BTreeMap<TransactionId, Vec<Index>>,
@@ -92,8 +99,12 @@ impl Machine {
                 Ok(Answer::default())
             }
             Some(Command::Schema(entry)) => Ok(self.schema(index, entry)),
-            Some(Command::Opened { node, boot }) => {
-                self.open(*node, *boot);
+            Some(Command::Opened {
+                node,
+                boot,
+                logs_receipts,
+            }) => {
+                self.open(*node, *boot, *logs_receipts);
                 Ok(Answer::default())
             }
             Some(Command::Void {
@@ -154,8 +165,10 @@ impl Machine {
         voided.is_some_and(|voided| voided.contains(&entry.id))
     }
 
-    fn open(&mut self, node: NodeId, boot: Boot) {
+    fn open(&mut self, node: NodeId, boot: Boot, logs_receipts: bool) {
+        self.receipts.open(self.applied, logs_receipts);
         self.opening = Some(Opening {
+            logs_receipts,
             node,
             boot,
             index: self.applied,
@@ -196,6 +209,11 @@ impl Machine {
         }
         for id in ids.iter().filter(|id| !skipped.contains(id)) {
             self.recent.note(*id, index);
+        }
+        for (place, receipt) in &batch.receipts {
+            if let Some(id) = ids.get(*place).filter(|id| !skipped.contains(id)) {
+                self.receipts.note(batch.cluster, index, *id, receipt);
+            }
         }
         if !skipped.is_empty() {
             self.skips.insert(index, skipped);
@@ -272,6 +290,9 @@ impl Machine {
             }
             Ok(schema) => {
                 self.recent.note(entry.id, index);
+                for (_, receipt) in &entry.receipts {
+                    self.receipts.note(entry.cluster, index, entry.id, receipt);
+                }
                 self.complete(index, entry.pieces.as_ref());
                 if let Some(cluster) = self.cluster_mut(entry.cluster) {
                     cluster.undo = Some(SchemaUndo {
@@ -314,6 +335,7 @@ impl Machine {
             return Err(Error::internal("only an earlier entry can be voided"));
         }
         self.cluster(cluster)?;
+        self.receipts.void(cluster, transaction);
         let above = at > self.floor;
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
             let voided = cluster.voids.entry(at).or_default();
@@ -348,6 +370,8 @@ impl Machine {
             return;
         }
         self.floor = floor;
+        self.receipts
+            .retain(|id| self.catalog.clusters.contains_key(id));
         let next = Index(floor.0 + 1);
         self.skips = self.skips.split_off(&next);
         self.completed = self.completed.split_off(&next);

@@ -68,6 +68,7 @@ fn batch(numbers: &[u64]) -> Batch {
         transactions: numbers.iter().map(transaction).collect(),
         counters: Vec::new(),
         settled: None,
+        receipts: Vec::new(),
         pieces: None,
     }
 }
@@ -325,6 +326,7 @@ fn a_schema_change_applies_once_and_to_one_version() {
             pieces: None,
             counters: Vec::new(),
             settled: None,
+            receipts: Vec::new(),
         }))
     };
     let create = |number| vec![SchemaChange::CreateSequence(sequence(number))];
@@ -382,6 +384,7 @@ fn pieces_apply_only_with_their_last_entry_and_sequencer() {
     let opened = Command::Opened {
         node: NodeId(1),
         boot: Boot(7),
+        logs_receipts: true,
     };
     let mut run = Run::ready();
     assert_eq!(run.apply(&part(1)), Answer::default());
@@ -422,6 +425,7 @@ fn a_voided_schema_change_is_reverted() {
             then: Vec::new(),
             counters: vec![(ObjectId(5), Counter::default())],
             settled: None,
+            receipts: Vec::new(),
             pieces: None,
         }))
     };
@@ -492,6 +496,7 @@ fn commands_of_an_earlier_sequencer_have_no_effect() {
     let open = |boot| Command::Opened {
         node: NodeId(1),
         boot: Boot(boot),
+        logs_receipts: true,
     };
     run.apply(&open(1));
     let opening = run.0.applied;
@@ -530,6 +535,7 @@ fn node_ids_and_names_are_unique() {
     run.apply(&Command::Opened {
         node: NodeId(1),
         boot: Boot(3),
+        logs_receipts: true,
     });
     assert_eq!(run.refusal(&add(1, "two", "a:1")), "42710");
     assert_eq!(run.refusal(&add(2, "one", "a:1")), "42710");
@@ -555,7 +561,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             transaction: id(number),
         }),
         1 => (0..60u64).prop_map(|floor| Command::Floor(Index(floor))),
-        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7) }),
+        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), logs_receipts: true }),
         2 => (0..5u64, prop::bool::ANY).prop_map(|(number, fine)| {
             replica(number, if fine { ReplicaState::InSync } else { ReplicaState::OutOfSync })
         }),

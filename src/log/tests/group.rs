@@ -241,7 +241,13 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
     simulate(8, async |group| {
         let open = async |log: &Log| {
             let (node, boot) = (log.node(), log.boot());
-            let opened = log.propose(Command::Opened { node, boot }).await;
+            let opened = log
+                .propose(Command::Opened {
+                    node,
+                    boot,
+                    logs_receipts: true,
+                })
+                .await;
             log.under(opened.expect("it leads").index)
         };
         let old = group.leader().await;

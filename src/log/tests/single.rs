@@ -32,7 +32,13 @@ fn a_single_node_leads_and_restores_its_state() {
             replicas: 1,
         };
         log.propose(register).await.expect("it leads");
-        let done = log.propose(Command::Opened { node, boot }).await;
+        let done = log
+            .propose(Command::Opened {
+                node,
+                boot,
+                logs_receipts: true,
+            })
+            .await;
         let done = done.expect("it leads");
         assert_eq!(done.answer, Answer::default());
         assert_eq!(*log.applied().borrow(), done.index);

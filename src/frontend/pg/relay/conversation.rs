@@ -5,8 +5,9 @@ use std::collections::{HashMap, VecDeque};
 use bytes::BytesMut;
 
 use super::frames::{Frames, HEADER_BYTES, Part};
+use super::journal::Journal;
 use crate::error::{Error, SqlState};
-use crate::frontend::pg::introduction::{NEWS, News};
+use crate::frontend::pg::introduction::{NEWS, News, Progress, Resumption};
 use crate::frontend::pg::message::{Parse, Target};
 use crate::session::SessionState;
 use crate::types::id::Index;
@@ -18,7 +19,7 @@ const STATEMENT_BYTES_MAX: usize = 16 << 10;
 const STATEMENTS_MAX: usize = 256;
 
 /// Longer messages from the leader are not looked into.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Which end has closed the session. `None` stands for the client.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -65,6 +66,11 @@ pub(super) struct Conversation {
     pub(super) stable: Option<Index>,
     /// The process id and the secret with which the client cancels statements.
     pub(super) cancel_key: Option<(i32, Vec<u8>)>,
+    pub(super) journal: Journal,
+    /// What the leader has told about the request that is about to end.
+    progress: Option<Progress>,
+    /// Whether the client has sent Terminate.
+    has_left: bool,
 }
 
 /// A statement that the leader has prepared for the client.
@@ -91,6 +97,42 @@ impl Statement {
 }
 
 impl Conversation {
+    /// The conversation of a session that was served by this node so far.
+    pub(super) fn after(
+        state: SessionState,
+        status: u8,
+        cancel_key: (i32, Vec<u8>),
+        progress: Progress,
+    ) -> Conversation {
+        let mut conversation = Conversation {
+            state: Some(state),
+            status,
+            cancel_key: Some(cancel_key),
+            ready: 1,
+            ..Conversation::default()
+        };
+        conversation.journal.note_ready(Some(progress));
+        conversation
+    }
+
+    /// Returns what another leader needs, and the requests to send to it. `None` if the session
+    /// cannot be resumed.
+    pub(super) fn resumption(&mut self) -> Option<(Resumption, BytesMut)> {
+        let journal = &mut self.journal;
+        let requests = journal
+            .rewind()
+            .filter(|_| !self.has_left && !self.from_leader.is_within())?;
+        let resumption = Resumption {
+            state: self.state.clone()?,
+            status: self.status,
+            cancel_key: self.cancel_key.clone()?,
+            statements: journal.statements.clone(),
+            unanswered: journal.answered..journal.sent,
+            since: journal.since,
+        };
+        Some((resumption, requests))
+    }
+
     /// Takes note of bytes from the client before the leader gets them.
     pub(super) fn sent(&mut self, bytes: &[u8]) {
         let mut frames = std::mem::take(&mut self.from_client);
@@ -99,8 +141,12 @@ impl Conversation {
     }
 
     fn hear_client(&mut self, bytes: &[u8], part: &Part) {
-        // Before the first ReadyForQuery, the client only authenticates itself.
-        let is_request = self.ready > 0;
+        // The other messages are those of the authentication.
+        let is_request = part.tag != b'p';
+        if is_request {
+            self.journal.note_request(&bytes[part.range.clone()]);
+        }
+        self.has_left |= part.tag == b'X';
         let matters = matches!(part.tag, b'P' | b'C') && is_request;
         if matters && self.said.len() <= STATEMENT_BYTES_MAX {
             self.said.extend_from_slice(&bytes[part.range.clone()]);
@@ -167,11 +213,19 @@ impl Conversation {
         }
         let is_hidden = self.is_hidden && matches!(part.tag, b'1' | b'E' | b'Z');
         let is_for_client = part.tag != NEWS && !is_hidden;
+        if is_for_client {
+            self.journal
+                .note_answer(part.tag, &bytes[part.range.clone()]);
+        }
         if !part.is_end {
             return is_for_client;
         }
         let message = std::mem::take(&mut self.answered);
         self.explained = part.tag == b'E';
+        let has_progress = self.progress.is_some();
+        if part.tag == b'Z' {
+            self.journal.note_ready(self.progress.take());
+        }
         match part.tag {
             NEWS => self.learn(rmp_serde::from_slice(body(&message)).ok()),
             b'K' => {
@@ -185,6 +239,10 @@ impl Conversation {
                 // What was not accepted by now was skipped after an error.
                 let request = self.ready - 1;
                 self.preparing.retain(|(number, _)| *number >= request);
+                if has_progress && self.journal.is_answered() {
+                    // Messages during COPY FROM begin no request.
+                    (self.requests, self.is_open) = (request, false);
+                }
             }
             b'1' if !is_hidden => self.remember(),
             b'C' if is_end_of_statements(body(&message)) => self.statements.clear(),
@@ -194,7 +252,8 @@ impl Conversation {
     }
 
     /// Takes what the leader has told, or `None` if that cannot be read.
-    fn learn(&mut self, news: Option<News>) {
+    fn learn(&mut self, mut news: Option<News>) {
+        self.progress = news.as_mut().and_then(|it| it.progress.take());
         self.stable = news.as_ref().map(|news| news.stable);
         if news.as_ref().is_none_or(|news| news.state.is_some()) {
             self.state = news.and_then(|news| news.state);
@@ -213,13 +272,19 @@ impl Conversation {
 
     /// Notes that the leader gets a Parse message and Sync which the client has not
     /// sent. It is not told of the answer, even if that is an error.
-    pub(super) fn hide_parse(&mut self) {
+    pub(super) fn hide_parse(&mut self, messages: &[u8]) {
+        self.journal.note_request(messages);
         self.is_hidden = true;
     }
 
     /// Whether the client waits for the end of a request.
     pub(super) fn is_waiting(&self) -> bool {
         self.requests >= self.ready
+    }
+
+    /// Whether the leader has received messages that it has not answered.
+    pub(super) fn may_have_run(&self) -> bool {
+        self.ready > 0 && (self.is_waiting() || self.is_open)
     }
 
     /// Whether nothing is under way and no transaction is open, so that the next
@@ -235,12 +300,12 @@ impl Conversation {
         let explained = ended == Ended::Leader && self.explained;
         match () {
             () if self.from_leader.is_within() || explained => None,
-            () if ended == Ended::Here => Some(Error::new(
+            () if ended == Ended::Here && !self.may_have_run() => Some(Error::new(
                 SqlState::ADMIN_SHUTDOWN,
                 "terminating connection due to administrator command",
             )),
             () if self.ready == 0 => Some(Error::unavailable("the leader was lost")),
-            () if self.is_waiting() => Some(
+            () if self.may_have_run() => Some(
                 Error::new(
                     SqlState::OUTCOME_UNKNOWN,
                     "the leader was lost while it ran the statement",
@@ -372,7 +437,7 @@ mod tests {
             conversation.received(&mut buffer);
             assert!(buffer.capacity() >= 1000, "the next read is not limited");
             for hidden in [PARSED, ERROR] {
-                conversation.hide_parse();
+                conversation.hide_parse(&[PARSE, SYNC].concat());
                 conversation.sent(&[PARSE, SYNC].concat());
                 let answers = [hidden, READY, PARSED, READY];
                 let passed = receive(&mut conversation, size, &answers);

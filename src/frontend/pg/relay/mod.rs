@@ -3,23 +3,24 @@
 //! This node accepts the connection, with TLS if the client wants it, and reads
 //! the startup message. The leader authenticates the client and runs its
 //! session; from then on this node passes the bytes on in both directions. It
-//! follows where messages begin and end. If the leader is lost, the client can
-//! therefore be told whether a statement was running.
+//! follows where messages begin and end. If the leader is lost, it resumes the session at
+//! the next one and sends the unanswered requests again: see [`journal`].
 //!
 //! Between two requests, outside of a transaction, this node answers plain reads itself:
 //! see [`reads`].
 
 mod conversation;
 mod frames;
+mod journal;
 mod reads;
 mod request;
 
 use std::io;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
@@ -29,8 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::Server;
 use super::client_socket::ClientSocket;
+use super::connection::Connection;
 use super::error::{Stop, put_error};
+use super::introduction::{self, Introduction, Resumption};
 use super::wire::{Stream, Wire};
+use crate::error::{Error, Result, SqlState};
+use crate::log::Log;
 use crate::types::id::NodeId;
 use conversation::{Conversation, Ended};
 use reads::Reads;
@@ -38,95 +43,179 @@ use reads::Reads;
 /// The size of the buffer for each direction.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// A client's session at the leader.
+/// The time limit for finding a leader that resumes a session, and the pause between attempts.
+const RESUME_MAX: Duration = Duration::from_secs(8);
+const RESUME_RETRY: Duration = Duration::from_millis(25);
+
+/// How often a session is resumed without getting an answer.
+const RESUMPTIONS_MAX: u32 = 4;
+
+/// A client of this node whose session is at the leader.
 pub(super) struct Relay {
+    server: Arc<Server>,
     client: Wire,
-    node: NodeId,
-    leader: TlsStream<TcpStream>,
     reads: Reads,
+    conversation: Mutex<Conversation>,
+    /// The number by which every leader knows the session.
+    session: Option<u64>,
+    leader: Option<Leader>,
+    /// A token of its own saves the lock that all connections would share.
+    shutdown: CancellationToken,
+    closing: CancellationToken,
 }
+
+/// A connection to the leader.
+struct Leader {
+    from: ReadHalf<TlsStream<TcpStream>>,
+    to: WriteHalf<TlsStream<TcpStream>>,
+    received: BytesMut,
+    unsent: BytesMut,
+    replaced: BoxFuture<'static, ()>,
+}
+
+/// Why a connection ends. `None`: there is nothing more to tell the client.
+type End = Option<Ended>;
 
 impl Relay {
     pub(super) fn new(
         server: &Arc<Server>,
         mut client: Wire,
         socket: ClientSocket,
-        (node, leader): (NodeId, TlsStream<TcpStream>),
         permit: OwnedSemaphorePermit,
     ) -> Relay {
         client.open(server.serving.parts().space.limits.clone());
         client.watch(socket.clone());
         Relay {
+            server: server.clone(),
             client,
-            node,
-            leader,
             reads: Reads::new(server.clone(), socket, permit),
+            conversation: Mutex::default(),
+            session: Some(rand::random()),
+            leader: None,
+            shutdown: server.shutdown.child_token(),
+            closing: server.closing.child_token(),
         }
     }
 
-    /// The node with the session.
-    pub(super) fn leader(&self) -> NodeId {
-        self.node
-    }
-
-    /// Serves the client until one side ends the session, until another node leads, or
-    /// until `shutdown`, when the client has got the answer to its last request.
-    pub(super) async fn run(
+    /// Adds the connection on which the leader has got the startup message.
+    pub(super) fn with_leader(
         self,
-        replaced: impl Future<Output = ()> + Send,
-        shutdown: &CancellationToken,
-    ) {
-        let (from_leader, to_leader) = tokio::io::split(self.leader);
-        let mut session = Relayed {
-            client: self.client,
-            reads: self.reads,
-            from_leader,
-            to_leader,
-            buffer: BytesMut::with_capacity(BUFFER_BYTES),
-            conversation: Mutex::default(),
-            shutdown,
-        };
-        let mut replaced = pin!(replaced);
-        let ended = loop {
-            if session.conversation.get_mut().is_idle()
-                && let Err(ended) = session.answer_reads(replaced.as_mut()).await
-            {
-                break ended;
-            }
-            if let Err(ended) = session.pass(replaced.as_mut()).await {
-                break ended;
-            }
-        };
-        session.end(ended).await;
+        introduction: &Introduction,
+        (node, stream): (NodeId, TlsStream<TcpStream>),
+    ) -> Relay {
+        Relay {
+            session: introduction.session,
+            leader: Some(Leader::new(&self.server, node, stream)),
+            ..self
+        }
     }
-}
 
-/// Why a session ends. `None`: the client has ended it.
-type End = Option<Ended>;
+    /// Takes over a client whose session was on this node while it led.
+    pub(super) fn of_deposed(
+        server: &Arc<Server>,
+        mut connection: Box<Connection>,
+        socket: ClientSocket,
+    ) -> Option<Box<Relay>> {
+        let key = (
+            connection.registration.process,
+            connection.registration.secret.clone(),
+        );
+        let conversation = Conversation::after(
+            connection.session.state(),
+            connection.status(),
+            key,
+            connection.progress(),
+        );
+        let relay = Relay::new(server, connection.wire, socket, connection.permit?);
+        Some(Box::new(Relay {
+            conversation: Mutex::new(conversation),
+            ..relay
+        }))
+    }
 
-/// A session while it is served.
-struct Relayed<'a> {
-    client: Wire,
-    reads: Reads,
-    from_leader: ReadHalf<TlsStream<TcpStream>>,
-    to_leader: WriteHalf<TlsStream<TcpStream>>,
-    /// Bytes from the leader.
-    buffer: BytesMut,
-    conversation: Mutex<Conversation>,
-    shutdown: &'a CancellationToken,
-}
+    /// Serves the client until the session ends, and tells it why if the leader has not.
+    pub(super) async fn run(mut self: Box<Self>) {
+        let ended = self.serve().await;
+        if let Some(error) = ended.and_then(|ended| self.conversation.get_mut().error(ended)) {
+            put_error(&mut self.client.out, "FATAL", &error);
+        }
+        // If the client has already disconnected, this error can be ignored.
+        let _ = self.client.close().await;
+    }
 
-impl Relayed<'_> {
+    async fn serve(&mut self) -> End {
+        let (mut answered, mut resumptions) = (0, 0);
+        loop {
+            if let Some(mut leader) = self.leader.take() {
+                let ended = loop {
+                    if self.conversation.get_mut().is_idle()
+                        && let Err(ended) = self.answer_reads(&mut leader).await
+                    {
+                        break ended;
+                    }
+                    if let Err(ended) = self.pass(&mut leader).await {
+                        break ended;
+                    }
+                };
+                if ended != Some(Ended::Leader) {
+                    return ended;
+                }
+            }
+            let now = self.conversation.get_mut().journal.answered;
+            let is_stuck = std::mem::replace(&mut answered, now) == now
+                && self.conversation.get_mut().may_have_run();
+            resumptions = if is_stuck { resumptions + 1 } else { 0 };
+            if resumptions > RESUMPTIONS_MAX {
+                return Some(Ended::Leader);
+            }
+            if let Err(ended) = Box::pin(self.resume()).await {
+                return ended;
+            }
+        }
+    }
+
+    /// Connects to the next leader as soon as the client needs one.
+    async fn resume(&mut self) -> Result<(), End> {
+        let (resumption, unsent) = self
+            .conversation
+            .get_mut()
+            .resumption()
+            .ok_or(Some(Ended::Leader))?;
+        if unsent.is_empty() && self.client.received().is_empty() {
+            tokio::select! {
+                filled = self.client.fill() => filled.map_err(|_| None)?,
+                () = self.shutdown.cancelled() => return Err(Some(Ended::Here)),
+            }
+        }
+        let found = tokio::time::timeout(
+            RESUME_MAX,
+            Leader::find(&self.server, self.session, &resumption),
+        )
+        .await;
+        let error = match found
+            .unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
+        {
+            Ok(leader) => {
+                self.leader = Some(Leader { unsent, ..leader });
+                return Ok(());
+            }
+            Err(error) if unsent.is_empty() || self.reads.is_last_plain(&unsent) => error,
+            Err(error) => Error::new(
+                SqlState::OUTCOME_UNKNOWN,
+                format!("the outcome is unknown: {}", error.message()),
+            ),
+        };
+        put_error(&mut self.client.out, "FATAL", &error);
+        Err(None)
+    }
+
     /// Answers reads here until the client has sent another request.
-    async fn answer_reads(
-        &mut self,
-        mut replaced: Pin<&mut (impl Future<Output = ()> + Send)>,
-    ) -> Result<(), End> {
-        let mut stopped = pin!(self.shutdown.cancelled());
-        self.reads.learn(self.conversation.get_mut());
+    async fn answer_reads(&mut self, leader: &mut Leader) -> Result<(), End> {
+        let conversation = self.conversation.get_mut();
+        let mut stopped = std::pin::pin!(self.shutdown.cancelled());
+        self.reads.learn(conversation);
         loop {
             if !self.client.received().is_empty() {
-                let conversation = self.conversation.get_mut();
                 match self.reads.answer(conversation, &mut self.client).await {
                     Ok(true) => continue,
                     Ok(false) => return Ok(()),
@@ -139,111 +228,151 @@ impl Relayed<'_> {
             }
             tokio::select! {
                 biased;
-                read = self.from_leader.read_buf(&mut self.buffer) => {
+                () = &mut stopped => return Err(Some(Ended::Here)),
+                read = leader.from.read_buf(&mut leader.received) => {
                     if !matches!(read, Ok(1..)) {
                         return Err(Some(Ended::Leader));
                     }
-                    self.conversation.get_mut().received(&mut self.buffer);
-                    self.client.out.extend_from_slice(&self.buffer);
-                    self.buffer.clear();
+                    conversation.received(&mut leader.received);
+                    self.client.out.extend_from_slice(&leader.received);
+                    leader.received.clear();
                     self.client.flush().await.map_err(|_| None)?;
-                    if !self.conversation.get_mut().is_idle() {
+                    if !conversation.is_idle() {
                         // The rest of the message is still to come.
                         return Ok(());
                     }
                 }
                 filled = self.client.fill() => filled.map_err(|_| None)?,
-                () = replaced.as_mut() => return Err(Some(Ended::Leader)),
-                () = &mut stopped => return Err(Some(Ended::Here)),
+                () = &mut leader.replaced => return Err(Some(Ended::Leader)),
             }
         }
     }
 
     /// Passes bytes on until the leader has answered all requests and no transaction is
     /// open.
-    async fn pass(
-        &mut self,
-        mut replaced: Pin<&mut (impl Future<Output = ()> + Send)>,
-    ) -> Result<(), End> {
-        let conversation = &self.conversation;
+    async fn pass(&mut self, leader: &mut Leader) -> Result<(), End> {
+        let (conversation, closing) = (&self.conversation, &self.closing);
+        let Leader {
+            from,
+            to,
+            received: buffer,
+            unsent,
+            replaced,
+        } = leader;
         let (stream, received) = self.client.stream_and_received();
         let (mut from_client, mut to_client) = tokio::io::split(stream);
         let up = pass_up(
             (&mut from_client, received),
-            &mut self.to_leader,
+            (to, unsent),
             conversation,
             &mut self.reads,
+            &self.server.serving.parts().log,
         );
-        let (from_leader, buffer) = (&mut self.from_leader, &mut self.buffer);
         let down = async {
             loop {
-                // The answer of the leader may be complete before the client reads it.
-                if from_leader.read_buf(buffer).await? == 0 {
-                    return Ok::<_, io::Error>(false);
+                let read = tokio::select! {
+                    biased;
+                    read = from.read_buf(buffer) => read,
+                    () = &mut *replaced => Ok(0),
+                    () = closing.cancelled() => return Err(Some(Ended::Here)),
+                };
+                if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
+                    return Err(Some(Ended::Leader));
                 }
                 conversation.lock().received(buffer);
-                to_client.write_all(buffer).await?;
-                to_client.flush().await?;
+                to_client.write_all(buffer).await.map_err(|_| None)?;
+                to_client.flush().await.map_err(|_| None)?;
                 buffer.clear();
                 // Then `up` has sent all that was received, waits for more and can be
                 // dropped.
                 if conversation.lock().is_idle() {
-                    return Ok(true);
+                    return Ok(());
                 }
             }
         };
-        let (mut up, mut down) = (pin!(up), pin!(down));
-        loop {
-            let is_waiting = conversation.lock().is_waiting();
-            tokio::select! {
-                biased;
-                down = &mut down => return match down {
-                    Ok(true) => Ok(()),
-                    _ => Err(Some(Ended::Leader)),
-                },
-                _ = &mut up => return Err(None),
-                () = replaced.as_mut() => return Err(Some(Ended::Leader)),
-                () = self.shutdown.cancelled(), if !is_waiting => return Err(Some(Ended::Here)),
-                // The answer may have come in the meantime.
-                () = tokio::time::sleep(SHUTDOWN_LOOK), if self.shutdown.is_cancelled() => {}
-            }
+        tokio::select! {
+            biased;
+            down = down => down,
+            _ = up => Err(None),
         }
-    }
-
-    /// Ends both connections. The client is told why, if the leader has not done so.
-    async fn end(mut self, ended: End) {
-        let conversation = self.conversation.get_mut();
-        if let Some(error) = ended.and_then(|ended| conversation.error(ended)) {
-            put_error(&mut self.client.out, "FATAL", &error);
-        }
-        // If the client has already disconnected, these errors can be ignored.
-        let _ = self.client.close().await;
-        let _ = self.to_leader.shutdown().await;
     }
 }
 
-/// The interval at which a session is checked for the end of its last request
-/// when the node stops.
-const SHUTDOWN_LOOK: Duration = Duration::from_millis(20);
+impl Leader {
+    fn new(server: &Server, node: NodeId, stream: TlsStream<TcpStream>) -> Leader {
+        let ((from, to), serving) = (tokio::io::split(stream), server.serving.clone());
+        Leader {
+            from,
+            to,
+            received: BytesMut::with_capacity(BUFFER_BYTES),
+            unsent: BytesMut::new(),
+            replaced: Box::pin(async move { serving.replaced(node).await }),
+        }
+    }
+
+    /// Offers a session to the leader, which may be this node, until one accepts it.
+    async fn find(
+        server: &Server,
+        session: Option<u64>,
+        resumption: &Resumption,
+    ) -> Result<Leader> {
+        let (serving, parts) = (&server.serving, server.serving.parts());
+        let ended = || {
+            Error::new(
+                SqlState::ADMIN_SHUTDOWN,
+                "terminating connection because the leader was lost",
+            )
+        };
+        let peers = parts.peers.as_ref().ok_or_else(ended)?;
+        let introduction = Introduction {
+            reader: Some(parts.log.node()),
+            session,
+            resumes: true,
+            ..Introduction::default()
+        };
+        let packet = rmp_serde::to_vec_named(resumption)
+            .map_err(|error| Error::internal(error.to_string()))?;
+        loop {
+            let node = serving.known_leader().await?;
+            let opened = tokio::select! {
+                opened = introduction::open(peers, node, &introduction, &packet) => opened,
+                () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
+            };
+            match opened {
+                Ok(stream) => return Ok(Leader::new(server, node, stream)),
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => return Err(ended()),
+                Err(_) => tokio::time::sleep(RESUME_RETRY).await,
+            }
+        }
+    }
+}
 
 /// Passes the client's bytes on to the leader, beginning with those that were received
 /// before. Returns when the client has ended the connection.
 async fn pass_up(
     (client, received): (&mut ReadHalf<&mut Stream>, &mut BytesMut),
-    leader: &mut WriteHalf<TlsStream<TcpStream>>,
+    (leader, unsent): (&mut WriteHalf<TlsStream<TcpStream>>, &mut BytesMut),
     conversation: &Mutex<Conversation>,
     reads: &mut Reads,
+    log: &Log,
 ) -> io::Result<()> {
     loop {
         if !received.is_empty() {
-            if let Some(parse) = reads.missing_parse(received) {
-                conversation.lock().hide_parse();
-                leader.write_all(&parse).await?;
+            let mut conversation = conversation.lock();
+            if conversation.journal.is_answered() {
+                conversation.journal.since = log.with_state(|it| it.applied);
             }
-            conversation.lock().sent(received);
-            leader.write_all(received).await?;
-            leader.flush().await?;
+            if let Some(parse) = reads.missing_parse(received) {
+                conversation.hide_parse(&parse);
+                unsent.extend_from_slice(&parse);
+            }
+            conversation.sent(received);
+            unsent.extend_from_slice(received);
             received.clear();
+        }
+        if leader.write_all_buf(unsent).await.is_err() || leader.flush().await.is_err() {
+            // The other direction notices that the leader is lost.
+            return std::future::pending().await;
         }
         received.reserve(BUFFER_BYTES);
         if client.read_buf(received).await? == 0 {

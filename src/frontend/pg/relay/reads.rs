@@ -35,6 +35,8 @@ pub(super) struct Reads {
     prepared: HashMap<String, (u64, bool)>,
     /// The Parse message of the unnamed statement, if only this node has got it.
     unnamed: Option<Vec<u8>>,
+    /// The request that went to the leader, if it is a plain read.
+    passed_on: Option<Vec<u8>>,
 }
 
 impl Reads {
@@ -50,6 +52,7 @@ impl Reads {
             connection: None,
             prepared: HashMap::new(),
             unnamed: None,
+            passed_on: None,
         }
     }
 
@@ -60,6 +63,7 @@ impl Reads {
         conversation: &mut Conversation,
         wire: &mut Wire,
     ) -> Result<bool, Stop> {
+        self.passed_on = None;
         let Some(request) = first(wire.received()) else {
             return Ok(false);
         };
@@ -85,13 +89,22 @@ impl Reads {
             connection.session.learn_stable(stable);
         }
         std::mem::swap(&mut connection.wire, wire);
+        connection.is_plain_read = false;
         let answered = connection.answer_read(length).await;
+        if connection.is_plain_read && matches!(answered, Ok(false)) {
+            self.passed_on = connection.wire.received().get(..length).map(<[u8]>::to_vec);
+        }
         std::mem::swap(&mut connection.wire, wire);
         if unnamed.is_some() && matches!(answered, Ok(true)) {
             conversation.statements.remove("");
             self.unnamed = unnamed;
         }
         answered
+    }
+
+    /// Whether unanswered requests are known to change nothing.
+    pub(super) fn is_last_plain(&self, bytes: &[u8]) -> bool {
+        self.passed_on.as_deref() == Some(bytes)
     }
 
     /// Opens the session for reads. Returns `false` if this node cannot answer any.
@@ -112,7 +125,7 @@ impl Reads {
         let client = self.client.clone();
         session.watch_client(move || client.is_gone());
         session.set_idle(true);
-        let cancels = &self.server.cancels;
+        let cancels = &self.server.read_cancels;
         let Some(registration) = cancels.register_as(*process, secret, session.canceller()) else {
             return false;
         };

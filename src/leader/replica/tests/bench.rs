@@ -251,7 +251,13 @@ impl Bench {
         make_cluster(&log, count).await;
         let leadership = Leadership::new(runtime.clone());
         let (node, boot) = (log.node(), log.boot());
-        let opened = log.propose(Command::Opened { node, boot }).await;
+        let opened = log
+            .propose(Command::Opened {
+                node,
+                boot,
+                logs_receipts: true,
+            })
+            .await;
         leadership.opened(opened.expect("it leads").index);
         let tasks = TaskSet::new(&runtime);
         if proves {
@@ -330,6 +336,7 @@ impl Bench {
             transactions: vec![Transaction { id, writes }],
             counters: Vec::new(),
             settled: self.replicas.settled(),
+            receipts: Vec::new(),
             pieces: None,
         };
         let command = Command::Batch(Arc::new(batch));
@@ -355,6 +362,7 @@ impl Bench {
             then: Vec::new(),
             counters: Vec::new(),
             settled: None,
+            receipts: Vec::new(),
             pieces: None,
         };
         let command = Command::Schema(Arc::new(change));

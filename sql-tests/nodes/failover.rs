@@ -1,0 +1,258 @@
+//! What clients of the other nodes notice when the leader or the majority is lost.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::json;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::repeats::answer;
+use super::{Differences, Group, REACH_MAX, leader, values};
+use crate::cluster::http;
+
+/// The number of ways in which [`write`] inserts.
+const WAYS: i64 = 6;
+
+/// What a session does before the loss of the leader, what after it, and the answer to that.
+const SESSIONS: [(&str, &str, &str); 6] = [
+    (
+        "SET TimeZone = 'Asia/Tokyo'",
+        "SHOW TimeZone; RESET ALL; SHOW TimeZone",
+        "Asia/Tokyo UTC",
+    ),
+    ("BEGIN; DELETE FROM stocks", "SELECT 1", "40001"),
+    ("BEGIN; INSERT INTO answered VALUES (-1)", "COMMIT", "40001"),
+    (
+        "BEGIN; SET LOCAL TimeZone = 'Asia/Tokyo'",
+        "ROLLBACK; SHOW TimeZone",
+        "UTC",
+    ),
+    ("SELECT pg_advisory_lock(1)", "SELECT 1", "ended"),
+    ("CREATE TEMP TABLE stocks (a int)", "SELECT 1", "ended"),
+];
+
+/// The leader gets a signal while clients of the other nodes write. Each gets its answer on the
+/// connection that it has.
+pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<String> {
+    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let other = |number: usize| &group.nodes[(lost + 1 + number % 2) % 3];
+    let (first, deposed) = (other(0).client().await, group.nodes[lost].client().await);
+    values(&first, "DROP TABLE IF EXISTS answered; CREATE TABLE answered (number bigint, id serial PRIMARY KEY)").await;
+    let once = format!(
+        "SET LOCAL pyql.request_id = '{:?}'; UPDATE departments SET name = name || '+' WHERE id = (SELECT min(id) FROM departments) RETURNING name",
+        Instant::now()
+    );
+    let named = values(&first, &once).await;
+    let sessions = join_all((0..SESSIONS.len()).map(|it| other(it).client())).await;
+    join_all(
+        sessions
+            .iter()
+            .zip(SESSIONS)
+            .map(|(client, (before, ..))| values(client, before)),
+    )
+    .await;
+    let writers = join_all((0..2 * WAYS).map(|it| other((it / WAYS) as usize).client())).await;
+    let is_done = AtomicBool::new(false);
+    let writing = join_all(
+        writers
+            .iter()
+            .zip(0..)
+            .map(|(client, it)| write(client, other((it / WAYS) as usize).url(), it, &is_done)),
+    );
+    let (written, ()) = tokio::join!(writing, async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        group.nodes[lost].signal(signal);
+        let deadline = Instant::now() + REACH_MAX;
+        let leads = format!(
+            "SELECT count(*) FROM pyql.nodes WHERE state = 'leader' AND id <> {}",
+            lost + 1
+        );
+        while values(&first, &leads).await != "1" && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+    for (writer, written) in written.into_iter().enumerate() {
+        let sql = format!(
+            "SELECT count(*), count(DISTINCT number) FROM answered WHERE number >> 32 = {writer}"
+        );
+        let expected = written.map_or_else(|error| error, |count| format!("{count} {count}"));
+        wrong.check(
+            &format!("{signal}: writer {writer}"),
+            &values(&first, &sql).await,
+            &expected,
+        );
+    }
+    for (client, (before, after, expected)) in sessions.iter().zip(SESSIONS) {
+        let found = answer(client, after).await;
+        wrong.check(
+            &format!("{signal}: {before}"),
+            if found == "57P01" || client.is_closed() {
+                "ended"
+            } else {
+                &found
+            },
+            expected,
+        );
+    }
+    wrong.check("a request id", &values(&first, &once).await, &named);
+    if signal == "-STOP" {
+        group.nodes[lost].signal("-CONT");
+        group.is_whole().await;
+        wrong.check(
+            "a client of the deposed leader",
+            &values(&deposed, &once).await,
+            &named,
+        );
+    } else {
+        group.nodes[lost].kill();
+        group.nodes[lost].restart();
+        group.is_whole().await;
+    }
+    wrong.0
+}
+
+/// Inserts numbers, and returns how many. Only a transaction of several requests may fail.
+async fn write(
+    client: &Client,
+    url: String,
+    writer: i64,
+    is_done: &AtomicBool,
+) -> Result<i64, String> {
+    let failed = |error: tokio_postgres::Error| format!("{error:?}");
+    let prepared = client
+        .prepare("INSERT INTO answered VALUES ($1) RETURNING number")
+        .await
+        .map_err(failed)?;
+    let (rest, mut count) = (http(), 0);
+    while !is_done.load(Ordering::Relaxed) {
+        let number = (writer << 32) + count;
+        let insert = format!("INSERT INTO answered VALUES ({number})");
+        let is_right = match writer % WAYS {
+            0 => client.execute(&insert, &[]).await.map_err(failed)? == 1,
+            1 => {
+                client
+                    .query_one(&prepared, &[&number])
+                    .await
+                    .map_err(failed)?
+                    .get::<_, i64>(0)
+                    == number
+            }
+            2 => {
+                values(
+                    client,
+                    &format!("{insert} ON CONFLICT DO NOTHING RETURNING number"),
+                )
+                .await
+                    == number.to_string()
+            }
+            3 => {
+                values(
+                    client,
+                    &format!(
+                        "BEGIN; {insert} RETURNING 1; DELETE FROM answered WHERE id = 0; COMMIT"
+                    ),
+                )
+                .await
+                    == "1"
+            }
+            4 => {
+                let begun = client.batch_execute(&format!("BEGIN; {insert}")).await;
+                match begun.and(client.batch_execute("COMMIT").await) {
+                    Err(error) if error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) => {
+                        continue;
+                    }
+                    committed => committed.map(|()| true).map_err(failed)?,
+                }
+            }
+            _ => {
+                let request = rest
+                    .post(format!("{url}/cluster/company/table/answered"))
+                    .basic_auth("demo", Some("demo1234"));
+                request
+                    .json(&json!({"number": number}))
+                    .send()
+                    .await
+                    .is_ok_and(|it| it.status() == 200)
+            }
+        };
+        if !is_right {
+            return Err(format!("a wrong answer to insert {count}"));
+        }
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// A node whose two others are paused refuses everything, and says why.
+pub(crate) async fn a_minority_refuses(group: &Group, is_leader: bool) -> Vec<String> {
+    let alone = (leader(group).await + usize::from(!is_leader)) % 3;
+    let (node, mut wrong) = (&group.nodes[alone], Differences::default());
+    let clients = join_all((0..4).map(|_| node.client())).await;
+    let signal = |signal| [1, 2].map(|it| group.nodes[(alone + it) % 3].signal(signal));
+    let write = "INSERT INTO stocks (qty) VALUES (1)";
+    signal("-STOP");
+    let began = Instant::now();
+    let under_way = answer(&clients[0], write).await;
+    println!(
+        "without a majority: {under_way} after {:?}",
+        began.elapsed()
+    );
+    wrong.check(
+        "a write under way",
+        &under_way.replace("57P03", "08007"),
+        "08007",
+    );
+    for (path, expected) in [
+        ("/cluster/pyql/ready", "400 false 2"),
+        ("/cluster/company/table/stocks", "503 false 2"),
+    ] {
+        // The two may be missed one round apart.
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        let answer = http()
+            .get(node.url() + path)
+            .send()
+            .await
+            .expect("it answers");
+        let (status, body) = (
+            answer.status().as_u16(),
+            answer
+                .json::<serde_json::Value>()
+                .await
+                .expect("it is JSON"),
+        );
+        let missing = body["quorum"]["missing"]["nodes"]
+            .as_array()
+            .map_or(0, Vec::len);
+        wrong.check(
+            path,
+            &format!("{status} {} {missing}", body["quorum"]["inQuorum"]),
+            expected,
+        );
+    }
+    wrong.check("a write", &answer(&clients[1], write).await, "57P03");
+    wrong.check(
+        "a read",
+        &answer(&clients[2], "SELECT * FROM stocks").await,
+        "57P03",
+    );
+    let refused = format!(
+        "{:?}",
+        node.client_as("demo", "demo1234", "company").await.err()
+    );
+    wrong.check(
+        &refused,
+        &refused.contains("reaches 1 of 3 voters").to_string(),
+        "true",
+    );
+    signal("-CONT");
+    group.is_whole().await;
+    wrong.check(
+        "a session that was idle",
+        &answer(&clients[3], write).await,
+        "",
+    );
+    wrong.0
+}

@@ -1,0 +1,217 @@
+//! Passes requests on to the leader, and to the next one if that is lost.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header::{CONNECTION, EXPECT, TRANSFER_ENCODING};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use http_body_util::BodyExt;
+use hyper::Request;
+use hyper::body::{Body as _, Incoming};
+use serde::{Deserialize, Serialize};
+
+use crate::dispatch::serving::Serving;
+use crate::error::{Error, Result, SqlState};
+use crate::peer;
+use crate::types::id::{Index, NodeId};
+
+/// The header with an [`Attempt`], which only nodes may send.
+pub(super) const ATTEMPT: HeaderName = HeaderName::from_static("pyql-attempt");
+
+/// In an answer with the status 421: the request was not run, and this is the opening of the
+/// node, or 0. Without this header, the node has lost the lead while it ran the request.
+const OPENING: HeaderName = HeaderName::from_static("pyql-opening");
+
+/// Headers that concern one connection only (RFC 9110, section 7.6.1).
+const OF_CONNECTION: [HeaderName; 4] = [
+    CONNECTION,
+    EXPECT,
+    TRANSFER_ENCODING,
+    HeaderName::from_static("keep-alive"),
+];
+
+/// Longer bodies, and those of unknown length, are not kept for another attempt.
+const KEPT_BYTES_MAX: u64 = 64 << 10;
+
+/// The time limit for a client to send such a body.
+const BODY_MAX: Duration = Duration::from_secs(30);
+
+/// The pause between two attempts, and the time limit for all after the first.
+const RETRY: Duration = Duration::from_millis(25);
+const RETRIES_MAX: Duration = Duration::from_secs(5);
+
+/// An attempt to have a request answered.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    /// A random number that all attempts of a request share.
+    pub(super) key: u64,
+    /// How far the sender had applied the log before the first attempt.
+    pub(super) since: Index,
+    /// The only term in which this attempt may run.
+    pub(super) opening: Index,
+    /// The term of the last attempt that may have run.
+    pub(super) lost: Option<Index>,
+}
+
+impl Attempt {
+    pub(super) fn of(headers: &HeaderMap) -> Option<Attempt> {
+        serde_json::from_slice(headers.get(ATTEMPT)?.as_bytes()).ok()
+    }
+}
+
+/// Why an attempt has no answer.
+enum Failed {
+    /// It has not run. The leader may have told its opening.
+    Refused(Index),
+    Lost,
+}
+
+/// The answer to an attempt that is not for the term of this node.
+pub(super) fn refusal(opening: Option<Index>) -> Response {
+    (
+        StatusCode::MISDIRECTED_REQUEST,
+        [(OPENING, opening.unwrap_or_default().0)],
+    )
+        .into_response()
+}
+
+/// Returns the leader's answer. Fails with 08007 if the request may have changed something, and
+/// otherwise with 57P03.
+pub(super) async fn pass_on(serving: &Serving, request: Request<Incoming>) -> Result<Response> {
+    let (mut parts, body) = request.into_parts();
+    remove_connection_headers(&mut parts.headers);
+    if body
+        .size_hint()
+        .exact()
+        .is_none_or(|bytes| bytes > KEPT_BYTES_MAX)
+    {
+        let request = Request::from_parts(parts, peer::Body::new(body.map_err(Into::into)));
+        let sent = send(serving, serving.known_leader().await?, request).await;
+        return sent.map_err(|it| {
+            if matches!(it, Failed::Lost) {
+                lost()
+            } else {
+                unreachable()
+            }
+        });
+    }
+    let Ok(Ok(body)) = tokio::time::timeout(BODY_MAX, body.collect()).await else {
+        return Err(Error::new(
+            SqlState::PROTOCOL_VIOLATION,
+            "the body of the request is incomplete",
+        ));
+    };
+    let since = serving.parts().log.state().applied;
+    let mut attempt = Attempt {
+        key: rand::random(),
+        since,
+        opening: Index(0),
+        lost: None,
+    };
+    let answer = send_until_answered(serving, &parts, &body.to_bytes(), &mut attempt).await;
+    match answer {
+        // The failure of this attempt says nothing about the earlier one.
+        Ok(answer)
+            if attempt.lost.is_some() && answer.status() == StatusCode::SERVICE_UNAVAILABLE =>
+        {
+            Err(lost())
+        }
+        Err(_) if attempt.lost.is_some() => Err(lost()),
+        answer => answer,
+    }
+}
+
+async fn send_until_answered(
+    serving: &Serving,
+    parts: &Parts,
+    body: &[u8],
+    attempt: &mut Attempt,
+) -> Result<Response> {
+    let (log, runtime) = (&serving.parts().log, &serving.parts().runtime);
+    let path: Vec<&str> = parts.uri.path().split('/').collect();
+    let only_reads = parts.method == Method::GET;
+    let has_receipt = matches!(path[..], ["", "cluster", _, "table", _] | ["", "cluster", _, "table", _, _] if path.last() != Some(&"create"));
+    let mut deadline = None;
+    while deadline.is_none_or(|it| runtime.now() < it) {
+        let (leader, opening) = (serving.known_leader().await?, log.state().opening);
+        attempt.opening = attempt.opening.max(opening.map_or(Index(0), |it| it.index));
+        // Only a later opening keeps a lost attempt out of the log.
+        let is_settled = |lost| {
+            opening.is_some_and(|it| it.index > lost && it.node == leader && it.logs_receipts)
+        };
+        if attempt.lost.is_none_or(is_settled) {
+            let mut request = Request::from_parts(parts.clone(), peer::body(body.to_vec()));
+            let text = serde_json::to_string(attempt)
+                .ok()
+                .and_then(|it| it.parse().ok());
+            request.headers_mut().insert(
+                ATTEMPT,
+                text.ok_or_else(|| Error::internal("an attempt cannot be encoded"))?,
+            );
+            match send(serving, leader, request).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failed::Refused(told)) => attempt.opening = attempt.opening.max(told),
+                Err(Failed::Lost) if only_reads => {}
+                Err(Failed::Lost) if has_receipt => attempt.lost = Some(attempt.opening),
+                Err(Failed::Lost) => return Err(lost()),
+            }
+        }
+        deadline.get_or_insert(runtime.now() + RETRIES_MAX);
+        runtime.sleep(RETRY).await;
+    }
+    Err(unreachable())
+}
+
+async fn send(
+    serving: &Serving,
+    leader: NodeId,
+    request: Request<peer::Body>,
+) -> Result<Response, Failed> {
+    let peers = serving
+        .parts()
+        .peers
+        .as_ref()
+        .ok_or(Failed::Refused(Index(0)))?;
+    let answered = tokio::select! {
+        biased;
+        answered = peers.forward(leader, request) => answered,
+        () = serving.replaced(leader) => return Err(Failed::Lost),
+    };
+    match answered {
+        Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => {
+            let told = answer
+                .headers()
+                .get(OPENING)
+                .and_then(|it| u64::from_str(it.to_str().ok()?).ok());
+            Err(told.map_or(Failed::Lost, |it| Failed::Refused(Index(it))))
+        }
+        Ok(mut answer) => {
+            remove_connection_headers(answer.headers_mut());
+            Ok(answer.map(Body::new))
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotConnected => {
+            Err(Failed::Refused(Index(0)))
+        }
+        Err(_) => Err(Failed::Lost),
+    }
+}
+
+fn remove_connection_headers(headers: &mut HeaderMap) {
+    for name in OF_CONNECTION {
+        headers.remove(name);
+    }
+}
+
+fn lost() -> Error {
+    Error::new(
+        SqlState::OUTCOME_UNKNOWN,
+        "the leader was lost, and may have run the request",
+    )
+}
+
+fn unreachable() -> Error {
+    Error::unavailable("the leader cannot be reached")
+}

@@ -1,0 +1,101 @@
+//! Continues the session of a client whose node has lost its connection to the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Server;
+use super::client_socket::ClientSocket;
+use super::connection::Connection;
+use super::error::{Stop, put_error};
+use super::introduction::{Introduction, Resumption};
+use super::startup::session_permit;
+use super::wire::Wire;
+use crate::dispatch::Dispatch;
+use crate::error::{Error, SqlState};
+use crate::session::{Session, TransactionStatus};
+
+/// The maximum size of a [`Resumption`] in bytes.
+const RESUMPTION_BYTES_MAX: usize = 16 << 20;
+
+/// The time limit for it to arrive, and for an earlier connection of the session to end.
+const TAKE_OVER_MAX: Duration = Duration::from_secs(10);
+
+/// Serves a resumed session. If the connection is closed without a message, the client's node
+/// tries again or tells the client.
+pub(super) async fn serve(
+    server: &Server,
+    dispatch: &Arc<Dispatch>,
+    wire: Wire,
+    client: ClientSocket,
+    introduction: &Introduction,
+) {
+    let opened =
+        tokio::time::timeout(TAKE_OVER_MAX, open(server, dispatch, wire, introduction)).await;
+    let (mut connection, resumption) = match opened {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(Stop::Fatal(error) | Stop::Statement(error))) => {
+            return tracing::info!(%error, "a session was not resumed");
+        }
+        Ok(Err(Stop::Gone(_))) | Err(_) => return,
+    };
+    if !resumption.unanswered.is_empty()
+        && let Err(error) = connection.session.recall(resumption.since).await
+    {
+        if dispatch.check_term().is_ok() {
+            put_error(&mut connection.wire.out, "FATAL", &error);
+            // The node may have left.
+            let _ = connection.wire.close().await;
+            connection.wire.linger().await;
+        }
+        return;
+    }
+    connection.run(server, client).await;
+}
+
+async fn open(
+    server: &Server,
+    dispatch: &Arc<Dispatch>,
+    mut wire: Wire,
+    introduction: &Introduction,
+) -> Result<(Box<Connection>, Resumption), Stop> {
+    let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
+    let mut resumption: Resumption =
+        rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
+    server
+        .attachments
+        .detach(introduction.session.unwrap_or_default())
+        .await;
+    let status = match resumption.status {
+        b'I' => TransactionStatus::Idle,
+        b'T' => TransactionStatus::InTransaction,
+        _ => TransactionStatus::Failed,
+    };
+    let mut session = Session::resume(dispatch, &resumption.state, status)?;
+    // A client of this node is counted already.
+    let is_foreign = introduction.reader != Some(dispatch.node());
+    let permit = is_foreign
+        .then(|| session_permit(server, session.user()))
+        .transpose()?;
+    let (process, secret) = &resumption.cancel_key;
+    let registration = server
+        .cancels
+        .register_as(*process, secret, session.canceller());
+    let registration = registration
+        .ok_or_else(|| Error::new(SqlState::OBJECT_IN_USE, "its process id is in use"))?;
+    session.register_activity(*process);
+    let mut connection = Box::new(Connection::new(
+        dispatch,
+        wire,
+        session,
+        permit,
+        registration,
+    ));
+    for (name, statement) in std::mem::take(&mut resumption.statements) {
+        connection.restore(&name, statement)?;
+    }
+    connection.statements.take_changed();
+    connection
+        .attach(server, introduction, resumption.unanswered.clone())
+        .await;
+    Ok((connection, resumption))
+}

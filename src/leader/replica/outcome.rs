@@ -1,0 +1,84 @@
+//! Finds out what has become of a transaction in the log whose client got no answer.
+
+use std::time::Duration;
+
+use super::Replicas;
+use crate::endpoint::{Apply, Queries};
+use crate::error::{Error, Result, SqlState};
+use crate::host::delivery::delivery;
+use crate::types::id::{Index, TransactionId};
+
+/// The time limit for all replicas in sync to apply the transaction.
+const STABLE_MAX: Duration = Duration::from_secs(10);
+
+/// The time limit for a replica to return a stored outcome.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// What a transaction has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It has written so many rows.
+    Wrote(u64),
+    /// It has failed or was voided.
+    Nothing,
+    /// It is too old for the log or the replicas to tell.
+    Forgotten,
+}
+
+impl Replicas {
+    /// Waits until a transaction may be acknowledged. Fails with 08007 if that takes too long.
+    pub async fn effect_of(&self, index: Index, id: TransactionId) -> Result<Effect> {
+        let mut stable = self.stable_watch();
+        let applied = self.runtime.timeout(STABLE_MAX, async {
+            stable.wait_for(|it| *it >= index).await.is_ok()
+        });
+        if !matches!(
+            self.stopped().run_until_cancelled(applied).await,
+            Some(Ok(true))
+        ) {
+            return Err(Error::new(
+                SqlState::OUTCOME_UNKNOWN,
+                "the request is in the log, but the replicas have not applied it yet",
+            ));
+        }
+        Ok(self
+            .stored_effect(index, id)
+            .await
+            .unwrap_or(Effect::Forgotten))
+    }
+
+    /// Delivers an entry again, which a replica answers with the outcomes that it has stored.
+    async fn stored_effect(&self, index: Index, id: TransactionId) -> Option<Effect> {
+        let entry = self.log.entries(index, 1).await.ok()?.into_iter().next()?;
+        if entry.skip.contains(&id) {
+            return Some(Effect::Nothing);
+        }
+        let definition = self.definition()?;
+        let in_sync = definition.in_sync().filter_map(|it| self.member(it.id));
+        let member = in_sync
+            .filter(|it| it.applied() >= index)
+            .max_by_key(|it| it.endpoint.queries() == Queries::Run)?;
+        let request = Apply {
+            cluster: self.cluster,
+            term: self.log.term(),
+            incarnation: member.incarnation()?,
+            after: Index(index.0 - 1),
+            upto: index,
+            entries: vec![delivery(&self.log, self.cluster, entry)?],
+            grant: None,
+            stable: self.stable(),
+        };
+        let applied = self
+            .runtime
+            .timeout(ANSWER_MAX, member.endpoint.apply(request))
+            .await
+            .ok()?
+            .ok()?;
+        let outcome = applied.outcomes.into_iter().find(|it| it.id == id)?;
+        Some(
+            outcome
+                .result
+                .map_or(Effect::Nothing, |it| Effect::Wrote(it.rows.iter().sum())),
+        )
+    }
+}

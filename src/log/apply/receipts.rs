@@ -1,0 +1,174 @@
+//! The receipts of recent transactions. Applying an entry never depends on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{ClusterId, Index, TransactionId};
+use crate::types::receipt::Receipt;
+
+/// The number of relayed sessions whose last receipt is kept.
+const SESSIONS_MAX: usize = 16_384;
+
+/// The number of clients' request ids that are kept for each data cluster.
+const REQUESTS_MAX: usize = 65_536;
+
+/// Fewer are kept if their results have more bytes than this.
+const BYTES_MAX: usize = 16 << 20;
+
+/// A receipt with the place of its transaction in the log.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LoggedReceipt {
+    pub index: Index,
+    pub transaction: TransactionId,
+    pub receipt: Arc<Receipt>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::log) struct Receipts {
+    sessions: Newest<u64>,
+    clients: BTreeMap<ClusterId, Newest<u128>>,
+    /// Whether the leader logs receipts. Older versions do not.
+    are_logged: bool,
+}
+
+/// The newest receipts by their keys.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Newest<K: Ord> {
+    by_key: BTreeMap<K, LoggedReceipt>,
+    by_age: BTreeSet<(Index, K)>,
+    bytes: usize,
+    /// Receipts up to this entry may be missing.
+    forgotten: Index,
+}
+
+impl Receipts {
+    pub(in crate::log) fn of_client(
+        &self,
+        cluster: ClusterId,
+        request: u128,
+    ) -> Option<LoggedReceipt> {
+        self.clients.get(&cluster)?.by_key.get(&request).cloned()
+    }
+
+    /// The last receipt of a session; `None` if it is unknown whether it has one after `since`.
+    pub(in crate::log) fn of_session(
+        &self,
+        session: u64,
+        since: Index,
+    ) -> Option<Option<LoggedReceipt>> {
+        let found = self.sessions.by_key.get(&session).cloned();
+        (self.are_logged && (found.is_some() || since >= self.sessions.forgotten)).then_some(found)
+    }
+
+    /// Notes the opening of a leader.
+    pub(super) fn open(&mut self, index: Index, are_logged: bool) {
+        if !std::mem::replace(&mut self.are_logged, are_logged) {
+            self.sessions = Newest {
+                forgotten: index,
+                ..Newest::default()
+            };
+        }
+    }
+
+    pub(super) fn note(
+        &mut self,
+        cluster: ClusterId,
+        index: Index,
+        transaction: TransactionId,
+        receipt: &Arc<Receipt>,
+    ) {
+        let logged = || LoggedReceipt {
+            index,
+            transaction,
+            receipt: receipt.clone(),
+        };
+        if let Some(relayed) = receipt.relayed {
+            self.sessions
+                .insert(relayed.session, logged(), SESSIONS_MAX);
+        }
+        if let Some(request) = receipt.client {
+            self.clients
+                .entry(cluster)
+                .or_default()
+                .insert(request, logged(), REQUESTS_MAX);
+        }
+    }
+
+    /// Frees the request id of a transaction that has no effect.
+    pub(super) fn void(&mut self, cluster: ClusterId, transaction: TransactionId) {
+        if let Some(clients) = self.clients.get_mut(&cluster)
+            && let Some((key, _)) = clients
+                .by_key
+                .iter()
+                .find(|(_, it)| it.transaction == transaction)
+        {
+            clients.remove(*key);
+        }
+    }
+
+    pub(super) fn retain(&mut self, exists: impl Fn(&ClusterId) -> bool) {
+        self.clients.retain(|cluster, _| exists(cluster));
+    }
+}
+
+impl<K: Ord + Copy> Newest<K> {
+    fn insert(&mut self, key: K, logged: LoggedReceipt, count_max: usize) {
+        self.remove(key);
+        self.bytes += logged.receipt.bytes();
+        self.by_age.insert((logged.index, key));
+        self.by_key.insert(key, logged);
+        while (self.by_key.len() > count_max || self.bytes > BYTES_MAX)
+            && let Some((index, oldest)) = self.by_age.pop_first()
+        {
+            self.forgotten = index;
+            self.remove(oldest);
+        }
+    }
+
+    fn remove(&mut self, key: K) {
+        if let Some(logged) = self.by_key.remove(&key) {
+            self.by_age.remove(&(logged.index, key));
+            self.bytes = self.bytes.saturating_sub(logged.receipt.bytes());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::id::{Boot, NodeId};
+    use crate::types::receipt::Relayed;
+
+    #[test]
+    fn a_forgotten_receipt_is_not_taken_for_a_missing_one() {
+        let mut receipts = Receipts::default();
+        receipts.open(Index(1), true);
+        for number in 0..=SESSIONS_MAX as u64 {
+            let relayed = Relayed {
+                session: number,
+                request: 0,
+                is_first: true,
+            };
+            let id = TransactionId {
+                node: NodeId(1),
+                boot: Boot(1),
+                number,
+            };
+            receipts.note(
+                ClusterId(uuid::Uuid::nil()),
+                Index(2 + number),
+                id,
+                &Arc::new(Receipt::of_statement(relayed, None, &[])),
+            );
+        }
+        assert_eq!(receipts.of_session(0, Index(1)), None);
+        assert_eq!(receipts.of_session(0, Index(2)), Some(None));
+        assert!(matches!(receipts.of_session(1, Index(1)), Some(Some(_))));
+        // A leader of an older version may have logged a later request.
+        receipts.open(Index(20_000), false);
+        receipts.open(Index(20_010), true);
+        assert_eq!(receipts.of_session(1, Index(20_005)), None);
+    }
+}

@@ -1,0 +1,157 @@
+//! The time for which this node leads: its beginning, proofs that it lasts, and its end.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::Log;
+use crate::error::{Error, Result};
+use crate::runtime::Instant;
+use crate::types::id::{Index, Term};
+
+/// The time limit for a proof of leadership.
+const PROOF_LIMIT: Duration = Duration::from_secs(1);
+
+/// The time limit for another node to be elected when this one hands over.
+const HAND_OVER_MAX: Duration = Duration::from_secs(5);
+
+/// The conditions under which a sequencer has started.
+pub(super) struct Tenure {
+    opening: Index,
+    term: Term,
+    /// How often the node had been cut off. Each time leaves proposals of unknown outcome,
+    /// which a new opening must settle.
+    isolations: u64,
+    has_failed: AtomicBool,
+    earlier_proofs_end: Option<Instant>,
+}
+
+impl Log {
+    /// The same log for the sequencer that started with the entry `opening`. What
+    /// it proposes has no effect once another one has started: a leader that
+    /// was replaced, and elected again, cannot complete its old transactions.
+    pub fn under(&self, opening: Index) -> Log {
+        // Raft elects only nodes that have all committed entries.
+        let is_alone = self
+            .raft
+            .metrics()
+            .borrow()
+            .membership_config
+            .nodes()
+            .count()
+            <= 1;
+        let end_before = Index(opening.0.saturating_sub(1));
+        let since_support = self.hearing.since_support();
+        let tenure = Tenure {
+            opening,
+            term: self.term(),
+            isolations: self.isolation().borrow().count,
+            has_failed: AtomicBool::new(false),
+            earlier_proofs_end: (!is_alone).then(|| self.runtime.now() - since_support),
+        };
+        Log {
+            tenure: Some(Arc::new(tenure)),
+            found_end: if is_alone { self.found_end } else { end_before },
+            ..self.clone()
+        }
+    }
+
+    /// The index that was passed to [`Log::under`].
+    pub fn opening(&self) -> Option<Index> {
+        self.tenure.as_ref().map(|it| it.opening)
+    }
+
+    /// A time after which no earlier leader has proven its leadership; `None` if there are no
+    /// other nodes.
+    ///
+    /// A proof needs a majority, and so one of the nodes that have elected this one. Each of
+    /// them has told with its vote when it last supported a leader.
+    pub fn earlier_proofs_end(&self) -> Option<Instant> {
+        self.tenure.as_ref()?.earlier_proofs_end
+    }
+
+    /// Fails with 57P03 if nothing can be proposed through this object, as far as is known.
+    pub fn check_tenure(&self) -> Result<()> {
+        self.hearing.check_resigned()?;
+        let (isolation, now) = (self.isolation().borrow().clone(), self.leadership());
+        isolation.check()?;
+        let lasts = |it: &Arc<Tenure>| {
+            now.leads
+                && (it.term, it.isolations) == (now.term, isolation.count)
+                && !it.has_failed.load(Ordering::Acquire)
+        };
+        match self.tenure.as_ref().is_none_or(lasts) {
+            true => Ok(()),
+            false => Err(Error::unavailable("this node no longer leads")),
+        }
+    }
+
+    /// Notes a failed proposal, which may come before the news of another leader.
+    pub(super) fn end_tenure(&self) {
+        if let Some(tenure) = &self.tenure {
+            tenure.has_failed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Asks a majority whether this node is the leader. It was at the returned
+    /// time, and it has applied all entries that were committed by then.
+    pub async fn prove_leadership(&self) -> Result<Instant> {
+        self.check_tenure()?;
+        let asked = self.runtime.now();
+        self.hearing.note_support(Duration::ZERO);
+        let answer = tokio::select! {
+            biased;
+            answer = self.runtime.timeout(PROOF_LIMIT, self.raft.ensure_linearizable()) => answer,
+            error = self.cut_off() => return Err(error),
+        };
+        match answer {
+            Ok(Ok(_)) => Ok(asked),
+            Ok(Err(error)) => Err(Error::unavailable(format!(
+                "leadership was not confirmed: {error}"
+            ))),
+            Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
+        }
+    }
+
+    /// Keeps this node from being elected, because it is about to stop.
+    pub fn retire(&self) {
+        self.hearing.retire();
+    }
+
+    /// Whether the other voters that answer are a majority.
+    pub fn is_dispensable(&self) -> bool {
+        let voters = self.voters();
+        let others = voters
+            .keys()
+            .filter(|it| **it != self.node() && !self.is_quiet(**it));
+        others.count() > voters.len() / 2
+    }
+
+    /// Lets another node be elected, if there are others. Until then, or until
+    /// [`HAND_OVER_MAX`] has passed, this node accepts no commands.
+    pub async fn hand_over(&self) {
+        if !self.is_leader() || self.voters().len() < 2 {
+            return;
+        }
+        let (mut leadership, term) = (self.watch_leadership(), self.term());
+        self.hearing.resign(true);
+        let _resigned = Resigned(self);
+        self.raft.runtime_config().heartbeat(false);
+        let replaced = leadership.wait_for(|now| !now.leads || now.term != term);
+        tokio::select! {
+            biased;
+            _ = replaced => {}
+            _ = self.cut_off() => {}
+            () = self.runtime.sleep(HAND_OVER_MAX) => tracing::warn!("no other node was elected"),
+        }
+    }
+}
+
+/// Lets the node lead again when it is dropped.
+struct Resigned<'a>(&'a Log);
+
+impl Drop for Resigned<'_> {
+    fn drop(&mut self) {
+        self.0.hearing.resign(false);
+    }
+}

@@ -1,0 +1,52 @@
+//! Notices and warnings for the client.
+
+use super::Session;
+use super::reply::Notice;
+use crate::error::SqlState;
+
+impl Session {
+    pub(super) fn notice(&mut self, message: String) {
+        if matches!(self.least_message().as_str(), "warning" | "error") {
+            return;
+        }
+        self.notices.push(Notice {
+            severity: "NOTICE",
+            state: notice_state(&message),
+            message,
+        });
+    }
+
+    /// Returns `client_min_messages`. Less severe messages are not sent.
+    pub(super) fn least_message(&self) -> String {
+        self.variables
+            .get("client_min_messages")
+            .unwrap_or_default()
+    }
+
+    pub(super) fn warning(&mut self, state: SqlState, message: &str) {
+        if self.least_message() == "error" {
+            return;
+        }
+        self.notices.push(Notice {
+            severity: "WARNING",
+            state,
+            message: message.to_owned(),
+        });
+    }
+}
+
+/// Returns the SQLSTATE of a notice. As in PostgreSQL, notices about an object
+/// that already exists have the state of the corresponding error. All others
+/// have the state of success.
+fn notice_state(message: &str) -> SqlState {
+    let Some(what) = message.strip_suffix(" already exists, skipping") else {
+        return SqlState::SUCCESS;
+    };
+    match what.split(' ').next() {
+        Some("relation") => SqlState::DUPLICATE_TABLE,
+        Some("column") => SqlState::DUPLICATE_COLUMN,
+        Some("extension") => SqlState::DUPLICATE_OBJECT,
+        Some("schema") => SqlState::DUPLICATE_SCHEMA,
+        _ => SqlState::SUCCESS,
+    }
+}

@@ -1,0 +1,305 @@
+//! Answers a request that is sent again without applying it again.
+//!
+//! A client sends one again under its `pyql.request_id`. A node does so when it has lost the
+//! leader. The transaction of either has a [`Receipt`] in the log; if there is one already, the
+//! writes are answered from it in their order.
+
+use std::sync::Arc;
+
+use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Session;
+use super::block::{Kind, Recorded};
+use super::reply::{Reply, reply_of};
+use crate::dispatch::{RunResult, is_answerable_again};
+use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Contended, Mode};
+use crate::leader::refused::Refused;
+use crate::leader::replica::Effect;
+use crate::leader::transaction::ReadState;
+use crate::plan::Plan;
+use crate::plan::statement::{SessionStatement, Statement};
+use crate::types::Value;
+use crate::types::encode::encode_row;
+use crate::types::id::{Index, ObjectId, TableId};
+use crate::types::receipt::{Receipt, Relayed, WriteResult};
+
+/// Request ids are claimed as keys of this index of the table 0, beside advisory locks.
+const REQUEST_IDS: ObjectId = ObjectId(2);
+
+impl Session {
+    /// Names the next request of a client of another node. `is_resent`: an earlier leader may
+    /// have received it.
+    pub fn begin_relayed(&mut self, session: u64, request: u64, is_resent: bool) {
+        self.relayed = Some(Relayed {
+            session,
+            request,
+            is_first: true,
+        });
+        self.is_resent = is_resent;
+        self.block.recorded.spans_requests = self.in_block();
+    }
+
+    /// Prepares for the request of [`Session::begin_relayed`], which was first sent after the
+    /// entry `since`. That attempt must no longer be able to enter the log. Fails with 08007 if the
+    /// request cannot be answered.
+    pub async fn recall(&mut self, since: Index) -> Result<()> {
+        let Some(own) = self.relayed else {
+            return Ok(());
+        };
+        let found = self.cluster.log.session_receipt(own.session, since)?;
+        let Some(logged) = found.filter(|it| {
+            it.receipt
+                .relayed
+                .is_some_and(|it| it.request >= own.request)
+        }) else {
+            return Ok(());
+        };
+        let unknown = |why: &str| {
+            Error::new(
+                SqlState::OUTCOME_UNKNOWN,
+                format!("the leader was lost, and {why}"),
+            )
+        };
+        if logged.receipt.relayed != Some(own) {
+            return Err(unknown("with it the answers to several transactions"));
+        }
+        let rows = match self
+            .cluster
+            .replicas
+            .effect_of(logged.index, logged.transaction)
+            .await?
+        {
+            Effect::Wrote(rows) => rows,
+            Effect::Nothing => return Ok(()),
+            Effect::Forgotten => {
+                return Err(unknown("the outcome of the request is no longer stored"));
+            }
+        };
+        // The results of an open transaction begin with those of earlier requests.
+        let results = logged
+            .receipt
+            .results
+            .iter()
+            .filter(|_| self.block.kind == Kind::None);
+        let results = results.map(|it| WriteResult {
+            rows: it.rows.or(Some(rows)),
+            ..it.clone()
+        });
+        self.block.recorded.earlier = Some(results.collect());
+        self.block.recorded.is_recalled = true;
+        self.block.revoked = None;
+        Ok(())
+    }
+
+    /// The error for the client instead of any other, while the session answers a request that
+    /// an earlier leader has committed.
+    pub fn take_lost_answer(&mut self) -> Option<Error> {
+        let is_recalled = self.block.recorded.is_recalled;
+        if is_recalled {
+            self.block.recorded = Recorded::default();
+        }
+        is_recalled.then(lost_answer)
+    }
+
+    /// Runs a statement of a request that may have been sent before.
+    pub(super) async fn execute_once(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply> {
+        match &plan.statement {
+            Statement::Admin(_) | Statement::Call(_) if self.is_resent => {
+                return Err(Error::new(
+                    SqlState::OUTCOME_UNKNOWN,
+                    "the leader was lost while it ran the statement",
+                ));
+            }
+            Statement::Transaction(_)
+            | Statement::Empty
+            | Statement::Session(SessionStatement::Set { .. } | SessionStatement::Reset { .. }) => {
+            }
+            _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
+            statement if writes(statement) => {
+                let is_alone = self.begin_if_alone();
+                let reply = self.write_once(plan, parameters).await;
+                let is_complete = !matches!(reply, Ok(Reply::CopyIn(_)));
+                return self.end_if_alone(is_alone && is_complete, reply).await;
+            }
+            // A query would see the later writes of its own transaction.
+            _ if self.block.recorded.is_recalled => return Err(lost_answer()),
+            _ => {}
+        }
+        self.execute_statement(plan, parameters).await
+    }
+
+    async fn write_once(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
+        if !self.block.recorded.is_recalled {
+            self.claim_request_id().await?;
+        }
+        let recorded = &mut self.block.recorded;
+        let Some(earlier) = &mut recorded.earlier else {
+            return self.execute_statement(plan, parameters).await;
+        };
+        let is_same = |it: &WriteResult| {
+            recorded.is_recalled || it.statement == Some(fingerprint(plan, &parameters))
+        };
+        match earlier.pop_front().filter(is_same).filter(|it| {
+            is_answerable_again(plan)
+                && it
+                    .returning
+                    .iter()
+                    .all(|row| row.len() == plan.columns.len())
+        }) {
+            Some(WriteResult {
+                rows, returning, ..
+            }) => {
+                let returning = (!plan.columns.is_empty()).then_some(returning);
+                Ok(reply_of(
+                    plan,
+                    RunResult::Wrote {
+                        rows: rows.unwrap_or_default(),
+                        returning,
+                    },
+                ))
+            }
+            None if recorded.is_recalled => Err(lost_answer()),
+            None => Err(Error::new(
+                SqlState::DUPLICATE_OBJECT,
+                "a transaction with this request id was already committed",
+            )
+            .detail("It had other statements, or its results were not kept.")
+            .hint("Give each transaction a request id of its own.")),
+        }
+    }
+
+    /// Waits for other transactions with the request id of this one, and looks for its receipt.
+    async fn claim_request_id(&mut self) -> Result<()> {
+        let recorded = &mut self.block.recorded;
+        let set = self.parsed.request_id.as_ref().map(|id| {
+            let hash = Sha256::new()
+                .chain_update(self.user.id.0)
+                .chain_update(id)
+                .finalize();
+            u128::from_le_bytes(std::array::from_fn(|at| hash[at]))
+        });
+        let Some(key) = set.or(recorded.client) else {
+            return Ok(());
+        };
+        if recorded.client.map_or(recorded.has_written, |it| it != key) {
+            return Err(Error::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                "pyql.request_id must be set before the first write of a transaction",
+            ));
+        }
+        recorded.client = Some(key);
+        if recorded.earlier.is_some() {
+            return Ok(());
+        }
+        self.enter_transaction(&Statement::Empty, false)?;
+        let (claim, limits) = (
+            ClaimKey::of(TableId(0), REQUEST_IDS, &[Value::Uuid(key.to_le_bytes())]),
+            self.wait_limits(),
+        );
+        if let Some(transaction) = self.block.open_transaction() {
+            // Again for each write, since a rollback to a savepoint may have released it.
+            transaction
+                .claim(
+                    claim,
+                    Mode::ForUpdate,
+                    ReadState::Fresh,
+                    Contended::Wait,
+                    &limits,
+                )
+                .await
+                .map_err(|it| Refused::from(it).into_error())?;
+        }
+        let Some(logged) = self.cluster.log.client_receipt(self.cluster.id, key) else {
+            return Ok(());
+        };
+        let effect = self
+            .cluster
+            .replicas
+            .effect_of(logged.index, logged.transaction);
+        if limits.wait(&self.cluster, effect).await? != Effect::Nothing {
+            self.block.recorded.earlier = Some(logged.receipt.results.iter().cloned().collect());
+        }
+        Ok(())
+    }
+
+    /// Notes a write for the receipt of the transaction block.
+    pub(super) fn record(&mut self, plan: &Plan, parameters: &[Value], ran: &RunResult) {
+        if !self.in_block() || !writes(&plan.statement) {
+            return;
+        }
+        let recorded = &mut self.block.recorded;
+        let is_wanted =
+            recorded.client.is_some() || self.relayed.is_some() && !recorded.spans_requests;
+        recorded.has_written = true;
+        let (rows, returning) = ran.written();
+        let is_kept = is_wanted && !recorded.lacks_results && is_answerable_again(plan);
+        match is_kept
+            .then(|| WriteResult::beside(recorded.bytes, Some(rows), returning))
+            .flatten()
+        {
+            Some((result, bytes)) => {
+                let statement = recorded.client.map(|_| fingerprint(plan, parameters));
+                recorded.results.push(WriteResult {
+                    statement,
+                    ..result
+                });
+                recorded.bytes += bytes;
+            }
+            None => recorded.lacks_results = true,
+        }
+    }
+
+    /// Returns the receipt of a transaction block that ends, if it needs one.
+    pub(super) fn receipt(&mut self, recorded: Recorded) -> Option<Arc<Receipt>> {
+        let (relayed, client) = (self.relayed, recorded.client);
+        self.relayed = relayed.map(|it| Relayed {
+            is_first: false,
+            ..it
+        });
+        let results = if recorded.lacks_results {
+            Vec::new()
+        } else {
+            recorded.results
+        };
+        (relayed.is_some() || client.is_some()).then(|| {
+            Arc::new(Receipt {
+                relayed,
+                client,
+                results,
+            })
+        })
+    }
+}
+
+fn writes(statement: &Statement) -> bool {
+    match statement {
+        Statement::Insert(_)
+        | Statement::Update(_)
+        | Statement::Delete(_)
+        | Statement::Compound(_)
+        | Statement::Truncate { .. }
+        | Statement::Schema(_) => true,
+        Statement::Copy(copy) => copy.is_in(),
+        Statement::Explain { plan, analyze, .. } => *analyze && writes(&plan.statement),
+        _ => false,
+    }
+}
+
+fn fingerprint(plan: &Plan, parameters: &[Value]) -> u64 {
+    let mut bytes = plan.text.as_bytes().to_vec();
+    encode_row(parameters, &mut bytes);
+    xxh3_64(&bytes)
+}
+
+fn lost_answer() -> Error {
+    Error::new(
+        SqlState::OUTCOME_UNKNOWN,
+        "the transaction was committed, but its answer was lost with the leader",
+    )
+}

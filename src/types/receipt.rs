@@ -1,0 +1,86 @@
+//! Receipts: what the log remembers of a transaction, so that a request that is sent again
+//! gets its answer and is not applied again. See section 6.3 of Ongaro's dissertation.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Row, row_bytes};
+
+/// The maximum size of the results in a receipt, in bytes.
+const RESULT_BYTES_MAX: usize = 64 << 10;
+
+/// The request that a transaction belongs to, and the results of its writes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Receipt {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relayed: Option<Relayed>,
+    /// The hash of the user and the request id that a client has chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<u128>,
+    /// Empty if they are not kept.
+    pub results: Vec<WriteResult>,
+}
+
+/// A request that another node has passed on to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relayed {
+    /// A random number.
+    pub session: u64,
+    /// It grows with each request of the session.
+    pub request: u64,
+    /// Whether no other transaction has ended in the same request.
+    pub is_first: bool,
+}
+
+/// The answer to a statement that writes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct WriteResult {
+    /// The hash of the statement and its parameters, if a client has chosen the request id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement: Option<u64>,
+    /// The number of rows; `None` for a point write, whose rows the replicas count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub returning: Vec<Row>,
+}
+
+impl WriteResult {
+    /// Returns a result and its size, if it fits into a receipt beside so many bytes.
+    pub fn beside(
+        bytes: usize,
+        rows: Option<u64>,
+        returning: &[Row],
+    ) -> Option<(WriteResult, usize)> {
+        let own = result_bytes(returning);
+        let result = || WriteResult {
+            statement: None,
+            rows,
+            returning: returning.to_vec(),
+        };
+        (bytes + own <= RESULT_BYTES_MAX).then(|| (result(), own))
+    }
+}
+
+impl Receipt {
+    /// The receipt of a statement that is a transaction of its own.
+    pub fn of_statement(relayed: Relayed, rows: Option<u64>, returning: &[Row]) -> Receipt {
+        let result = WriteResult::beside(0, rows, returning).map(|(result, _)| result);
+        Receipt {
+            relayed: Some(relayed),
+            client: None,
+            results: result.into_iter().collect(),
+        }
+    }
+
+    /// The approximate size in bytes.
+    pub fn bytes(&self) -> usize {
+        self.results
+            .iter()
+            .map(|it| result_bytes(&it.returning))
+            .sum()
+    }
+}
+
+fn result_bytes(returning: &[Row]) -> usize {
+    size_of::<WriteResult>() + returning.iter().map(|row| row_bytes(row)).sum::<usize>()
+}
