@@ -24,7 +24,7 @@ mod worker;
 
 use std::cell::RefCell;
 use std::future::Future;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rand::RngCore;
@@ -264,12 +264,6 @@ impl std::fmt::Debug for Runtime {
             Source::Simulated(_) => "Runtime::Simulated",
         })
     }
-}
-
-/// The time at which this process first read its clock.
-fn process_start() -> std::time::Instant {
-    static START: OnceLock<std::time::Instant> = OnceLock::new();
-    *START.get_or_init(std::time::Instant::now)
 }
 
 #[cfg(test)]

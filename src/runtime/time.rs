@@ -5,12 +5,12 @@ use std::fmt;
 use std::future::Future;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use super::Runtime;
 use super::simulated::{Simulation, TimerKey};
-use super::{Runtime, process_start};
 
 /// The value of the clock at the start of the process, so that a time-out can
 /// be subtracted from an early time without reaching zero.
@@ -82,7 +82,25 @@ impl Sub<Instant> for Instant {
 }
 
 pub(super) fn real_now() -> Instant {
-    Instant::since_start(process_start().elapsed())
+    static START: OnceLock<Duration> = OnceLock::new();
+    let start = *START.get_or_init(since_boot);
+    Instant::since_start(since_boot().saturating_sub(start))
+}
+
+/// Reads a clock that goes on while the machine sleeps, so that no lease outlasts a sleep.
+fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    const CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
+    #[cfg(not(target_os = "linux"))]
+    const CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the pointer is valid for writes.
+    let result = unsafe { libc::clock_gettime(CLOCK, &raw mut time) };
+    assert_eq!(result, 0, "the system has a monotonic clock");
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// A future that completes at its deadline.
