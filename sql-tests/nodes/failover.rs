@@ -9,6 +9,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::repeats::answer;
+use super::signals;
 use super::{Differences, Group, REACH_MAX, leader, values};
 use crate::cluster::http;
 
@@ -29,7 +30,11 @@ const SESSIONS: [(&str, &str, &str); 6] = [
         "ROLLBACK; SHOW TimeZone",
         "UTC",
     ),
-    ("SELECT pg_advisory_lock(1)", "SELECT 1", "ended"),
+    (
+        "SELECT pg_advisory_lock(1), pg_advisory_lock(1)",
+        "SELECT pg_advisory_unlock(1) FROM generate_series(1, 3)",
+        "t t f",
+    ),
     ("CREATE TEMP TABLE stocks (a int)", "SELECT 1", "ended"),
 ];
 
@@ -61,7 +66,8 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
             .zip(0..)
             .map(|(client, it)| write(client, other((it / WAYS) as usize).url(), it, &is_done)),
     );
-    let (written, ()) = tokio::join!(writing, async {
+    let listening = signals::hears_each_once(other(0), other(1), &is_done).await;
+    let (written, heard, ()) = tokio::join!(writing, listening, async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         group.nodes[lost].signal(signal);
         let deadline = Instant::now() + REACH_MAX;
@@ -74,6 +80,12 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
         }
         is_done.store(true, Ordering::Relaxed);
     });
+    wrong.0.extend(heard);
+    wrong.check(
+        "the lock of another session",
+        &values(&first, "SELECT pg_try_advisory_lock(1)").await,
+        "f",
+    );
     for (writer, written) in written.into_iter().enumerate() {
         let sql = format!(
             "SELECT count(*), count(DISTINCT number) FROM answered WHERE number >> 32 = {writer}"

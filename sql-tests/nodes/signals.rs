@@ -1,5 +1,6 @@
 //! Notifications and advisory locks between sessions on different nodes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -7,25 +8,14 @@ use tokio::task::JoinSet;
 use tokio_postgres::{AsyncMessage, NoTls};
 
 use super::{Differences, Group, values};
+use crate::cluster::Sandbox;
 
 /// The maximum time until a notification arrives.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
     let (leader, mut wrong) = (group.nodes[0].client().await, Differences::default());
-    let port = group.nodes[1].pg;
-    let address = format!("host=127.0.0.1 port={port} user=demo password=demo1234 dbname=company");
-    let (client, mut connection) = tokio_postgres::connect(&address, NoTls)
-        .await
-        .expect("the node runs");
-    let ((sender, mut heard), mut tasks) = (unbounded_channel(), JoinSet::new());
-    tasks.spawn(async move {
-        while let Some(Ok(message)) = std::future::poll_fn(|it| connection.poll_message(it)).await {
-            if let AsyncMessage::Notification(it) = message {
-                sender.send(it.payload().to_owned()).expect("the test runs");
-            }
-        }
-    });
+    let (client, mut heard, mut tasks) = listener(&group.nodes[1]).await;
     values(&client, "LISTEN news; NOTIFY news, 'own'").await;
     wrong.check("its own", &arrived(&mut heard), "own");
     values(&leader, "NOTIFY other, 'other'; NOTIFY news, 'idle'").await;
@@ -66,4 +56,52 @@ pub(crate) async fn reach_other_nodes(group: &Group) -> Vec<String> {
 fn arrived(heard: &mut UnboundedReceiver<String>) -> String {
     let all: Vec<String> = std::iter::from_fn(|| heard.try_recv().ok()).collect();
     all.join(" ")
+}
+
+async fn listener(
+    node: &Sandbox,
+) -> (
+    tokio_postgres::Client,
+    UnboundedReceiver<String>,
+    JoinSet<()>,
+) {
+    let port = node.pg;
+    let address = format!("host=127.0.0.1 port={port} user=demo password=demo1234 dbname=company");
+    let (client, mut connection) = tokio_postgres::connect(&address, NoTls)
+        .await
+        .expect("the node runs");
+    let ((sender, heard), mut tasks) = (unbounded_channel(), JoinSet::new());
+    tasks.spawn(async move {
+        while let Some(Ok(message)) = std::future::poll_fn(|it| connection.poll_message(it)).await {
+            if let AsyncMessage::Notification(it) = message {
+                sender.send(it.payload().to_owned()).expect("the test runs");
+            }
+        }
+    });
+    (client, heard, tasks)
+}
+
+/// Connects two clients. In the returned future one notifies until `is_done`, and the other listens.
+pub(super) async fn hears_each_once(
+    one: &Sandbox,
+    other: &Sandbox,
+    is_done: &AtomicBool,
+) -> impl Future<Output = Vec<String>> {
+    let ((listener, mut heard, tasks), sender) = (listener(one).await, other.client().await);
+    let (mut wrong, mut sent) = (Differences::default(), Vec::new());
+    values(&listener, "LISTEN counted").await;
+    async move {
+        let _running = tasks;
+        while !is_done.load(Ordering::Relaxed) && wrong.0.is_empty() {
+            wrong.check(
+                "NOTIFY",
+                &values(&sender, &format!("NOTIFY counted, '{}'", sent.len())).await,
+                "",
+            );
+            sent.push(sent.len().to_string());
+        }
+        wrong.check("the listener", &values(&listener, "SELECT 1").await, "1");
+        wrong.check("notifications", &arrived(&mut heard), &sent.join(" "));
+        wrong.0
+    }
 }

@@ -42,6 +42,7 @@ use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
 use crate::host::Host;
 use crate::leader::cluster::{DataCluster, Space, TransactionIds};
+use crate::leader::logged_locks;
 use crate::leader::refused::{ambiguous, no_access};
 use crate::leader::replica::Replicas;
 use crate::leader::replica::lease::Leadership;
@@ -315,6 +316,7 @@ impl Dispatch {
         self.add_replicas(definition, &replicas).await?;
         replicas.verify_always();
         let cluster = self.data_cluster(definition, replicas);
+        logged_locks::restore(&cluster);
         self.clusters.insert(definition.id, cluster);
         Ok(())
     }
@@ -517,6 +519,11 @@ impl Dispatch {
     /// Fails with 57P03 if this term is known to be over.
     pub fn check_term(&self) -> Result<()> {
         self.log.check_tenure()
+    }
+
+    /// For how long another node has not answered, if it is missing.
+    pub fn silence_of(&self, node: NodeId) -> Option<Duration> {
+        self.log.missing().remove(&node)
     }
 
     /// The index of the entry with which this term has begun.

@@ -12,6 +12,7 @@ use crate::plan::effects::AdvisoryLock;
 use crate::system::LockView;
 use crate::types::Value;
 use crate::types::id::{ObjectId, TableId};
+use crate::types::signal::HeldLock;
 
 /// The maximum number of different locks of a session. PostgreSQL has by default room
 /// for about as many in all sessions together.
@@ -20,6 +21,8 @@ const LOCKS_MAX: usize = 10_000;
 pub struct AdvisoryLocks {
     claims: Arc<Claims>,
     holders: Mutex<BTreeMap<Owner, Holder>>,
+    /// The owners of the locks of sessions that have not come from the earlier leader yet.
+    absent: Mutex<BTreeMap<u64, Owner>>,
 }
 
 #[derive(Default)]
@@ -34,6 +37,7 @@ impl AdvisoryLocks {
         AdvisoryLocks {
             claims,
             holders: Mutex::default(),
+            absent: Mutex::default(),
         }
     }
 
@@ -108,12 +112,64 @@ impl AdvisoryLocks {
         }
     }
 
-    /// Whether a session has a lock that outlasts its transaction.
-    pub fn has_session_lock(&self, owner: Owner) -> bool {
-        self.holders
-            .lock()
-            .get(&owner)
-            .is_some_and(|it| it.counts.keys().any(|lock| !lock.is_of_transaction))
+    /// The locks of a session that outlast its transaction, but no more than `count_max`.
+    pub fn held(&self, owner: Owner, count_max: usize) -> Vec<HeldLock> {
+        let holders = self.holders.lock();
+        let all = holders.get(&owner).into_iter().flat_map(|it| &it.counts);
+        let held = all
+            .filter(|(lock, _)| !lock.is_of_transaction)
+            .take(count_max);
+        held.map(|(lock, count)| HeldLock {
+            key: lock.key,
+            is_pair: lock.is_pair,
+            is_shared: lock.is_shared,
+            count: *count,
+        })
+        .collect()
+    }
+
+    /// Takes the locks of a session of an earlier leader, as far as they are free.
+    pub fn restore(&self, session: u64, process: i32, held: &[HeldLock]) {
+        let owner = self.claims.new_owner();
+        let counts = counts(held)
+            .filter(|(lock, _)| self.claims.try_claim(owner, key(*lock), mode(*lock)))
+            .collect();
+        self.holders.lock().insert(
+            owner,
+            Holder {
+                process,
+                counts,
+                awaited: None,
+            },
+        );
+        self.absent.lock().insert(session, owner);
+    }
+
+    /// Returns the owner of what was restored for a session, once.
+    pub fn take_absent(&self, session: u64) -> Option<Owner> {
+        self.absent.lock().remove(&session)
+    }
+
+    /// Keeps only the locks of which the client was told. Returns `false` if one of them is missing.
+    pub fn return_to(&self, owner: Owner, told: &[HeldLock]) -> bool {
+        let (mut holders, told) = (
+            self.holders.lock(),
+            counts(told).collect::<BTreeMap<_, _>>(),
+        );
+        let holder = holders.entry(owner).or_default();
+        for lock in holder
+            .counts
+            .clone()
+            .into_keys()
+            .filter(|it| !told.contains_key(it))
+        {
+            self.remove(owner, holder, lock);
+        }
+        let has_all = holder.counts.len() == told.len();
+        if has_all {
+            holder.counts = told;
+        }
+        has_all
     }
 
     /// Releases everything of a session that ends.
@@ -172,4 +228,18 @@ fn mode(lock: AdvisoryLock) -> Mode {
     } else {
         Mode::ForUpdate
     }
+}
+
+fn counts(held: &[HeldLock]) -> impl Iterator<Item = (AdvisoryLock, u64)> {
+    held.iter().map(|it| {
+        (
+            AdvisoryLock {
+                key: it.key,
+                is_pair: it.is_pair,
+                is_shared: it.is_shared,
+                is_of_transaction: false,
+            },
+            it.count,
+        )
+    })
 }

@@ -12,13 +12,11 @@ use tokio::sync::Notify;
 
 use super::claim::Owner;
 use crate::error::{Error, Result, SqlState};
+use crate::types::signal::Notification;
 
 /// The maximum size of the notifications that wait for one listener, and of those that
 /// wait for a commit.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-
-/// The memory of a notification besides its texts.
-const OVERHEAD_BYTES: usize = 128;
 
 /// The channels of a data cluster.
 #[derive(Default)]
@@ -31,14 +29,8 @@ struct State {
     queue: BTreeMap<u64, (Vec<Arc<Notification>>, Option<Outcome>)>,
     queued_bytes: usize,
     tickets: u64,
-}
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub struct Notification {
-    /// The process id of the session that sent it.
-    pub process: i32,
-    pub channel: String,
-    pub payload: String,
+    /// The last ticket whose notifications are in the inboxes.
+    delivered: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -51,7 +43,7 @@ enum Outcome {
 /// The place of a committing transaction in the queue.
 pub struct Ticket<'a> {
     channels: &'a Channels,
-    number: u64,
+    pub number: u64,
     outcome: Outcome,
 }
 
@@ -80,6 +72,38 @@ impl Channels {
             .insert(session, inbox.clone());
     }
 
+    /// Lets a session of an earlier leader listen. `missed` returns the notifications that it has
+    /// not got, up to a ticket.
+    pub fn listen_again(
+        &self,
+        channels: &[String],
+        session: Owner,
+        missed: impl FnOnce(u64) -> Option<Vec<Arc<Notification>>>,
+    ) -> Option<Arc<Inbox>> {
+        let (mut state, inbox) = (self.0.lock(), Arc::<Inbox>::default());
+        for notification in missed(state.delivered)?
+            .iter()
+            .filter(|it| channels.contains(&it.channel))
+        {
+            inbox.put(notification, Outcome::Committed);
+        }
+        for channel in channels {
+            state
+                .listeners
+                .entry(channel.clone())
+                .or_default()
+                .insert(session, inbox.clone());
+        }
+        Some(inbox)
+    }
+
+    /// Empties an inbox, and tells up to which ticket it was filled. Fails if notifications were
+    /// lost. The session must then end.
+    pub fn take(&self, inbox: &Inbox) -> Result<(Vec<Arc<Notification>>, u64)> {
+        let state = self.0.lock();
+        Ok((inbox.take()?, state.delivered))
+    }
+
     pub fn unlisten(&self, channel: &str, session: Owner) {
         let mut state = self.0.lock();
         if let Some(listeners) = state.listeners.get_mut(channel) {
@@ -92,7 +116,7 @@ impl Channels {
 
     /// Queues the notifications of a transaction that is about to commit.
     pub fn enqueue(&self, notifications: Vec<Arc<Notification>>) -> Result<Ticket<'_>> {
-        let bytes: usize = notifications.iter().map(|it| it.bytes()).sum();
+        let bytes = Notification::bytes_of(&notifications);
         let mut state = self.0.lock();
         if state.queued_bytes + bytes > QUEUE_BYTES_MAX {
             return Err(queue_full());
@@ -127,6 +151,7 @@ impl Drop for Ticket<'_> {
         while let Some(first) = state.queue.first_entry()
             && let Some(outcome) = first.get().1
         {
+            state.delivered = *first.key();
             for notification in first.remove().0 {
                 state.queued_bytes -= notification.bytes();
                 let listeners = state.listeners.get(&notification.channel);
@@ -144,8 +169,7 @@ impl Inbox {
         self.arrived.notified().await;
     }
 
-    /// Fails if notifications were lost. The session must then end.
-    pub fn take(&self) -> Result<Vec<Arc<Notification>>> {
+    fn take(&self) -> Result<Vec<Arc<Notification>>> {
         let unread = std::mem::take(&mut *self.unread.lock());
         unread.lost.map_or(Ok(unread.notifications), Err)
     }
@@ -168,13 +192,6 @@ impl Inbox {
             }
         }
         self.arrived.notify_one();
-    }
-}
-
-impl Notification {
-    /// The memory that it takes.
-    pub fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.channel.len() + self.payload.len()
     }
 }
 

@@ -2,6 +2,7 @@
 //! transactions, the order of writes, and their delivery to the replicas.
 //!
 //! A file only imports files that are further down in this list:
+//! - [`logged_locks`] carries advisory locks from one leader to the next;
 //! - [`transaction`] is an open transaction, [`written`] the rows that it has
 //!   written, and [`submit`] passes them to the sequencer;
 //! - [`cluster`] is the state of one data cluster;
@@ -20,6 +21,7 @@ pub mod claim;
 pub mod cluster;
 pub mod conversion;
 pub mod deferral;
+pub mod logged_locks;
 pub mod order;
 pub mod pieces;
 pub mod refused;

@@ -60,7 +60,7 @@ use crate::runtime::{Instant, Runtime, TaskSet};
 use crate::types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use crate::types::piece::Pieces;
 
-pub use apply::{LoggedReceipt, Opening, State};
+pub use apply::{LoggedReceipt, Opening, Signals, State};
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use presence::Isolation;
@@ -260,6 +260,12 @@ impl Log {
     pub fn client_receipt(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
         self.machine
             .with_receipts(|it| it.of_client(cluster, request))
+    }
+
+    /// Passes the advisory locks and recent notifications of a data cluster to `read`.
+    pub fn with_signals<T>(&self, cluster: ClusterId, read: impl FnOnce(&Signals) -> T) -> T {
+        self.machine
+            .with_receipts(|it| it.with_signals(cluster, read))
     }
 
     /// The last receipt of a relayed session. Fails with 08007 if there may have been one

@@ -15,6 +15,7 @@ use crate::leader::transaction::OpenTransaction;
 use crate::plan::statement::{Isolation, TransactionModes};
 use crate::types::id::ObjectId;
 use crate::types::receipt::WriteResult;
+use crate::types::signal::Signal;
 
 /// The state of a session's transaction block.
 #[derive(Default)]
@@ -43,6 +44,7 @@ pub(super) struct Recorded {
     /// The hash of the client's request id.
     pub(super) client: Option<u128>,
     pub(super) has_written: bool,
+    pub(super) signal: Option<Signal>,
     /// Whether it has begun before the current request of a relayed client.
     pub(super) spans_requests: bool,
     pub(super) results: Vec<WriteResult>,

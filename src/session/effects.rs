@@ -13,12 +13,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::variables::SessionVariables;
 use crate::error::{Error, Result, SqlState};
-use crate::leader::channels::Notification;
 use crate::leader::claim::Owner;
 use crate::leader::cluster::DataCluster;
+use crate::leader::logged_locks;
 use crate::limits::Kept;
 use crate::plan::effects::{AdvisoryLock, Effects};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
+use crate::types::signal::{HeldLock, Notification};
 
 /// The maximum length of a notification's payload, as in PostgreSQL.
 const PAYLOAD_BYTES_MAX: usize = 7999;
@@ -46,6 +47,16 @@ pub(super) struct State {
     pub(super) pending: Vec<Pending>,
     pub(super) transaction_number: Option<i64>,
     pub(super) statement: Running,
+    pub(super) logged: Option<Logged>,
+}
+
+/// What the log may have of a session's advisory locks.
+pub(super) struct Logged {
+    pub(super) session: u64,
+    /// `None` if it is not known.
+    pub(super) held: Option<Vec<HeldLock>>,
+    /// Whether the session goes to the next leader with them.
+    pub(super) moves: bool,
 }
 
 /// The state of a statement that has effects.
@@ -101,10 +112,15 @@ pub(super) enum Action {
 
 impl OwnEffects {
     pub(super) fn new(cluster: &Arc<DataCluster>) -> OwnEffects {
+        OwnEffects::of(cluster, None)
+    }
+
+    /// The same for a session that may have locks already.
+    pub(super) fn of(cluster: &Arc<DataCluster>, owner: Option<Owner>) -> OwnEffects {
         OwnEffects(Arc::new(SessionEffects {
             cluster: cluster.clone(),
-            owner: cluster.claims.new_owner(),
-            has_locked: AtomicBool::new(false),
+            owner: owner.unwrap_or_else(|| cluster.claims.new_owner()),
+            has_locked: AtomicBool::new(owner.is_some()),
             state: Mutex::default(),
         }))
     }
@@ -121,7 +137,11 @@ impl std::ops::Deref for OwnEffects {
 impl Drop for OwnEffects {
     fn drop(&mut self) {
         let state = std::mem::take(&mut *self.state.lock());
-        self.cluster.advisory.leave(self.owner);
+        match &state.logged {
+            None => self.cluster.advisory.leave(self.owner),
+            Some(logged) if logged.moves => {}
+            Some(logged) => logged_locks::release(&self.cluster, logged.session, self.owner),
+        }
         for channel in &state.channels {
             self.cluster.channels.unlisten(channel, self.owner);
         }

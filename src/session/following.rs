@@ -18,6 +18,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::{dropped, no_access};
 use crate::plan::Plan;
 use crate::types::id::{ClusterId, Index, UserId};
+use crate::types::signal::{HeldLock, Turn};
 
 /// What another node must know of a session to answer its reads.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,9 +36,18 @@ pub struct SessionState {
     /// Whether it listens. Earlier notifications must then come before an answer.
     #[serde(default)]
     listens: bool,
+    #[serde(default)]
+    channels: Vec<String>,
+    #[serde(default)]
+    locks: Vec<HeldLock>,
 }
 
 impl SessionState {
+    /// Whether the session needs a leader even while its client is idle.
+    pub fn has_signals(&self) -> bool {
+        self.listens || !self.locks.is_empty()
+    }
+
     fn needs_leader(&self) -> bool {
         self.has_temporary || self.listens
     }
@@ -67,6 +77,8 @@ impl Session {
             initial_settings: variables.initial_values(),
             has_temporary: self.temporary.is_used(),
             listens: self.inbox.is_some(),
+            locks: self.held_locks(),
+            channels: self.effects.state.lock().channels.clone(),
         }
     }
 
@@ -76,13 +88,13 @@ impl Session {
             matches!(
                 it,
                 Pending::Commit {
-                    action: Action::Listen(_),
+                    action: Action::Listen(_) | Action::Unlisten(_),
                     ..
                 }
             )
         };
         self.temporary.is_used()
-            || self.inbox.is_some()
+            || self.inbox.is_some() && self.heard().is_none()
             || !self.prepared.is_empty()
             || self.cursors.values().any(|it| it.hold)
             || self
@@ -90,14 +102,15 @@ impl Session {
                 .outside
                 .as_ref()
                 .is_some_and(|(before, after)| before != after)
-            || self.effects.has_locked()
-                && self.cluster.advisory.has_session_lock(self.effects.owner)
+            || self.has_unlogged_locks()
             || self.in_block() && self.effects.state.lock().pending.iter().any(listens)
     }
 
     /// Continues a session of an earlier leader. A transaction that was open fails with 40001.
-    pub fn resume(
+    pub async fn resume(
         dispatch: &Arc<Dispatch>,
+        number: u64,
+        heard: Option<Turn>,
         state: &SessionState,
         status: TransactionStatus,
     ) -> Result<Session> {
@@ -120,6 +133,8 @@ impl Session {
             variables,
         );
         session.take_reports();
+        session.resume_locks(number, &state.locks)?;
+        session.resume_listening(&state.channels, heard).await?;
         session.seen = session.cluster.replicas.unclaimed();
         if status != TransactionStatus::Idle {
             let error = Error::new(

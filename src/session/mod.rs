@@ -32,6 +32,7 @@ mod repeat;
 mod reply;
 mod script;
 mod session_functions;
+mod signals;
 mod transaction;
 mod tuning;
 mod users;
@@ -73,6 +74,7 @@ use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::Index;
 use crate::types::receipt::Relayed;
 use crate::types::settings::Settings;
+use crate::types::signal::Turn;
 use crate::types::{Type, Value};
 use arrival::hiding::Hiding;
 use block::Block;
@@ -116,6 +118,8 @@ pub struct Session {
     effects: OwnEffects,
     /// `None` unless the session listens on a channel.
     inbox: Option<Arc<Inbox>>,
+    /// Up to which turn it has taken its notifications.
+    heard: Option<Turn>,
     plans: Plans,
     /// A reused buffer for replacing literals in a statement by parameters.
     parameterized: Parameterized,
@@ -203,6 +207,7 @@ impl Session {
             had_temporary: false,
             effects: OwnEffects::new(&cluster),
             inbox: None,
+            heard: None,
             dispatch,
             cluster,
             user,

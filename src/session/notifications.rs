@@ -7,12 +7,16 @@ use super::Session;
 use super::effects::{Action, Pending, notification};
 use super::reply::{Reply, done};
 use crate::error::{Error, Result, SqlState};
-use crate::leader::channels::{Inbox, Notification};
+use crate::leader::channels::Inbox;
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
-use crate::plan::statement::ChannelStatement;
+use crate::plan::statement::{ChannelStatement, Statement};
+use crate::types::signal::{Notification, Signal};
 
 /// The maximum number of channels on which a session listens.
 const CHANNELS_MAX: usize = 10_000;
+
+/// The maximum size of the notifications of a transaction in the log.
+const LOGGED_BYTES_MAX: usize = 512 << 10;
 
 impl Session {
     pub(super) async fn channel_statement(
@@ -72,7 +76,18 @@ impl Session {
     async fn commit_with(&mut self, actions: Vec<Action>) -> Result<()> {
         let cluster = self.cluster.clone();
         let checked = self.check_actions(&actions).await;
-        let ticket = checked.and_then(|all| cluster.channels.enqueue(all));
+        let ticket = checked.and_then(|all| {
+            let ticket = cluster.channels.enqueue(all.clone())?;
+            if !all.is_empty() && self.logs_signals() {
+                let logged = Some(all).filter(|it| Notification::bytes_of(it) <= LOGGED_BYTES_MAX);
+                self.block.recorded.signal = Some(Signal::Notify(
+                    self.turn(ticket.number),
+                    logged.unwrap_or_default(),
+                ));
+                self.enter_transaction(&Statement::Empty, false)?;
+            }
+            Ok(ticket)
+        });
         let ticket = ticket.inspect_err(|_| self.end_rolled_back())?;
         let committed = self.commit_block().await;
         for action in actions.into_iter().filter(|_| committed.is_ok()) {
@@ -91,6 +106,8 @@ impl Session {
         let (mut seen, mut notifications, mut listens) = (HashSet::new(), Vec::new(), 0);
         for action in actions {
             match action {
+                // The first attempt of a repeated transaction has sent them.
+                Action::Notify(_) if self.block.recorded.earlier.is_some() => {}
                 Action::Notify(it) if seen.insert(it) => notifications.push(it.clone()),
                 Action::Listen(_) => listens += 1,
                 _ => {}
@@ -106,7 +123,10 @@ impl Session {
             .transaction
             .as_ref()
             .is_some_and(|it| !it.written.is_empty());
-        if !has_written && listens + notifications.len() > 0 {
+        if !has_written
+            && listens + notifications.len() > 0
+            && (notifications.is_empty() || !self.logs_signals())
+        {
             self.dispatch.prove_leadership().await?;
         }
         Ok(notifications)
@@ -115,7 +135,7 @@ impl Session {
     fn listen(&mut self, channel: String) {
         let channels = &mut self.effects.state.lock().channels;
         if !channels.contains(&channel) {
-            self.state_due |= self.inbox.is_none();
+            self.state_due = true;
             let inbox = self.inbox.get_or_insert_default();
             self.cluster
                 .channels
@@ -129,9 +149,10 @@ impl Session {
         let channels = &mut self.effects.state.lock().channels;
         for ended in channels.extract_if(.., |it| channel.is_none_or(|channel| it == channel)) {
             self.cluster.channels.unlisten(&ended, self.effects.owner);
+            self.state_due = true;
         }
         if channels.is_empty() {
-            self.state_due |= self.inbox.take().is_some();
+            (self.inbox, self.heard) = (None, None);
         }
     }
 
@@ -145,7 +166,8 @@ impl Session {
         let Some(inbox) = self.inbox() else {
             return Ok(Vec::new());
         };
-        let mut notifications = inbox.take()?;
+        let (mut notifications, ticket) = self.cluster.channels.take(&inbox)?;
+        self.heard = Some(self.turn(ticket));
         if !notifications.is_empty() {
             self.check_access()?;
             let channels = &self.effects.state.lock().channels;

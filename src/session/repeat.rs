@@ -118,8 +118,11 @@ impl Session {
             }
             Statement::Transaction(_)
             | Statement::Empty
-            | Statement::Session(SessionStatement::Set { .. } | SessionStatement::Reset { .. }) => {
-            }
+            | Statement::Session(
+                SessionStatement::Set { .. }
+                | SessionStatement::Reset { .. }
+                | SessionStatement::Channel(_),
+            ) => {}
             _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
             statement if writes(statement) => {
                 let is_alone = self.begin_if_alone();
@@ -257,7 +260,7 @@ impl Session {
 
     /// Returns the receipt of a transaction block that ends, if it needs one.
     pub(super) fn receipt(&mut self, recorded: Recorded) -> Option<Arc<Receipt>> {
-        let (relayed, client) = (self.relayed, recorded.client);
+        let (relayed, client, signal) = (self.relayed, recorded.client, recorded.signal);
         self.relayed = relayed.map(|it| Relayed {
             is_first: false,
             ..it
@@ -267,11 +270,12 @@ impl Session {
         } else {
             recorded.results
         };
-        (relayed.is_some() || client.is_some()).then(|| {
+        (relayed.is_some() || client.is_some() || signal.is_some()).then(|| {
             Arc::new(Receipt {
                 relayed,
                 client,
                 results,
+                signal,
             })
         })
     }

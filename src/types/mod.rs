@@ -27,6 +27,7 @@ pub mod piece;
 pub mod receipt;
 mod record;
 pub mod settings;
+pub mod signal;
 #[cfg(test)]
 mod testing;
 pub mod text;

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::signal::Signal;
 use super::{Row, row_bytes};
 
 /// The maximum size of the results in a receipt, in bytes.
@@ -18,6 +19,8 @@ pub struct Receipt {
     pub client: Option<u128>,
     /// Empty if they are not kept.
     pub results: Vec<WriteResult>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<Signal>,
 }
 
 /// A request that another node has passed on to the leader.
@@ -68,6 +71,7 @@ impl Receipt {
         Receipt {
             relayed: Some(relayed),
             client: None,
+            signal: None,
             results: result.into_iter().collect(),
         }
     }
@@ -77,6 +81,7 @@ impl Receipt {
         self.results
             .iter()
             .map(|it| result_bytes(&it.returning))
+            .chain(self.signal.iter().map(Signal::bytes))
             .sum()
     }
 }

@@ -30,11 +30,15 @@ use super::wire::{Frame, Wire, protocol_fatal};
 use crate::dispatch::Dispatch;
 use crate::error::{Error, SqlState};
 use crate::session::{Canceller, Session, TransactionStatus};
-use crate::types::id::Index;
+use crate::types::id::{Index, NodeId};
+use crate::types::signal::Turn;
 
 /// How often an idle client with an open transaction is checked for lost access
 /// rights.
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A session that may hold locks ends when the node of its client is silent for this time.
+const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) wire: Wire,
@@ -50,14 +54,16 @@ pub(super) struct Connection {
     /// Whether the remaining messages up to Sync are skipped after an error.
     skipping: bool,
     /// Whether the client has sent nothing since ReadyForQuery.
-    is_ready: bool,
+    pub(super) is_ready: bool,
     /// Whether the client's session is at another node and only its reads are
     /// answered here.
     pub(super) only_reads: bool,
     /// Whether the last statement was such a read.
     pub(super) is_plain_read: bool,
-    /// Whether the client is at a node that answers its reads.
-    pub(super) tells_news: bool,
+    /// The node of the client, if the session is relayed.
+    reader: Option<NodeId>,
+    /// The last turn of notifications that this node was told.
+    told_heard: Option<Turn>,
     /// The last stable index that the client's node was told.
     told_stable: Index,
     /// Whether the unnamed statement was bound since it was prepared.
@@ -108,7 +114,7 @@ impl Connection {
         introduction: &Introduction,
         resent: Range<u64>,
     ) {
-        self.tells_news = introduction.reader.is_some();
+        self.reader = introduction.reader;
         server
             .cancels
             .set_reader(self.registration.process, introduction.reader);
@@ -169,7 +175,8 @@ impl Connection {
             is_ready: false,
             only_reads: false,
             is_plain_read: false,
-            tells_news: false,
+            reader: None,
+            told_heard: None,
             told_stable: Index(0),
             is_unnamed_used: false,
             dispatch: dispatch.clone(),
@@ -188,7 +195,7 @@ impl Connection {
         server: &Server,
         client: ClientSocket,
     ) -> Option<Box<Self>> {
-        if !self.tells_news {
+        if self.reader.is_none() {
             self.closing[1] = server.closing.clone();
         }
         let watched = client.clone();
@@ -204,9 +211,10 @@ impl Connection {
                 tracing::debug!(%error, "connection ended");
                 let must_leave = error.state() == SqlState::ADMIN_SHUTDOWN;
                 if must_leave && self.is_resumable() {
+                    self.session.keep_locks();
                     return None;
                 }
-                let may_stay = !self.tells_news && !server.shutdown.is_cancelled();
+                let may_stay = self.reader.is_none() && !server.shutdown.is_cancelled();
                 if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
                     return Some(self);
                 }
@@ -280,14 +288,33 @@ impl Connection {
                 },
                 () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
                 () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
-                Some(()) = arrived => {
-                    self.put_notifications()?;
-                    self.wire.flush().await?;
-                }
-                () = check_due, if self.session.may_hold_locks() => {
-                    self.session.release_if_revoked().map_err(Stop::Fatal)?;
+                Some(()) = arrived => Box::pin(self.notify()).await?,
+                () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
+                    Box::pin(self.check_idle()).await?;
                 }
             }
+        }
+    }
+
+    /// Sends notifications between two requests.
+    async fn notify(&mut self) -> Result<(), Stop> {
+        self.put_notifications()?;
+        if self.resumable.is_some() {
+            self.put_news(None);
+        }
+        self.wire.flush().await
+    }
+
+    /// Releases the locks of a client that has lost its rights or its node.
+    async fn check_idle(&mut self) -> Result<(), Stop> {
+        if self.reader.and_then(|it| self.dispatch.silence_of(it)) >= Some(NODE_SILENCE_MAX) {
+            return Err(Stop::Gone(std::io::ErrorKind::TimedOut.into()));
+        }
+        self.session.release_if_revoked().map_err(Stop::Fatal)?;
+        // The log keeps only recent notifications, so a listener on a quiet channel must move on.
+        match self.is_ready && self.session.inbox().is_some() {
+            true => self.notify().await,
+            false => Ok(()),
         }
     }
 
@@ -354,16 +381,20 @@ impl Connection {
     /// Sends an error of the running statement and marks the transaction as
     /// failed.
     pub(super) fn fail(&mut self, error: &Error) {
-        if self.is_resumable() && self.dispatch.check_term().is_err() {
-            // The next leader knows better.
-            self.wire.abandon();
-        }
+        self.abandon_if_deposed();
         let lost = self.session.take_lost_answer();
         let error = lost.as_ref().unwrap_or(error);
         self.session.fail();
         self.session.forget_cancel();
         self.put_notices();
         put_error(&mut self.wire.out, "ERROR", error);
+    }
+
+    /// Withholds the answer if the client's node can get a better one from the next leader.
+    fn abandon_if_deposed(&mut self) {
+        if self.is_resumable() && self.dispatch.check_term().is_err() {
+            self.wire.abandon();
+        }
     }
 
     /// Appends the session's pending notices.
@@ -433,16 +464,21 @@ impl Connection {
     }
 
     /// Appends what the client's node does not know yet.
-    fn put_news(&mut self) {
+    fn put_news(&mut self, progress: Option<Progress>) {
         let state = self.session.take_state();
         let stable = self.session.stable();
-        let progress = self.resumable.is_some().then(|| self.progress());
-        if progress.is_some() || state.is_some() || stable > self.told_stable {
+        let heard = self.session.heard();
+        if std::mem::replace(&mut self.told_heard, heard) != heard
+            || progress.is_some()
+            || state.is_some()
+            || stable > self.told_stable
+        {
             self.told_stable = stable;
             let news = rmp_serde::to_vec_named(&News {
                 state,
                 stable,
                 progress,
+                heard,
             })
             .unwrap_or_default();
             put_message(&mut self.wire.out, NEWS, |out| out.extend_from_slice(&news));
@@ -451,12 +487,17 @@ impl Connection {
 
     /// Appends ReadyForQuery and sends all pending messages.
     pub(super) async fn ready(&mut self) -> Result<(), Stop> {
+        if self.resumable.is_some() && self.session.has_unlogged_locks() {
+            Box::pin(self.session.log_locks()).await;
+            self.abandon_if_deposed();
+        }
         self.is_ready = true;
         self.put_notifications()?;
         self.put_reports();
         let status = self.status();
-        if self.tells_news {
-            self.put_news();
+        if self.reader.is_some() {
+            let progress = self.resumable.is_some().then(|| self.progress());
+            self.put_news(progress);
         }
         self.wire.out.extend_from_slice(&[b'Z', 0, 0, 0, 5, status]);
         self.wire.flush().await?;

@@ -18,6 +18,7 @@ use crate::peer::Peers;
 use crate::session::SessionState;
 use crate::types::Type;
 use crate::types::id::{Index, NodeId};
+use crate::types::signal::Turn;
 
 /// The type of the message in which the leader sends [`News`] of a session to the
 /// client's node, before ReadyForQuery. No client receives it.
@@ -40,9 +41,12 @@ pub(super) struct News {
     /// The entry of the log up to which all replicas have applied it. Without this, a read
     /// after a write would wait for the leader's next message to the replica.
     pub(super) stable: Index,
-    /// `None` from leaders whose sessions cannot be resumed.
+    /// `None` between requests, and from leaders whose sessions cannot be resumed.
     #[serde(default)]
     pub(super) progress: Option<Progress>,
+    /// Up to which turn the notifications were sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) heard: Option<Turn>,
 }
 
 /// What the client's node must know to resume the session after a request.
@@ -77,6 +81,7 @@ pub(super) struct Resumption {
     pub(super) unanswered: std::ops::Range<u64>,
     /// How far the client's node had applied the log before it sent them.
     pub(super) since: Index,
+    pub(super) heard: Option<Turn>,
 }
 
 /// What the leader must know about a client of another node.

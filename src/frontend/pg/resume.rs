@@ -61,16 +61,21 @@ async fn open(
     let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
     let mut resumption: Resumption =
         rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
-    server
-        .attachments
-        .detach(introduction.session.unwrap_or_default())
-        .await;
+    let number = introduction.session.unwrap_or_default();
+    server.attachments.detach(number).await;
     let status = match resumption.status {
         b'I' => TransactionStatus::Idle,
         b'T' => TransactionStatus::InTransaction,
         _ => TransactionStatus::Failed,
     };
-    let mut session = Session::resume(dispatch, &resumption.state, status)?;
+    let mut session = Session::resume(
+        dispatch,
+        number,
+        resumption.heard,
+        &resumption.state,
+        status,
+    )
+    .await?;
     // A client of this node is counted already.
     let is_foreign = introduction.reader != Some(dispatch.node());
     let permit = is_foreign
@@ -94,6 +99,7 @@ async fn open(
         connection.restore(&name, statement)?;
     }
     connection.statements.take_changed();
+    connection.is_ready = resumption.unanswered.is_empty();
     connection
         .attach(server, introduction, resumption.unanswered.clone())
         .await;

@@ -26,7 +26,11 @@ impl OpenTransaction {
         };
         let writes = written.into_writes();
         let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
-        if !logged && !self.used_sequence && self.sequences.is_empty() {
+        let receipt = self
+            .receipt
+            .take()
+            .filter(|it| logged || it.signal.is_some());
+        if !logged && receipt.is_none() && !self.used_sequence && self.sequences.is_empty() {
             self.rollback();
             return Ok(None);
         }
@@ -70,7 +74,7 @@ impl OpenTransaction {
             schema,
             read,
             counters: self.sequences.moved(),
-            receipt: self.receipt.take().filter(|_| logged),
+            receipt,
         };
         let decided = submit(&self.cluster, Held::Of(self.owner), order, cancel).await;
         self.snapshot = None;

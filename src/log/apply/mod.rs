@@ -8,6 +8,7 @@
 mod directory;
 mod receipts;
 mod recent;
+mod signals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use self::receipts::LoggedReceipt;
 pub(super) use self::receipts::Receipts;
 use self::recent::{Recent, Seen};
+pub use self::signals::Signals;
 use super::command::{Answer, Batch, Command, PieceEntry, PieceList, SchemaEntry};
 use crate::catalog::schema::Schema;
 use crate::catalog::{Catalog, Cluster, SchemaUndo, Settled};

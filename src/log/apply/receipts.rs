@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::signals::Signals;
 use crate::types::id::{ClusterId, Index, TransactionId};
 use crate::types::receipt::Receipt;
 
@@ -31,6 +32,11 @@ pub(in crate::log) struct Receipts {
     clients: BTreeMap<ClusterId, Newest<u128>>,
     /// Whether the leader logs receipts. Older versions do not.
     are_logged: bool,
+    /// The opening since which all leaders have.
+    #[serde(default)]
+    logged_since: Index,
+    #[serde(default)]
+    signals: BTreeMap<ClusterId, Signals>,
 }
 
 /// The newest receipts by their keys.
@@ -62,9 +68,23 @@ impl Receipts {
         (self.are_logged && (found.is_some() || since >= self.sessions.forgotten)).then_some(found)
     }
 
+    pub(in crate::log) fn with_signals<T>(
+        &self,
+        cluster: ClusterId,
+        read: impl FnOnce(&Signals) -> T,
+    ) -> T {
+        read(
+            self.signals
+                .get(&cluster)
+                .unwrap_or(&Signals::since(self.logged_since)),
+        )
+    }
+
     /// Notes the opening of a leader.
     pub(super) fn open(&mut self, index: Index, are_logged: bool) {
         if !std::mem::replace(&mut self.are_logged, are_logged) {
+            self.logged_since = index;
+            self.signals.clear();
             self.sessions = Newest {
                 forgotten: index,
                 ..Newest::default()
@@ -84,6 +104,12 @@ impl Receipts {
             transaction,
             receipt: receipt.clone(),
         };
+        if let Some(signal) = &receipt.signal {
+            self.signals
+                .entry(cluster)
+                .or_insert_with(|| Signals::since(self.logged_since))
+                .note(index, transaction, signal);
+        }
         if let Some(relayed) = receipt.relayed {
             self.sessions
                 .insert(relayed.session, logged(), SESSIONS_MAX);
@@ -98,6 +124,9 @@ impl Receipts {
 
     /// Frees the request id of a transaction that has no effect.
     pub(super) fn void(&mut self, cluster: ClusterId, transaction: TransactionId) {
+        if let Some(signals) = self.signals.get_mut(&cluster) {
+            signals.void(transaction);
+        }
         if let Some(clients) = self.clients.get_mut(&cluster)
             && let Some((key, _)) = clients
                 .by_key
@@ -109,6 +138,7 @@ impl Receipts {
     }
 
     pub(super) fn retain(&mut self, exists: impl Fn(&ClusterId) -> bool) {
+        self.signals.retain(|cluster, _| exists(cluster));
         self.clients.retain(|cluster, _| exists(cluster));
     }
 }

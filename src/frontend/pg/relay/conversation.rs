@@ -11,6 +11,7 @@ use crate::frontend::pg::introduction::{NEWS, News, Progress, Resumption};
 use crate::frontend::pg::message::{Parse, Target};
 use crate::session::SessionState;
 use crate::types::id::Index;
+use crate::types::signal::Turn;
 
 /// Prepared statements with a longer message are not remembered.
 const STATEMENT_BYTES_MAX: usize = 16 << 10;
@@ -71,6 +72,7 @@ pub(super) struct Conversation {
     progress: Option<Progress>,
     /// Whether the client has sent Terminate.
     has_left: bool,
+    pub(super) heard: Option<Turn>,
 }
 
 /// A statement that the leader has prepared for the client.
@@ -129,6 +131,7 @@ impl Conversation {
             statements: journal.statements.clone(),
             unanswered: journal.answered..journal.sent,
             since: journal.since,
+            heard: self.heard,
         };
         Some((resumption, requests))
     }
@@ -254,6 +257,10 @@ impl Conversation {
     /// Takes what the leader has told, or `None` if that cannot be read.
     fn learn(&mut self, mut news: Option<News>) {
         self.progress = news.as_mut().and_then(|it| it.progress.take());
+        self.heard = news.as_ref().and_then(|it| it.heard);
+        if self.heard.is_some() && self.progress.is_none() {
+            self.journal.note_notified();
+        }
         self.stable = news.as_ref().map(|news| news.stable);
         if news.as_ref().is_none_or(|news| news.state.is_some()) {
             self.state = news.and_then(|news| news.state);

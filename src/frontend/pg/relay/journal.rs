@@ -61,6 +61,11 @@ impl Journal {
         }
     }
 
+    /// Notes that the messages since ReadyForQuery were notifications, whose turn is known.
+    pub(super) fn note_notified(&mut self) {
+        self.has_results = false;
+    }
+
     /// Notes ReadyForQuery, and what the leader has told before it.
     pub(super) fn note_ready(&mut self, progress: Option<Progress>) {
         self.begun.clear();

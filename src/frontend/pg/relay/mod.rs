@@ -47,6 +47,9 @@ const BUFFER_BYTES: usize = 16 << 10;
 const RESUME_MAX: Duration = Duration::from_secs(8);
 const RESUME_RETRY: Duration = Duration::from_millis(25);
 
+/// A leader that closes a connection within this time has probably refused the session.
+const REFUSAL_MAX: Duration = Duration::from_secs(1);
+
 /// How often a session is resumed without getting an answer.
 const RESUMPTIONS_MAX: u32 = 4;
 
@@ -120,12 +123,13 @@ impl Relay {
             connection.registration.process,
             connection.registration.secret.clone(),
         );
-        let conversation = Conversation::after(
+        let mut conversation = Conversation::after(
             connection.session.state(),
             connection.status(),
             key,
             connection.progress(),
         );
+        conversation.heard = connection.session.heard();
         let relay = Relay::new(server, connection.wire, socket, connection.permit?);
         Some(Box::new(Relay {
             conversation: Mutex::new(conversation),
@@ -146,6 +150,7 @@ impl Relay {
     async fn serve(&mut self) -> End {
         let (mut answered, mut resumptions) = (0, 0);
         loop {
+            let began = tokio::time::Instant::now();
             if let Some(mut leader) = self.leader.take() {
                 let ended = loop {
                     if self.conversation.get_mut().is_idle()
@@ -163,7 +168,7 @@ impl Relay {
             }
             let now = self.conversation.get_mut().journal.answered;
             let is_stuck = std::mem::replace(&mut answered, now) == now
-                && self.conversation.get_mut().may_have_run();
+                && (self.conversation.get_mut().may_have_run() || began.elapsed() < REFUSAL_MAX);
             resumptions = if is_stuck { resumptions + 1 } else { 0 };
             if resumptions > RESUMPTIONS_MAX {
                 return Some(Ended::Leader);
@@ -181,7 +186,8 @@ impl Relay {
             .get_mut()
             .resumption()
             .ok_or(Some(Ended::Leader))?;
-        if unsent.is_empty() && self.client.received().is_empty() {
+        if unsent.is_empty() && !resumption.state.has_signals() && self.client.received().is_empty()
+        {
             tokio::select! {
                 filled = self.client.fill() => filled.map_err(|_| None)?,
                 () = self.shutdown.cancelled() => return Err(Some(Ended::Here)),

@@ -1,0 +1,91 @@
+//! The advisory locks and the recent notifications of a data cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{Index, TransactionId};
+use crate::types::signal::{HeldLock, Notification, Signal, Turn};
+
+/// The size of the notifications that are kept for listeners that change their leader.
+const NOTIFICATION_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Signals {
+    /// By the numbers of their sessions.
+    pub locks: BTreeMap<u64, LoggedLocks>,
+    notifications: BTreeMap<Turn, (TransactionId, Vec<Arc<Notification>>)>,
+    bytes: usize,
+    /// Notifications up to this turn may be missing.
+    forgotten: Turn,
+}
+
+/// The advisory locks of a session since an entry.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LoggedLocks {
+    pub index: Index,
+    pub process: i32,
+    pub held: Vec<HeldLock>,
+}
+
+impl Signals {
+    /// The signals of a data cluster of which nothing is known before an entry.
+    pub(super) fn since(index: Index) -> Signals {
+        Signals {
+            forgotten: Turn(index, 0),
+            ..Signals::default()
+        }
+    }
+
+    /// The notifications after one turn and up to another; `None` if some are missing.
+    pub fn between(&self, after: Turn, upto: Turn) -> Option<Vec<Arc<Notification>>> {
+        let later = self.notifications.range(Turn(after.0, after.1 + 1)..);
+        let all = later
+            .take_while(|(turn, _)| **turn <= upto)
+            .flat_map(|(_, (_, all))| all);
+        (after >= self.forgotten).then(|| all.cloned().collect())
+    }
+
+    pub(super) fn note(&mut self, index: Index, transaction: TransactionId, signal: &Signal) {
+        match signal.clone() {
+            Signal::Locks { session, held, .. } if held.is_empty() => {
+                drop(self.locks.remove(&session))
+            }
+            Signal::Locks {
+                session,
+                process,
+                held,
+            } => drop(self.locks.insert(
+                session,
+                LoggedLocks {
+                    index,
+                    process,
+                    held,
+                },
+            )),
+            Signal::Notify(turn, all) if all.is_empty() => {
+                self.forgotten = self.forgotten.max(turn)
+            }
+            Signal::Notify(turn, all) => {
+                self.bytes += signal.bytes();
+                self.notifications.insert(turn, (transaction, all));
+            }
+        }
+        while self.bytes > NOTIFICATION_BYTES_MAX
+            && let Some((turn, (_, all))) = self.notifications.pop_first()
+        {
+            self.bytes -= Notification::bytes_of(&all);
+            self.forgotten = self.forgotten.max(turn);
+        }
+    }
+
+    pub(super) fn void(&mut self, transaction: TransactionId) {
+        for (_, (_, all)) in self
+            .notifications
+            .extract_if(.., |_, (id, _)| *id == transaction)
+        {
+            self.bytes -= Notification::bytes_of(&all);
+        }
+    }
+}
