@@ -275,7 +275,9 @@ impl Connection {
         &self,
         answer: Result<Result<Response, NoAnswer>, oneshot::error::RecvError>,
     ) -> Result<Response, NoAnswer> {
-        answer.unwrap_or_else(|_| Err(self.unexpected("the log is shut down")))
+        // After any other error, openraft would try again without a pause.
+        let shut_down = || Unreachable::new(&AnyError::error("the log is shut down"));
+        answer.unwrap_or_else(|_| Err(NoAnswer::Unreachable(shut_down())))
     }
 
     async fn ask(&self, body: Vec<u8>) -> Result<Response, NoAnswer> {

@@ -219,12 +219,9 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
         let waiting = group
             .runtime
             .timeout(Duration::from_secs(3), &mut proposing);
-        assert!(
-            waiting.await.is_err(),
-            "the proposal is neither committed nor refused"
-        );
+        let ended = waiting.await.expect("the node notices that it is cut off");
+        let unknown = ended.expect("it does not panic");
         group.links.lock().isolated.clear();
-        let unknown = proposing.await.expect("it does not panic");
         assert_eq!(
             unknown.map_err(|it| it.kind()),
             Err(crate::error::Kind::OutcomeUnknown)
@@ -269,13 +266,16 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
             group.runtime.sleep(Duration::from_secs(1)).await;
             leader = group.leader().await;
         }
-        let late = early.propose(write(2)).await.expect("it leads again");
+        assert!(early.propose(write(2)).await.is_err(), "its term is over");
+        // A proposal may have passed that check just before the term ended.
+        let unaware = old.under(early.opening().expect("it was opened"));
+        let late = unaware.propose(write(2)).await.expect("it leads again");
         let refused = late.answer.check().map_err(|error| error.state());
         assert_eq!(refused, Err(SqlState::SERIALIZATION_FAILURE));
         let done = open(&old).await.propose(write(3)).await.expect("it leads");
         assert_eq!(done.answer.refused, None);
         assert_eq!(numbers(&old).await, [1, 3]);
-        drop((old, early, leader));
+        drop((old, early, unaware, leader));
         group.links.lock().isolated.clear();
         group.end().await;
     });
