@@ -6,6 +6,7 @@
 //! tree.
 
 mod clause;
+mod drop;
 mod extension;
 mod namespace;
 mod operands;
@@ -20,6 +21,7 @@ use super::statement::{
 use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
+pub use drop::{Drop, DropKind, DropMissing};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
 pub use storage::{ColumnStorage, StorageAction, TableOptions};
@@ -672,36 +674,4 @@ pub enum SequenceOption {
     OwnedBy(Option<Path>),
     /// SEQUENCE NAME for the sequence of an identity column.
     Name(Path),
-}
-
-/// DROP … IF EXISTS of a kind of object that cannot be created.
-#[derive(Clone, Debug, PartialEq)]
-pub enum DropMissing {
-    /// The names, each with the types of its input arguments.
-    Functions(Vec<(Path, Vec<TypeName>)>),
-    Trigger {
-        name: Name,
-        table: Path,
-    },
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct Drop {
-    pub kind: DropKind,
-    pub paths: Vec<Path>,
-    pub if_exists: bool,
-    pub cascade: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DropKind {
-    Extension,
-    Schema,
-    View,
-    MaterializedView,
-    Table,
-    Index,
-    Type,
-    Domain,
-    Sequence,
 }
