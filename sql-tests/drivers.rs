@@ -13,8 +13,9 @@ const DRIVERS: &[&str] = &[
     "sqlalchemy>=2,<3",
     "django>=5,<6",
     "alembic>=1.13,<2",
+    "kubernetes-validate>=1.37,<1.38",
 ];
-const MODULES: &str = "import psycopg, asyncpg, sqlalchemy, django, alembic";
+const MODULES: &str = "import psycopg, asyncpg, sqlalchemy, django, alembic, kubernetes_validate";
 
 /// Runs all tests of a script. Returns the output if one fails.
 pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
@@ -28,7 +29,9 @@ pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
 }
 
 /// The interpreter of the environment, in which the drivers are installed.
-fn python() -> Result<PathBuf, String> {
+pub(crate) fn python() -> Result<PathBuf, String> {
+    static INSTALLING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _alone = INSTALLING.lock();
     let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drivers");
     let python = place.join("bin/python");
     let installed = |python: &Path| {

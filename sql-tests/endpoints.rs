@@ -283,13 +283,13 @@ impl Place {
 }
 
 /// A running `pyql rest`.
-struct Program {
+pub(crate) struct Program {
     child: Child,
     log: PathBuf,
 }
 
 impl Program {
-    fn start(database: &str, data: &Path, extra: &[&str]) -> Program {
+    pub(crate) fn start(database: &str, data: &Path, extra: &[&str]) -> Program {
         Program::spawn(|command| {
             command
                 .args(["--db", database, "--data"])

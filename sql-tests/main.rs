@@ -24,6 +24,7 @@ mod fairness;
 mod full;
 mod heal;
 mod isolation;
+mod kubernetes;
 mod limits;
 mod literals;
 mod mysql;

@@ -1,8 +1,10 @@
 //! Groups of nodes: clients of a node that does not lead, the loss of the leader.
 
+mod changes;
 pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod reads;
+mod recovery;
 pub(crate) mod repeats;
 pub(crate) mod signals;
 

@@ -9,6 +9,7 @@ pub mod arrival;
 mod certificate;
 pub mod change;
 pub mod extension;
+pub mod group;
 pub mod index_method;
 mod namespace;
 mod naming;
@@ -50,6 +51,12 @@ pub struct Catalog {
     /// The id of the system cluster `pyql` in the REST API.
     pub system_cluster: Option<ClusterId>,
     pub next_replica: u64,
+    /// The nodes that were removed. Their ids and certificates are refused.
+    #[serde(default)]
+    pub removed: Arc<Vec<KnownNode>>,
+    /// The last recovery from the loss of a majority.
+    #[serde(default)]
+    pub epoch: Option<group::Epoch>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,6 +77,15 @@ pub struct Node {
     pub since: Index,
     /// The boot of its sequencer that the log recorded last.
     pub boot: Option<Boot>,
+    /// `None` for programs that tell no version.
+    #[serde(default)]
+    pub version: Option<group::Version>,
+    /// Whether its removal has begun, which cannot be undone.
+    #[serde(default)]
+    pub is_leaving: bool,
+    /// A node that has joined under the address of this one.
+    #[serde(default)]
+    pub successor: Option<NodeId>,
 }
 
 /// Where other nodes reach a node, and how they recognise it.

@@ -1,8 +1,11 @@
 //! The command line: subcommands, their flags and environment variables.
 
 mod doctor;
+mod k8s;
 mod listen;
 mod node;
+mod original;
+mod recover;
 mod rest;
 mod run;
 mod sandbox;
@@ -12,7 +15,7 @@ mod status;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::runtime::Runtime;
@@ -37,12 +40,19 @@ enum Command {
     Status(status::Status),
     /// Tells what a data cluster would carry, limit, alter or refuse of a database. Changes nothing.
     Doctor(doctor::Doctor),
+    /// Makes a stopped node the only one of its group, after most nodes were lost for good.
+    Recover(recover::Recover),
+    /// Generates objects of Kubernetes, and applies them with kubectl.
+    K8s(k8s::K8s),
 }
 
 /// Runs the command that the arguments select and returns the exit code of the
 /// process.
 pub fn run() -> ExitCode {
-    let arguments = Arguments::parse();
+    let matches = Arguments::command()
+        .mut_subcommand("node", original::with_defaults)
+        .get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     log_to_stderr();
     let runtime = Runtime::real();
     runtime.disk().keep_new_files_private();
@@ -54,6 +64,8 @@ pub fn run() -> ExitCode {
                 Command::Node(node) => node.run(runtime).await,
                 Command::Rest(rest) => rest.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,
+                Command::Recover(recover) => recover.run(runtime).await,
+                Command::K8s(k8s) => k8s.run(),
                 Command::Status(status) => status.run(runtime).await,
             }
         }
@@ -82,8 +94,9 @@ fn explained(error: &Error) -> String {
 /// Logs to standard error. `RUST_LOG` selects the messages. Those of openraft repeat
 /// what our own say, many times a second while a node is away.
 fn log_to_stderr() {
+    let level = original::variable("PYQL_DEBUG").map_or("warn", |_| "info");
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("warn,openraft=off"));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(format!("{level},openraft=off")));
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
 
 use super::listen::{Listen, address};
-use super::run::{print, until_stopped};
+use super::run::{print, until_stopped, wait_for_signal};
 use super::secret::secret;
 use crate::catalog::UserKind;
 use crate::dispatch::serving::Role;
@@ -46,6 +46,9 @@ pub(super) struct Node {
     /// Joins the group of the node with this REST address, unless there are data
     #[arg(long, value_name = "URL")]
     join: Option<String>,
+    /// Runs as a pod of a Kubernetes StatefulSet, whose group forms, grows and shrinks by itself
+    #[arg(long, conflicts_with_all = ["init", "join"])]
+    stateful_set: bool,
     /// An administrator's join token, from GET /auth/token/join. The password of
     /// the administrator "admin" can be given instead
     #[arg(
@@ -83,17 +86,21 @@ impl Node {
             listen: address(&self.peer)?,
             advertise: self.advertise,
             joining: match (self.init, self.join, login) {
-                (true, ..) => Joining::Found,
-                (false, Some(url), Some(login)) => Joining::Join { url, login },
-                (false, Some(_), None) => {
-                    let message =
-                        "--join needs --join-token, --admin-password or --admin-password-file";
+                (_, _, Some(login)) if self.stateful_set => Joining::Pod { login },
+                (_, Some(url), Some(login)) => Joining::Join { url, login },
+                (true, None, _) if !self.stateful_set => Joining::Found,
+                (false, None, _) if !self.stateful_set => Joining::Nothing,
+                _ => {
+                    let message = "to join, a node needs --join-token, --admin-password or --admin-password-file";
                     return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
                 }
-                (false, None, _) => Joining::Nothing,
             },
         });
-        let node = Running::start(&config, &runtime).await?;
+        let node = tokio::select! {
+            started = Running::start(&config, &runtime) => started?,
+            // A pod may wait for long, and the first process of a container has no default handlers.
+            stopped = wait_for_signal(), if self.stateful_set => return stopped,
+        };
         let greeted = greet(&node, &runtime, password);
         until_stopped(&node, greeted).await
     }

@@ -1,5 +1,4 @@
-//! Adds what the catalog promises: nodes become voters, and each data cluster
-//! gets its replicas on every node.
+//! Admits nodes, and gives each data cluster its replicas on every node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
+use crate::catalog::group::{FORMAT_REMOVAL, Version};
 use crate::catalog::{Catalog, Cluster, KnownNode, Node, PeerAddress, Place, Replica};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
@@ -14,10 +14,6 @@ use crate::types::id::{ClusterId, NodeId, ReplicaId};
 
 /// The interval at which the catalog is compared with what there is.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-
-/// The time limit for a new node to catch up with the log. If it takes longer,
-/// it continues at the next attempt.
-const JOIN_MAX: Duration = Duration::from_secs(60);
 
 /// What a node tells about itself when it joins, and when that changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,6 +26,8 @@ pub struct NodeRecord {
     pub peer: Option<PeerAddress>,
     /// The number of replicas of each data cluster that it keeps in its process.
     pub replicas: u32,
+    #[serde(default)]
+    pub version: Option<Version>,
 }
 
 /// The answer to a node that was admitted.
@@ -45,7 +43,10 @@ impl NodeRecord {
     /// Whether the catalog has the same. A node keeps the name that the log knows
     /// it by.
     pub fn is_current(&self, node: &Node) -> bool {
-        self.address == node.address && self.peer == node.peer && self.replicas == node.replicas
+        self.address == node.address
+            && self.peer == node.peer
+            && self.replicas == node.replicas
+            && self.version == node.version
     }
 }
 
@@ -64,12 +65,12 @@ impl Dispatch {
             address: record.address.clone(),
             peer: record.peer.clone(),
             replicas: record.replicas,
+            version: record.version.clone(),
         })
         .await
     }
 
-    /// Admits a node to the group. It becomes a voter when it has caught up with
-    /// the log. A node that asks again, as its certificate shows, keeps its id.
+    /// Admits a node to the group. A node that asks again, as its certificate shows, keeps its id.
     pub async fn admit(&self, record: &NodeRecord) -> Result<Admission> {
         let refused = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
         if self.peers.is_none() {
@@ -86,8 +87,23 @@ impl Dispatch {
             let known = node.peer.as_ref();
             known.is_some_and(|known| known.certificate == peer.certificate)
         };
-        let last = catalog.nodes.keys().next_back();
-        let next = NodeId(last.map_or(1, |last| last.0 + 1));
+        if let Some(old) = catalog
+            .removed
+            .iter()
+            .find(|it| it.peer.certificate == peer.certificate)
+        {
+            return Err(refused(&format!(
+                "node {} was removed: it can join with an empty data directory",
+                old.id
+            )));
+        }
+        let has_removals = catalog.epoch.is_some()
+            || !catalog.removed.is_empty()
+            || catalog.nodes.values().any(|it| it.is_leaving);
+        if has_removals && !Version::knows(record.version.as_ref(), FORMAT_REMOVAL) {
+            return Err(refused("this version is too old for the log of the group"));
+        }
+        let next = NodeId(catalog.last_node().0 + 1);
         let id = nodes.find(certificate).map_or(next, |node| node.id);
         self.register(id, record).await?;
         Ok(Admission {
@@ -97,22 +113,20 @@ impl Dispatch {
         })
     }
 
-    /// Starts the task that adds nodes and replicas.
+    /// Starts the tasks that add and remove voters and replicas.
     pub(super) fn start_tending(self: &Arc<Self>) {
-        self.repeat(
-            "add nodes and replicas",
-            LOOK_EVERY,
-            |dispatch| async move {
-                // A node that joins may take long to catch up.
-                tokio::select! {
-                    biased;
-                    () = dispatch.tasks.token().cancelled() => {}
-                    done = dispatch.tend() => if let Err(error) = done {
-                        tracing::warn!(%error, "a node or replica was not added");
-                    }
-                }
-            },
-        );
+        self.repeat("add replicas", LOOK_EVERY, |it| async move {
+            it.attempt("replicas", it.tend()).await
+        });
+        self.repeat("change voters", LOOK_EVERY, |it| async move {
+            it.attempt("nodes", it.tend_voters()).await
+        });
+    }
+
+    async fn attempt(&self, what: &str, work: impl Future<Output = Result<()>>) {
+        if let Some(Err(error)) = self.tasks.token().run_until_cancelled(work).await {
+            tracing::warn!(%error, "the {what} were not changed");
+        }
     }
 
     async fn tend(&self) -> Result<()> {
@@ -130,19 +144,7 @@ impl Dispatch {
         for (cluster, replica) in surplus(&catalog, self.node) {
             self.remove_replica(cluster, replica).await?;
         }
-        self.open_clusters().await?;
-        let voters = self.log.voters();
-        for (id, node) in &catalog.nodes {
-            let Some(peer) = node.peer.as_ref().filter(|_| !voters.contains_key(id)) else {
-                continue;
-            };
-            let joining = self.log.add_voter(*id, &peer.address);
-            match self.runtime.timeout(JOIN_MAX, joining).await {
-                Ok(joined) => joined?,
-                Err(_) => tracing::warn!(node = %id, "a new node has not caught up yet"),
-            }
-        }
-        Ok(())
+        self.open_clusters().await
     }
 }
 
@@ -150,7 +152,7 @@ impl Dispatch {
 /// missing replica.
 fn missing(catalog: &Catalog) -> Vec<(ClusterId, &Node)> {
     let lacks = |cluster: &Cluster, node: &Node| {
-        if cluster.no_embedded {
+        if cluster.no_embedded || node.is_leaving {
             return 0;
         }
         let here = Place::Embedded(node.id);

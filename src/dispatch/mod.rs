@@ -28,6 +28,7 @@ mod repair;
 mod run;
 pub mod seed;
 pub mod serving;
+mod voters;
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -103,7 +104,7 @@ pub struct Dispatch {
     /// Held while data clusters are opened, so that each replica's file is
     /// opened only once.
     opening: tokio::sync::Mutex<()>,
-    /// Held while a node is admitted, so that each gets an id of its own.
+    /// Held while a node is admitted or dismissed, so that each decision knows the one before.
     admitting: tokio::sync::Mutex<()>,
     /// The databases that are bringing tables, by their uuids.
     seeds: DashMap<uuid::Uuid, Weak<seed::Seed>>,
@@ -450,6 +451,7 @@ impl Dispatch {
             // Before the first administrator exists, nobody can log in.
             ready: in_quorum
                 && is_started
+                && !catalog.is_leaving(&Place::Embedded(self.node))
                 && !self.shutdown.is_cancelled()
                 && self.serves_data()
                 && !catalog.users.is_empty(),

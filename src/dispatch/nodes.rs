@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Dispatch;
+use super::voters::VOTERS_MAX;
 use crate::log::Follower;
 use crate::system::NodeView;
 use crate::types::id::NodeId;
@@ -26,6 +27,16 @@ impl Dispatch {
             }
             let follower = followers.get(&id);
             let state = match follower {
+                Some(_) if !voters.contains_key(&id) && self.log.missing().contains_key(&id) => {
+                    "missing"
+                }
+                Some(it)
+                    if !voters.contains_key(&id)
+                        && voters.len() >= VOTERS_MAX
+                        && it.behind.is_some() =>
+                {
+                    "learner"
+                }
                 _ if !voters.contains_key(&id) => "joining",
                 Some(follower) if self.is_silent(follower) => "missing",
                 // At the beginning of a term, followers are not known yet.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::change::{SchemaChange, SchemaStep};
+use crate::catalog::group::Version;
 use crate::catalog::{
     Counter, PeerAddress, Place, ReplicaState, ScramVerifier, Settled, TokenKey, UserKind,
 };
@@ -73,6 +74,18 @@ pub enum Command {
         peer: Option<PeerAddress>,
         #[serde(default)]
         replicas: u32,
+        #[serde(default)]
+        version: Option<Version>,
+    },
+    /// Begins the removal of a node: its replicas no longer become in sync.
+    DismissNode(NodeId),
+    /// Removes a node that no longer votes, with its replicas, which have no leases.
+    RemoveNode(NodeId),
+    /// Begins an epoch in which all nodes but one are removed.
+    Recover {
+        survivor: NodeId,
+        /// The endpoints on the survivor that become the only replicas in sync of their data clusters.
+        sources: Vec<(ClusterId, uuid::Uuid)>,
     },
     SetTokenKey(TokenKey),
     SetSystemCluster(ClusterId),

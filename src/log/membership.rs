@@ -1,9 +1,9 @@
-//! Forms the group of nodes, and adds nodes to it.
+//! Forms the group of nodes, and changes which nodes receive the log and which vote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use openraft::BasicNode;
+use openraft::{BasicNode, ChangeMembers};
 
 use super::Log;
 use crate::error::{Error, Result};
@@ -26,26 +26,75 @@ impl Log {
             .map_err(|error| Error::unavailable(format!("the group could not be formed: {error}")))
     }
 
-    /// Adds a voter that was opened with this group's id. Returns when it has
-    /// caught up. Its node id must never have been used before.
-    pub async fn add_voter(&self, node: NodeId, address: &str) -> Result<()> {
-        let refused = |error: &dyn std::fmt::Display| {
-            Error::unavailable(format!("node {node} could not be added: {error}"))
-        };
-        let learner = BasicNode::new(address);
-        let added = self.raft.add_learner(node.0, learner, false).await;
-        added.map_err(|error| refused(&error))?;
+    /// Sends the log to a node that was opened with this group's id. Its node id must never have
+    /// been used before.
+    pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<()> {
+        self.change(ChangeMembers::AddNodes(
+            [(node.0, BasicNode::new(address))].into(),
+        ))
+        .await
+    }
+
+    /// Adds a learner, and promotes it when it has caught up.
+    #[cfg(test)]
+    pub(crate) async fn add_voter(&self, node: NodeId, address: &str) -> Result<()> {
+        self.add_learner(node, address).await?;
         self.caught_up(node).await?;
-        let voter = openraft::ChangeMembers::AddVoterIds([node.0].into());
-        let changed = self.raft.change_membership(voter, false).await;
-        changed.map_err(|error| refused(&error))?;
-        Ok(())
+        self.promote(node).await
+    }
+
+    /// Makes a learner a voter.
+    pub async fn promote(&self, node: NodeId) -> Result<()> {
+        self.change(ChangeMembers::AddVoterIds([node.0].into()))
+            .await
+    }
+
+    /// Makes a voter a learner.
+    pub async fn demote(&self, node: NodeId) -> Result<()> {
+        self.change(ChangeMembers::RemoveVoters([node.0].into()))
+            .await
+    }
+
+    pub async fn remove_learner(&self, node: NodeId) -> Result<()> {
+        self.change(ChangeMembers::RemoveNodes([node.0].into()))
+            .await
+    }
+
+    /// Completes a change of the voters. It has two steps, and its leader may have been lost
+    /// between them.
+    pub async fn complete_change(&self) -> Result<()> {
+        let sets = self
+            .raft
+            .metrics()
+            .borrow()
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .len();
+        match sets {
+            0 | 1 => Ok(()),
+            _ => self.change(ChangeMembers::AddVoterIds([].into())).await,
+        }
+    }
+
+    /// The voters and the learners.
+    pub fn members(&self) -> Vec<NodeId> {
+        let stored = self.raft.metrics().borrow().membership_config.clone();
+        stored.nodes().map(|(id, _)| NodeId(*id)).collect()
+    }
+
+    async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<()> {
+        self.check_tenure()?;
+        let changed = self.raft.change_membership(change, true).await;
+        changed
+            .map(|_| ())
+            .map_err(|error| Error::unavailable(format!("the group was not changed: {error}")))
     }
 
     /// Waits until a node has nearly all entries. Otherwise it could delay writes for
     /// long once it is a voter. openraft does not wait, since it never considers a
     /// node to lag (see [`super::start::raft_config`]).
-    async fn caught_up(&self, node: NodeId) -> Result<()> {
+    pub async fn caught_up(&self, node: NodeId) -> Result<()> {
         let mut metrics = self.raft.metrics();
         loop {
             let began = self.runtime.now();

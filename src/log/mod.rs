@@ -8,9 +8,6 @@
 //!
 //! Entries remain readable until [`Log::compact`] raises the floor. The floor
 //! itself is set by a log entry, so that all nodes delete the same entries.
-//!
-//! Not handled yet: removal of nodes, recovery after the loss
-//! of a majority.
 
 pub mod command;
 
@@ -25,6 +22,7 @@ mod network;
 mod pieces;
 mod presence;
 mod raft;
+mod recovery;
 mod sender;
 mod snapshot;
 mod start;
@@ -64,6 +62,7 @@ pub use apply::{LoggedReceipt, Opening, Signals, State};
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use presence::Isolation;
+pub use recovery::StoppedLog;
 pub use start::LogConfig;
 
 /// The maximum size of a command: far more than a sequencer puts into one
@@ -191,6 +190,11 @@ impl Log {
             log.lead_alone(&config).await?;
         }
         Ok(log)
+    }
+
+    /// Whether a directory has a log.
+    pub fn exists(runtime: &Runtime, directory: &Path) -> bool {
+        store::exists(&runtime.disk(), directory)
     }
 
     pub fn node(&self) -> NodeId {
@@ -457,7 +461,7 @@ impl Log {
             let alone = BTreeMap::from([(config.node, config.address.clone())]);
             self.form(&alone).await?;
         }
-        if self.voters().len() > 1 {
+        if self.voters().keys().any(|it| *it != config.node) {
             return Ok(());
         }
         // No other node can lead, so there is no reason to wait for the

@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::Log;
 use super::election::Pulse;
@@ -53,6 +54,7 @@ impl Isolation {
 pub(super) struct Presence {
     others: Mutex<Others>,
     isolation: watch::Sender<Isolation>,
+    removed: CancellationToken,
 }
 
 #[derive(Default)]
@@ -112,6 +114,11 @@ impl Log {
     /// Whether this node is cut off, as it changes.
     pub fn isolation(&self) -> watch::Receiver<Isolation> {
         self.presence.isolation.subscribe()
+    }
+
+    /// The token that is cancelled when this node learns of its removal. It is then cut off for good.
+    pub fn removed(&self) -> &CancellationToken {
+        &self.presence.removed
     }
 
     /// Waits until this node is cut off, and returns the error for its clients.
@@ -190,7 +197,8 @@ impl Log {
             self.node().0,
             self.raft.metrics().borrow().membership_config.clone(),
         );
-        let nodes = stored.nodes().filter(|(id, _)| **id != own);
+        let is_removed = self.removed().is_cancelled();
+        let nodes = stored.nodes().filter(|(id, _)| **id != own && !is_removed);
         let nodes: BTreeMap<_, _> = nodes.map(|(id, node)| (*id, node.addr.clone())).collect();
         let mut others = self.presence.others.lock();
         others.answers.retain(|id, _| nodes.contains_key(id));
@@ -204,6 +212,9 @@ impl Log {
             stored.membership().get_joint_config(),
         );
         drop(others);
+        let reason = is_removed
+            .then(|| format!("node {own} was removed from its group"))
+            .or(reason);
         self.hearing.set_cut_off(reason.is_some());
         // Heartbeats of a leader without a majority would keep others from electing one.
         self.raft

@@ -52,6 +52,8 @@ pub enum Joining {
     Found,
     /// It joins the group of the node with this URL.
     Join { url: String, login: Login },
+    /// It joins the other pods of its StatefulSet, or founds their group.
+    Pod { login: Login },
     /// It fails.
     Nothing,
 }
@@ -61,6 +63,7 @@ impl std::fmt::Debug for Joining {
         match self {
             Joining::Found => f.write_str("Found"),
             Joining::Join { url, .. } => write!(f, "Join({url})"),
+            Joining::Pod { .. } => f.write_str("Pod"),
             Joining::Nothing => f.write_str("Nothing"),
         }
     }

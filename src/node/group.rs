@@ -5,28 +5,26 @@
 //! the nodes are; the file only serves a start at which no leader is known yet.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 
 use super::config::{GroupConfig, Joining, NodeConfig, refused_certificate};
-use crate::catalog::{KnownNode, Node, SYSTEM_CLUSTER};
+use super::kept::{FORMER, Kept};
+use super::pod::Pod;
+use crate::catalog::group::Version;
+use crate::catalog::{Node, SYSTEM_CLUSTER};
 use crate::dispatch::members::{Admission, NodeRecord};
-use crate::dispatch::serving::Serving;
 use crate::endpoint::directory::keep;
 use crate::error::{Error, Result, SqlState};
-use crate::frontend::peer::{LOG, NODE};
 use crate::log::{Call, Transport, no_transport};
-use crate::peer::Peers;
 use crate::peer::joining::{self, Login};
+use crate::peer::{LOG, Peers};
 use crate::runtime::Runtime;
 use crate::types::id::NodeId;
-
-/// The file with the id of this node and the addresses of the others.
-const FILE: &str = "group.json";
 
 /// The file with the node's name, for operators and other programs.
 const NAME_FILE: &str = "node";
@@ -41,12 +39,6 @@ const JOIN_MAX: Duration = Duration::from_secs(120);
 /// The time limit for one request to join.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 
-/// The time limit for a node to register what has changed about this one.
-const TELL_MAX: Duration = Duration::from_secs(2);
-
-/// The interval at which the known addresses are compared with the catalog.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-
 /// The membership of this node.
 pub(super) struct Membership {
     pub(super) node: NodeId,
@@ -55,17 +47,10 @@ pub(super) struct Membership {
     pub(super) group: Option<uuid::Uuid>,
     pub(super) record: NodeRecord,
     pub(super) peers: Option<Arc<Peers>>,
-    file: PathBuf,
+    pub(super) pod: Option<Pod>,
+    pub(super) data: PathBuf,
     /// The name that was written to the data directory.
     kept_name: Mutex<Option<String>>,
-}
-
-/// The content of the file.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Kept {
-    id: NodeId,
-    group: uuid::Uuid,
-    nodes: Vec<KnownNode>,
 }
 
 impl Membership {
@@ -73,7 +58,7 @@ impl Membership {
     pub(super) async fn find(
         config: &NodeConfig,
         runtime: &Runtime,
-        http: SocketAddr,
+        (listener, http): (&TcpListener, SocketAddr),
         peer: Option<SocketAddr>,
     ) -> Result<Membership> {
         let mut membership = Membership {
@@ -85,65 +70,73 @@ impl Membership {
                 address: http.to_string(),
                 peer: None,
                 replicas: config.replicas,
+                version: Some(Version::current()),
             },
             peers: None,
-            file: config.data.join(FILE),
+            pod: None,
+            data: config.data.clone(),
             kept_name: Mutex::default(),
         };
         let Some((group, peer)) = config.group.as_ref().zip(peer) else {
             return Ok(membership);
         };
+        if let Joining::Pod { .. } = group.joining {
+            membership.pod = Some(Pod::new(group.advertise.as_deref(), http.port(), runtime)?);
+        }
+        let mut kept = usable(runtime, &config.data, &group.joining)?;
         let peers = Peers::open(&config.data, runtime).map_err(refused_certificate)?;
         membership.record.address = advertised(group, http)?;
         let here = peers.own(advertised(group, peer)?);
         membership.record.peer = Some(here);
-        let log_exists = runtime.disk().exists(&config.data.join("log"));
-        let kept = match (membership.read(runtime)?, &group.joining) {
-            (Some(kept), _) => Some(kept),
-            (None, _) if log_exists => None,
-            (None, Joining::Found) => None,
-            (None, Joining::Join { url, login }) => {
-                let admission = join(url, login, &membership.record, runtime).await?;
-                let kept = Kept {
-                    id: admission.id,
-                    group: admission.group,
-                    nodes: admission.nodes,
-                };
-                membership.write(runtime, &kept)?;
-                Some(kept)
-            }
-            (None, Joining::Nothing) => {
-                let message = format!("there is no node in {}", config.data.display());
-                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
-                return Err(error.hint("Found a group with --init, or join one with --join URL."));
-            }
-        };
+        if kept.is_none()
+            && !runtime.disk().exists(&config.data.join("log"))
+            && let Some(Admission { id, group, nodes }) =
+                membership.enter(&group.joining, listener, runtime).await?
+        {
+            kept.insert(Kept {
+                id,
+                group,
+                nodes,
+                removed: [].into(),
+            })
+            .write(runtime, &config.data)?;
+        }
         if let Some(kept) = kept {
             membership.node = kept.id;
             membership.founds = kept.id == FOUNDER;
             membership.group = Some(kept.group);
             peers.learn(&kept.nodes);
+            peers.refuse(kept.removed);
         }
         membership.peers = Some(peers);
         Ok(membership)
     }
 
-    fn read(&self, runtime: &Runtime) -> Result<Option<Kept>> {
-        let shown = self.file.display();
-        let failed = |error: &dyn std::fmt::Display| {
-            Error::new(SqlState::IO_ERROR, format!("cannot read {shown}: {error}"))
-        };
-        match runtime.disk().read(&self.file) {
-            Ok(text) => serde_json::from_slice(&text).map_err(|error| failed(&error)),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed(&error)),
+    /// Joins a group. Returns `None` if this node is to found one.
+    async fn enter(
+        &self,
+        joining: &Joining,
+        listener: &TcpListener,
+        runtime: &Runtime,
+    ) -> Result<Option<Admission>> {
+        match (joining, &self.pod) {
+            (Joining::Found, _) => Ok(None),
+            (Joining::Join { url, login }, _) => join(url, login, &self.record, JOIN_MAX, runtime)
+                .await
+                .map(Some),
+            (Joining::Pod { login }, Some(pod)) => {
+                let is_blank = !runtime.disk().exists(&self.data.join(FORMER));
+                let ask = |url: String| async move {
+                    join(&url, login, &self.record, Duration::ZERO, runtime).await
+                };
+                pod.enter(listener, is_blank, ask).await
+            }
+            _ => {
+                let message = format!("there is no node in {}", self.data.display());
+                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+                Err(error.hint("Found a group with --init, or join one with --join URL."))
+            }
         }
-    }
-
-    fn write(&self, runtime: &Runtime, kept: &Kept) -> Result<()> {
-        let text = serde_json::to_vec_pretty(kept);
-        let text = text.map_err(|error| Error::internal(error.to_string()))?;
-        keep(runtime, &self.file, &text)
     }
 
     /// Writes the name by which the log knows this node to the data directory, unless it
@@ -151,7 +144,7 @@ impl Membership {
     pub(super) fn keep_name(&self, runtime: &Runtime, own: &Node) -> Result<()> {
         let mut kept = self.kept_name.lock();
         if kept.as_ref() != Some(&own.name) {
-            let path = self.file.with_file_name(NAME_FILE);
+            let path = self.data.join(NAME_FILE);
             keep(runtime, &path, own.name.as_bytes())?;
             *kept = Some(own.name.clone());
         }
@@ -169,60 +162,30 @@ impl Membership {
             Box::pin(async move { peers.call(call.target, LOG, call.body).await })
         })
     }
+}
 
-    /// Follows the catalog until the node stops: learns the addresses of other
-    /// nodes, and tells them if that of this node has changed.
-    pub(super) async fn keep_known(&self, serving: &Serving) {
-        let parts = serving.parts();
-        let mut written = None;
-        loop {
-            tokio::select! {
-                biased;
-                () = parts.shutdown.cancelled() => return,
-                () = parts.runtime.sleep(LOOK_EVERY) => {}
-            }
-            let (Some(peers), catalog) = (&self.peers, parts.log.state().catalog.clone()) else {
-                return;
-            };
-            peers.learn(&catalog.reachable());
-            let kept = Kept {
-                id: self.node,
-                group: parts.log.group(),
-                nodes: peers.known(),
-            };
-            if written.as_ref() != Some(&kept) {
-                match self.write(&parts.runtime, &kept) {
-                    Ok(()) => written = Some(kept),
-                    Err(error) => tracing::warn!(%error, "the nodes' addresses are not kept"),
-                }
-            }
-            let own = catalog.nodes.get(&self.node);
-            if let Some(Err(error)) = own.map(|own| self.keep_name(&parts.runtime, own)) {
-                tracing::warn!(%error, "the node's name is not kept");
-            }
-            let has_moved = own.is_none_or(|own| !self.record.is_current(own));
-            if has_moved && serving.dispatch().is_none() {
-                self.tell(peers).await;
-            }
-        }
+/// Reads the membership. If it has ended and the node may join afresh, moves its data away.
+fn usable(runtime: &Runtime, data: &Path, joining: &Joining) -> Result<Option<Kept>> {
+    let Some(kept) = Kept::read(runtime, data)? else {
+        return Ok(None);
+    };
+    let Some(obstacle) = kept.obstacle(runtime, data) else {
+        return Ok(Some(kept));
+    };
+    let hint = match joining {
+        Joining::Pod { .. } => None,
+        // A supervisor that starts it again must not undo the removal.
+        _ if kept.is_removed() => Some("It can join as a new node, with an empty data directory."),
+        Joining::Join { .. } => None,
+        _ => Some(
+            "If the group has other nodes, start this one with --join URL: it joins as a new node.",
+        ),
+    };
+    if let Some(hint) = hint {
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, obstacle).hint(hint));
     }
-
-    /// Tells the leader what has changed about this node. The leader cannot reach a
-    /// node whose address has changed, so this node may not know who leads, and
-    /// asks all.
-    async fn tell(&self, peers: &Peers) {
-        let Ok(record) = serde_json::to_vec(&self.record) else {
-            return;
-        };
-        for node in peers.known().iter().filter(|it| it.id != self.node) {
-            let telling = peers.call(node.id, NODE, record.clone());
-            match tokio::time::timeout(TELL_MAX, telling).await {
-                Ok(Ok(_)) => return,
-                Ok(Err(error)) => tracing::debug!(node = %node.id, %error, "not registered here"),
-                Err(_) => tracing::debug!(node = %node.id, "silent"),
-            }
-        }
-    }
+    tracing::warn!("{obstacle}: it joins as a new node, and its files are moved to {FORMER}");
+    kept.set_aside(runtime, data).map(|()| None)
 }
 
 /// Returns the host and port at which others reach a listener.
@@ -243,6 +206,7 @@ async fn join(
     url: &str,
     login: &Login,
     record: &NodeRecord,
+    attempts_max: Duration,
     runtime: &Runtime,
 ) -> Result<Admission> {
     let request = joining::Request {
@@ -251,7 +215,7 @@ async fn join(
         login,
         body: record,
         answer_max: REQUEST_MAX,
-        attempts_max: JOIN_MAX,
+        attempts_max,
     };
     let answer = joining::ask(&request, runtime).await?;
     serde_json::from_slice(&answer)

@@ -6,12 +6,18 @@
 mod config;
 mod directory;
 mod group;
+mod kept;
+mod kubernetes;
 mod places;
+mod pod;
+pub mod recover;
+mod roster;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{OptionFuture, join};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +61,7 @@ pub struct Node {
     pub pg: SocketAddr,
     pub http: SocketAddr,
     parts: Arc<NodeParts>,
+    membership: Arc<Membership>,
     /// The front ends, which end before the rest.
     clients: TaskSet,
     tasks: TaskSet,
@@ -79,8 +86,10 @@ impl Node {
         };
         let tls = tls(config)?;
         let peer = peer_listener.as_ref().map(|(_, address)| *address);
-        let membership = Arc::new(Membership::find(config, runtime, http, peer).await?);
+        let membership =
+            Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
         let log = open_log(config, runtime, &membership).await?;
+        membership.learn(&log.state().catalog);
         let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
         let serving = Serving::new(parts.clone());
@@ -89,6 +98,7 @@ impl Node {
             pg,
             http,
             parts: parts.clone(),
+            membership: membership.clone(),
             clients,
             tasks,
             _lock: lock,
@@ -153,7 +163,12 @@ impl Node {
         });
         if membership.peers.is_some() {
             let (serving, member) = (self.serving.clone(), membership.clone());
-            let known = async move { member.keep_known(&serving).await };
+            let known = async move {
+                let watching =
+                    OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&serving)));
+                let both = join(member.keep_known(serving.parts()), watching);
+                serving.parts().stopped.run_until_cancelled(both).await;
+            };
             self.tasks.spawn("keep the nodes' addresses", known);
         }
     }
@@ -169,9 +184,16 @@ impl Node {
     }
 
     /// Waits until the log has failed, and returns the error. The node can then
-    /// neither write nor read, and has to be stopped.
+    /// neither write nor read, and has to be stopped. So has a pod that was removed: at its next
+    /// start it joins afresh.
     pub async fn failed(&self) -> Error {
-        self.parts.log.failed().await
+        let log = &self.parts.log;
+        tokio::select! {
+            error = log.failed() => error,
+            () = log.removed().cancelled(), if self.membership.pod.is_some() => {
+                Error::unavailable("this pod was removed: at its next start it joins as a new node")
+            }
+        }
     }
 
     /// Waits for clients to finish, hands the lead over, and then stops everything. The log is
@@ -188,8 +210,19 @@ impl Node {
         }
         // Meanwhile it serves the clients of other nodes as before.
         self.clients.shutdown(DRAIN_MAX).await;
-        if let Some(dispatch) = self.serving.dispatch().filter(|_| log.is_dispensable()) {
+        let leaves = match &self.membership.pod {
+            Some(pod) => pod.is_surplus().await,
+            None => false,
+        };
+        if let Some(dispatch) = self
+            .serving
+            .dispatch()
+            .filter(|_| leaves || log.is_dispensable())
+        {
             dispatch.hand_over().await;
+        }
+        if leaves {
+            self.membership.leave(&self.parts).await;
         }
         self.parts.stopped.cancel();
         self.tasks.shutdown(TASKS_MAX).await;

@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::connect::{Protocol, connect};
+use super::connect::{Protocol, Turns, connect};
 use super::identity::PeerIdentity;
 use super::trust::Known;
 use crate::types::id::NodeId;
@@ -40,17 +40,34 @@ pub type Answer = Response<Incoming>;
 
 pub(super) type Client = legacy::Client<Connector, Body>;
 
+#[derive(Debug, thiserror::Error)]
+#[error("this node was removed from its group")]
+struct Removed;
+
+/// Whether a call has failed because the other node knows that this one was removed.
+pub fn says_removed(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|it| it.is::<Removed>())
+}
+
 /// Returns a body with these bytes.
 pub fn body(bytes: Vec<u8>) -> Body {
     let full = Full::new(Bytes::from(bytes));
     Body::new(full.map_err(|never| match never {}))
 }
 
-pub(super) fn client(identity: PeerIdentity, known: Arc<Known>) -> Client {
+pub(super) fn client(
+    identity: PeerIdentity,
+    known: Arc<Known>,
+    turns: Option<Arc<Turns>>,
+) -> Client {
     legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
-        .build(Connector { identity, known })
+        .build(Connector {
+            identity,
+            known,
+            turns,
+        })
 }
 
 pub(super) async fn call(
@@ -62,6 +79,9 @@ pub(super) async fn call(
     let request = Request::post(path).body(body(bytes));
     let answer = forward(client, node, request.map_err(io::Error::other)?).await?;
     let status = answer.status();
+    if status == StatusCode::GONE {
+        return Err(io::Error::other(Removed));
+    }
     if status != StatusCode::OK {
         return Err(io::Error::other(format!("node {node} answers {status}")));
     }
@@ -103,6 +123,7 @@ fn node_of(uri: &Uri) -> io::Result<NodeId> {
 pub(super) struct Connector {
     identity: PeerIdentity,
     known: Arc<Known>,
+    turns: Option<Arc<Turns>>,
 }
 
 impl tower_service::Service<Uri> for Connector {
@@ -115,9 +136,20 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Connector { identity, known } = self.clone();
+        let Connector {
+            identity,
+            known,
+            turns,
+        } = self.clone();
         Box::pin(async move {
-            let stream = connect(&identity, &known, node_of(&uri)?, Protocol::Http).await?;
+            let stream = connect(
+                &identity,
+                &known,
+                node_of(&uri)?,
+                Protocol::Http,
+                turns.as_deref(),
+            )
+            .await?;
             Ok(PeerStream(TokioIo::new(stream)))
         })
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dashmap::DashMap;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -14,7 +15,17 @@ use super::trust::{self, Known, OneServer};
 use crate::runtime::Runtime;
 use crate::types::id::NodeId;
 
-/// The time limit for a connection, including the TLS handshake.
+/// The time for which a handshake waits for its turn.
+const TURN_MAX: Duration = Duration::from_millis(300);
+
+/// The pause after another node than the expected one has answered.
+const STRANGER_PAUSE: Duration = Duration::from_millis(500);
+
+/// Lets the handshakes with each node take turns. The log calls many times in a second whether or
+/// not it gets answers, and a handshake for each call would keep a busy node from ever answering.
+pub(super) type Turns = DashMap<NodeId, Arc<tokio::sync::Mutex<()>>>;
+
+/// The time limit for a connection, and that for its TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The protocols that a connection between nodes can carry.
@@ -42,6 +53,7 @@ pub(super) async fn connect(
     known: &Known,
     node: NodeId,
     protocol: Protocol,
+    turns: Option<&Turns>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let peer = known.read().get(&node).map(|known| known.peer.clone());
     let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not known")))?;
@@ -54,16 +66,32 @@ pub(super) async fn connect(
         });
     let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
     config.alpn_protocols = vec![protocol.name().to_vec()];
-    let connecting = async {
-        let stream = TcpStream::connect(&peer.address).await?;
-        // Messages are written as a whole, so waiting for more data would only
-        // delay them.
-        stream.set_nodelay(true)?;
-        let name = trust::server_name()?;
-        let connector = TlsConnector::from(Arc::new(config));
-        connector.connect(name, stream).await
-    };
+    let runtime = Runtime::current();
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
-    let connected = Runtime::current().timeout(CONNECT_MAX, connecting).await;
-    connected.map_err(late)?
+    let stream = runtime
+        .timeout(CONNECT_MAX, TcpStream::connect(&peer.address))
+        .await
+        .map_err(late)??;
+    // Messages are written as a whole, so waiting for more data would only
+    // delay them.
+    stream.set_nodelay(true)?;
+    let turn = match turns.map(|it| it.entry(node).or_default().clone()) {
+        Some(turn) => Some(
+            runtime
+                .timeout(TURN_MAX, turn.lock_owned())
+                .await
+                .map_err(late)?,
+        ),
+        None => None,
+    };
+    let shaking = TlsConnector::from(Arc::new(config)).connect(trust::server_name()?, stream);
+    let shaken = runtime.timeout(CONNECT_MAX, shaking).await.map_err(late)?;
+    if turn.is_some()
+        && shaken
+            .as_ref()
+            .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
+    {
+        runtime.sleep(STRANGER_PAUSE).await;
+    }
+    shaken
 }

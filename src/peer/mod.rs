@@ -10,14 +10,17 @@ mod client;
 mod connect;
 mod identity;
 pub mod joining;
+mod roster;
 mod trust;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::client::TlsStream;
 
@@ -25,17 +28,31 @@ use crate::catalog::{KnownNode, PeerAddress};
 use crate::runtime::Runtime;
 use crate::tls::TlsError;
 use crate::types::id::NodeId;
-pub use client::{Answer, Body, body};
+pub use client::{Answer, Body, body, says_removed};
 use client::{Client, client};
 pub use connect::Protocol;
 use connect::connect;
 use identity::PeerIdentity;
+pub use roster::Roster;
 use trust::{Known, KnownClients};
+
+/// The path of the log's calls.
+pub const LOG: &str = "/log";
+
+/// The path at which a node tells the leader what has changed about itself.
+pub const NODE: &str = "/node";
+
+/// The path at which it tells any node, which answers with its [`Roster`].
+pub const ROSTER: &str = "/roster";
+
+/// The path at which a node asks the leader to remove it.
+pub const LEAVE: &str = "/leave";
 
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
     identity: PeerIdentity,
     known: Arc<Known>,
+    removed: watch::Sender<BTreeSet<NodeId>>,
     client: Client,
 }
 
@@ -46,9 +63,10 @@ impl Peers {
         let identity = PeerIdentity::open(data, runtime)?;
         let known = Arc::default();
         Ok(Arc::new(Peers {
-            client: client(identity.clone(), Arc::clone(&known)),
+            client: client(identity.clone(), Arc::clone(&known), None),
             identity,
             known,
+            removed: watch::Sender::default(),
         }))
     }
 
@@ -71,11 +89,6 @@ impl Peers {
         }
     }
 
-    /// All nodes that are known.
-    pub fn known(&self) -> Vec<KnownNode> {
-        self.known.read().values().cloned().collect()
-    }
-
     /// The TLS configuration for connections from other nodes.
     pub fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
         let mut config = ServerConfig::builder_with_provider(trust::provider())
@@ -89,22 +102,34 @@ impl Peers {
 
     /// Opens a connection for the session of a PostgreSQL client.
     pub async fn connect(&self, node: NodeId) -> io::Result<TlsStream<TcpStream>> {
-        connect(&self.identity, &self.known, node, Protocol::Postgresql).await
+        connect(
+            &self.identity,
+            &self.known,
+            node,
+            Protocol::Postgresql,
+            None,
+        )
+        .await
     }
 
     /// Sends the bytes of a call to a node and returns those of its answer. There
-    /// is no time limit: the caller knows how long the work may take.
+    /// is no time limit: the caller knows how long the work may take. See also [`says_removed`].
     pub async fn call(&self, node: NodeId, path: &str, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         client::call(&self.client, node, path, bytes).await
     }
 
     /// Another object for the same nodes, with connections of its own. These belong
-    /// to the threads that open them.
+    /// to the threads that open them, and are opened one at a time.
     pub fn with_own_connections(&self) -> Peers {
         Peers {
             identity: self.identity.clone(),
             known: self.known.clone(),
-            client: client(self.identity.clone(), self.known.clone()),
+            removed: self.removed.clone(),
+            client: client(
+                self.identity.clone(),
+                self.known.clone(),
+                Some(Arc::default()),
+            ),
         }
     }
 

@@ -12,6 +12,8 @@ pub enum Procedure {
     Remove,
     /// Sets whether nodes keep replicas.
     SetEmbedded,
+    /// Removes a node from the group.
+    RemoveNode,
 }
 
 /// A parameter of a procedure.
@@ -26,13 +28,19 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 3] = [Procedure::Join, Procedure::Remove, Procedure::SetEmbedded];
+    pub const ALL: [Procedure; 4] = [
+        Procedure::Join,
+        Procedure::Remove,
+        Procedure::SetEmbedded,
+        Procedure::RemoveNode,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
             Procedure::Join => "join",
             Procedure::Remove => "remove",
             Procedure::SetEmbedded => "set_embedded",
+            Procedure::RemoveNode => "remove_node",
         }
     }
 
@@ -59,6 +67,7 @@ impl Procedure {
                 ]
             }
             Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
+            Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],
         }
     }

@@ -7,6 +7,7 @@ use super::Session;
 use super::joining::{Joining, join, remove};
 use super::ownership::not_owner;
 use super::reply::{Reply, done};
+use crate::auth::rights;
 use crate::catalog::{Cluster, SYSTEM_CLUSTER};
 use crate::dispatch::joining::Applicant;
 use crate::error::{Error, Result, SqlState};
@@ -14,6 +15,7 @@ use crate::plan::evaluate::evaluate;
 use crate::plan::procedure::Procedure;
 use crate::plan::statement::ProcedureCall;
 use crate::types::Value;
+use crate::types::id::NodeId;
 
 impl Session {
     pub(super) async fn call(
@@ -25,6 +27,10 @@ impl Session {
         if self.in_block() {
             let message = format!("CALL pyql.{name} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if call.procedure == Procedure::RemoveNode {
+            let values = self.arguments(call, parameters)?;
+            return self.remove_node(&values).await;
         }
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
@@ -55,6 +61,34 @@ impl Session {
                 self.dispatch.set_embedded(&cluster, *embedded).await?;
             }
             _ => return Err(null_argument()),
+        }
+        Ok(done("CALL"))
+    }
+
+    async fn remove_node(&mut self, values: &[Value]) -> Result<Reply> {
+        let catalog = self.dispatch.catalog();
+        if !catalog
+            .users
+            .get(&self.user.id)
+            .is_some_and(|it| rights::is_admin(it))
+        {
+            return Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                "only an admin can remove a node",
+            ));
+        }
+        let [Value::Int(id)] = values else {
+            return Err(null_argument());
+        };
+        let unknown = |_| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("node {id} does not exist"),
+            )
+        };
+        let id = NodeId(u64::try_from(*id).map_err(unknown)?);
+        if let Some(note) = self.dispatch.remove_node(id).await? {
+            self.notice(note);
         }
         Ok(done("CALL"))
     }

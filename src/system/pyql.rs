@@ -47,6 +47,7 @@ pub(crate) fn relations() -> Vec<Relation> {
                 ("address", Type::Text),
                 ("state", Type::Text),
                 ("behind", Type::Int8),
+                ("version", Type::Text),
             ],
             |view| Rows::new(&[], nodes(view)),
         ),
@@ -133,6 +134,7 @@ fn nodes(view: &CatalogView) -> Vec<Row> {
                 Value::text(&*node.address),
                 optional(seen.map(|seen| seen.state)),
                 seen.and_then(|seen| seen.behind).map_or(Value::Null, int),
+                optional(node.version.as_ref().map(|it| it.release.as_str())),
             ]
         })
         .collect()

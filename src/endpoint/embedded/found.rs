@@ -45,7 +45,8 @@ pub fn applied_by_most(directory: &Path) -> Index {
     most.max().unwrap_or_default()
 }
 
-fn applied(path: &Path) -> Option<Index> {
+/// The applied index of a file, if it can be read.
+pub fn applied(path: &Path) -> Option<Index> {
     let connection = ReadConnection::open(path).ok()?;
     position::applied(connection.connection()).ok()
 }

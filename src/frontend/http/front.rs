@@ -19,6 +19,7 @@ use super::{Http, router, system};
 use crate::dispatch::Dispatch;
 use crate::dispatch::serving::{Role, Serving};
 use crate::error::{Error, Result};
+use crate::{host, peer};
 
 /// The REST API of a node, whoever leads.
 pub struct Front {
@@ -45,6 +46,11 @@ impl Front {
 
     pub(super) fn shutdown(&self) -> &CancellationToken {
         &self.serving.parts().shutdown
+    }
+
+    /// Whether a path is for calls between nodes.
+    pub fn is_call(path: &str) -> bool {
+        [peer::LOG, peer::NODE, peer::ROSTER, peer::LEAVE, host::PATH].contains(&path)
     }
 
     /// The services of this node if it leads.
@@ -106,6 +112,10 @@ impl Front {
 
 impl Answer for Front {
     async fn answer(&self, mut request: Request<Incoming>) -> Response {
+        // If it were passed on, the leader would take it for a call of this node.
+        if Front::is_call(request.uri().path()) {
+            return StatusCode::NOT_FOUND.into_response();
+        }
         request.headers_mut().remove(ATTEMPT);
         let mut failure = match self.answer_client(request).await {
             Ok(answer) => return answer,

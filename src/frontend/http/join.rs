@@ -14,7 +14,7 @@ use super::Http;
 use super::body::Body;
 use super::clusters::create_named;
 use super::error::{Failure, ok};
-use super::request::{Caller, Joiner, NamedCluster};
+use super::request::{Admin, Caller, Joiner, NamedCluster};
 use crate::auth::rights;
 use crate::catalog::SYSTEM_CLUSTER;
 use crate::dispatch::joining::Applicant;
@@ -23,12 +23,45 @@ use crate::error::SqlState;
 use crate::leader::refused::dropped;
 use crate::plan::pyql::Json;
 use crate::session::joining::{self, Joining};
+use crate::types::id::NodeId;
 
 pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
         .route("/cluster/{cluster}/join", get(sample).post(join))
         .route("/cluster/{cluster}/endpoint/{endpoint}", delete(remove))
         .route("/cluster/{cluster}/embedded", post(set_embedded))
+        .route("/cluster/{cluster}/node/{node}", delete(remove_node))
+}
+
+/// Removes the node with an id or a name from the group.
+async fn remove_node(
+    State(http): State<Arc<Http>>,
+    _: Admin,
+    Path((cluster, node)): Path<(String, String)>,
+) -> Result<Response, Failure> {
+    let missing = || {
+        Failure::error(
+            StatusCode::NOT_FOUND,
+            format!("node {node} was not found in cluster {cluster}"),
+        )
+    };
+    let named = http
+        .dispatch
+        .catalog()
+        .nodes
+        .values()
+        .find(|it| it.name == node)
+        .map(|it| it.id);
+    let id = named
+        .or(node.parse().ok().map(NodeId))
+        .filter(|_| cluster == SYSTEM_CLUSTER);
+    let removed = http.dispatch.remove_node(id.ok_or_else(missing)?).await;
+    let note = removed.map_err(|error| match error.state() {
+        SqlState::UNDEFINED_OBJECT => missing(),
+        _ => Failure::request(&error),
+    })?;
+    let message = note.unwrap_or_else(|| format!("node {node} was removed"));
+    Ok(ok(&json!({ "message": message })))
 }
 
 /// Removes the replica of a program from a data cluster. Its tables stay.

@@ -23,20 +23,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::http::error::Failure;
 use super::http::server::until_shutdown;
 use super::waiting::Place;
 use super::{Limits, http, pg};
 use crate::dispatch::NodeParts;
 use crate::dispatch::members::NodeRecord;
+use crate::error::Error;
 use crate::host::PATH;
-use crate::peer::Protocol;
+use crate::peer::{LEAVE, LOG, NODE, Protocol};
 use crate::runtime::Threads;
-
-/// The path of the log's calls.
-pub const LOG: &str = "/log";
-
-/// The path at which a node tells the leader what has changed about itself.
-pub const NODE: &str = "/node";
+use crate::types::id::NodeId;
 
 /// The maximum number of connections from other nodes without a session.
 const CONNECTIONS_MAX: usize = 1024;
@@ -86,35 +83,47 @@ impl Server {
             Ok(Err(error)) => return tracing::debug!(%peer, %error, "a node was refused"),
             Err(_) => return,
         };
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(|chain| chain.first());
+        let Some(peers) = self.parts.peers.clone() else {
+            return;
+        };
+        let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
+            return;
+        };
         if stream.get_ref().1.alpn_protocol() == Some(Protocol::Postgresql.name()) {
             let (pg, mut stream) = (self.pg.clone(), stream);
             let session = async move {
                 if let Err(error) = move_to_current_threads(stream.get_mut().0) {
                     tracing::debug!(%peer, %error, "a session stays on the threads of the log");
                 }
-                pg.relayed(stream, peer, place).await;
+                tokio::select! {
+                    biased;
+                    () = peers.removal(caller) => {}
+                    () = pg.relayed(stream, peer, place) => {}
+                }
             };
             let _ = self.statements.spawn("relayed session", session).await;
         } else {
-            self.calls(stream, peer, &place).await;
+            self.calls(stream, caller, peer, &place).await;
         }
     }
 
     async fn calls(
         self: Arc<Self>,
         stream: TlsStream<TcpStream>,
+        caller: NodeId,
         peer: SocketAddr,
         place: &Arc<Place>,
     ) {
         let shutdown = self.parts.stopped.clone();
-        let certificates = stream.get_ref().1.peer_certificates();
-        let certificate = certificates.and_then(|chain| Some(chain.first()?.to_vec()));
-        let certificate: Arc<[u8]> = certificate.unwrap_or_default().into();
         let service = service_fn(|request| {
             let (server, busy) = (self.clone(), place.busy());
-            let certificate = certificate.clone();
             async move {
-                let answer = server.answer(request, &certificate).await;
+                let answer = server.answer(request, caller).await;
                 drop(busy);
                 Ok::<_, Infallible>(answer)
             }
@@ -123,10 +132,23 @@ impl Server {
         until_shutdown(connection, (peer, place), &shutdown).await;
     }
 
-    /// Answers a call of the node with this certificate.
-    async fn answer(&self, request: Request<Incoming>, certificate: &[u8]) -> Response {
+    /// Answers a call of a node. One that was removed is only told so.
+    async fn answer(&self, request: Request<Incoming>, caller: NodeId) -> Response {
         let path = request.uri().path().to_owned();
-        if ![LOG, PATH, NODE].contains(&path.as_str()) {
+        let is_call = http::Front::is_call(&path);
+        if self
+            .parts
+            .peers
+            .as_ref()
+            .is_some_and(|it| it.is_removed(caller))
+        {
+            let error = Error::unavailable(format!("node {caller} was removed from its group"));
+            return match is_call {
+                true => StatusCode::GONE.into_response(),
+                false => Failure::read(&error).into_response(),
+            };
+        }
+        if !is_call {
             let http = self.http.clone();
             let answering = async move { http.answer_node(request).await };
             let answered = self.statements.spawn("relayed request", answering).await;
@@ -141,7 +163,8 @@ impl Server {
         let answer = match path.as_str() {
             LOG => self.parts.log.receive(&bytes).await,
             PATH => self.parts.host.receive(&bytes).await,
-            _ => self.register(&bytes, certificate).await,
+            LEAVE => self.dismiss(caller).await,
+            _ => self.register(&bytes, caller, path == NODE).await,
         };
         match answer {
             Some(answer) => Response::new(Body::from(answer)),
@@ -150,12 +173,29 @@ impl Server {
     }
 
     /// Registers what has changed about a node, which only the node itself may
-    /// tell.
-    async fn register(&self, bytes: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    /// tell. Returns the roster.
+    async fn register(&self, bytes: &[u8], caller: NodeId, must_lead: bool) -> Option<Vec<u8>> {
         let record: NodeRecord = serde_json::from_slice(bytes).ok()?;
-        let own = record.peer.as_ref()?.certificate == certificate;
-        let dispatch = self.http.dispatch().filter(|_| own)?;
-        dispatch.admit(&record).await.ok().map(|_| Vec::new())
+        let peers = self.parts.peers.as_ref()?;
+        let own = record
+            .peer
+            .as_ref()
+            .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
+        peers.moved(caller, &own.address);
+        match self.http.dispatch() {
+            Some(dispatch) => drop(dispatch.admit(&record).await.ok()?),
+            None if must_lead => return None,
+            None => {}
+        }
+        let mut roster = peers.roster();
+        roster.nodes.retain(|it| !roster.removed.contains(&it.id));
+        serde_json::to_vec(&roster).ok()
+    }
+
+    /// Begins the removal of a node that asks for it. Returns why not, or nothing.
+    async fn dismiss(&self, caller: NodeId) -> Option<Vec<u8>> {
+        let refused = self.http.dispatch()?.dismiss(caller).await.err();
+        Some(refused.map(|it| it.message().into()).unwrap_or_default())
     }
 }
 

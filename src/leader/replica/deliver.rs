@@ -110,6 +110,7 @@ impl Replicas {
         match replica.state {
             ReplicaState::InSync => self.keep_in_sync(member, &replica).await,
             ReplicaState::Barred => false,
+            _ if self.log.state().catalog.is_leaving(&replica.place) => false,
             _ => self.repair(member, &replica).await,
         }
     }

@@ -132,10 +132,20 @@ impl Replicas {
         Some(!losers.contains(&member.id))
     }
 
+    /// The index after which a replica cannot have had entries of this log when this node began to lead.
+    pub(super) fn common_end(&self, member: &Member, position: &Position) -> Index {
+        let is_unchecked = self
+            .replica(member.id)
+            .is_some_and(|it| it.incarnation.is_none());
+        let epoch = self.log.state().catalog.epoch;
+        let missed = epoch.filter(|it| is_unchecked && (1..it.term.0).contains(&position.term.0));
+        missed.map_or(self.log.found_end(), |it| it.after)
+    }
+
     /// Checks the first position that a replica reports after a start: whether it
     /// has applied entries that the log did not contain then.
     pub(super) fn note_if_ahead(&self, member: &Member, position: &Position) {
-        let (end, applied) = (self.log.found_end(), position.applied);
+        let (end, applied) = (self.common_end(member, position), position.applied);
         let born = self.definition().map_or(Index(0), |it| it.created_at);
         let first = member.status().last_reported.is_none();
         if !first || applied <= end || born > end {

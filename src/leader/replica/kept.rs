@@ -25,7 +25,8 @@ impl Replicas {
     /// logged and does not stop the repair.
     pub(super) async fn keep_differences(&self, member: &Member, copy: &CopySource) {
         let kept = async {
-            let mut stands = member.endpoint.position().await?.applied;
+            let position = member.endpoint.position().await?;
+            let mut stands = position.applied;
             if self.definition().is_none_or(|it| stands <= it.created_at) {
                 // A new file has no rows.
                 return Ok(0);
@@ -33,7 +34,7 @@ impl Replicas {
             if member.status().ahead {
                 // After the end of the log that was found at the start, the
                 // replica has applied other entries than the log contains.
-                stands = stands.min(self.log.found_end());
+                stands = stands.min(self.common_end(member, &position));
             }
             let written = self.written_between(stands, copy).await;
             let written = written.map_err(|error| Fault::Failed(error.to_string()))?;

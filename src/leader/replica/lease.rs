@@ -17,7 +17,7 @@ use crate::catalog::ReplicaState;
 use crate::endpoint::{Grant, Queries};
 use crate::log::Log;
 use crate::runtime::{Instant, Runtime};
-use crate::types::id::Index;
+use crate::types::id::{Index, ReplicaId};
 
 /// The duration of a lease, from the time at which the replica asked for it.
 pub const LEASE: Duration = Duration::from_millis(500);
@@ -148,6 +148,22 @@ impl Replicas {
             Some(granted) => (granted + LEASE_MAX).max(proven + AFTER_PROOF_MAX),
             None => proven + AFTER_PROOF_MAX,
         }
+    }
+
+    /// Begins to take out a replica of a node that leaves. Returns whether it is out and has no
+    /// lease. Until then it must stay in the catalog, so that any leader's writes wait for it.
+    pub fn withdraw(self: &Arc<Self>, id: ReplicaId) -> bool {
+        if self
+            .replica(id)
+            .is_some_and(|it| it.state == ReplicaState::InSync)
+        {
+            self.start_taking_out(id, "its node is being removed", false);
+            return false;
+        }
+        let is_out = self
+            .member(id)
+            .is_none_or(|it| it.status().leaving.is_none());
+        is_out && !self.may_have_earlier_lease(self.runtime.now())
     }
 
     /// Whether a replica may still have a lease of an earlier leader.

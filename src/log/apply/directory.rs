@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::command::{Answer, Command};
 use super::{Machine, no_cluster};
 use crate::catalog::schema::Schema;
-use crate::catalog::{Cluster, Node, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
+use crate::catalog::{Cluster, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
 use crate::error::{Error, Result, SqlState};
 use crate::types::id::{ClusterId, Index, ReplicaId, UserId};
 
@@ -19,6 +19,9 @@ impl Machine {
         match command {
             Command::Replica { .. } => self.replica(index, command)?,
             Command::AddNode { .. } => self.add_node(index, command)?,
+            Command::DismissNode(id) => self.dismiss_node(*id),
+            Command::RemoveNode(id) => self.remove_node(*id)?,
+            Command::Recover { survivor, sources } => self.recover(index, *survivor, sources)?,
             Command::AddReplica {
                 cluster,
                 endpoint,
@@ -84,6 +87,9 @@ impl Machine {
         if leaves && cluster.in_sync().count() == 1 {
             return Err(last_in_sync(*replica));
         }
+        if known.state != ReplicaState::InSync && *state == ReplicaState::InSync {
+            self.check_stays(&known.place)?;
+        }
         let id = cluster.id;
         let changed = self.cluster_mut(id);
         let Some(changed) = changed.and_then(|cluster| cluster.replicas.get_mut(replica)) else {
@@ -109,49 +115,14 @@ impl Machine {
         Ok(())
     }
 
-    fn add_node(&mut self, index: Index, command: &Command) -> Result<()> {
-        let Command::AddNode {
-            id,
-            name,
-            address,
-            peer,
-            replicas,
-        } = command
-        else {
-            return Ok(());
-        };
-        let id = *id;
-        let taken = |node: &Node| (node.id == id) != (node.name == *name);
-        if self.catalog.nodes.values().any(taken) {
-            return Err(Error::new(
-                SqlState::DUPLICATE_OBJECT,
-                format!("node {id} or node name \"{name}\" is already in use"),
-            ));
-        }
-        let nodes = &mut Arc::make_mut(&mut self.catalog).nodes;
-        let boot = nodes.get(&id).and_then(|node| node.boot);
-        nodes.insert(
-            id,
-            Node {
-                id,
-                name: name.clone(),
-                address: address.clone(),
-                peer: peer.clone(),
-                replicas: *replicas,
-                since: index,
-                boot,
-            },
-        );
-        Ok(())
-    }
-
-    fn add_replica(
+    pub(super) fn add_replica(
         &mut self,
         index: Index,
         cluster: ClusterId,
         endpoint: uuid::Uuid,
         place: &Place,
     ) -> Result<()> {
+        self.check_stays(place)?;
         let known = |it: &Replica| it.endpoint == endpoint;
         let mut clusters = self.catalog.clusters.values();
         let of_other = clusters.find(|it| it.id != cluster && it.replicas.values().any(known));

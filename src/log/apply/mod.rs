@@ -6,6 +6,7 @@
 //! changes nothing; applying never fails.
 
 mod directory;
+mod nodes;
 mod receipts;
 mod recent;
 mod signals;

@@ -529,6 +529,7 @@ fn node_ids_and_names_are_unique() {
         address: address.to_owned(),
         peer: None,
         replicas: 1,
+        version: None,
     };
     let mut run = Run::default();
     run.apply(&add(1, "one", "a:1"));

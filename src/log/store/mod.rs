@@ -257,6 +257,19 @@ impl Store {
         }
     }
 
+    /// Appends committed entries and sets the vote, all or nothing. The store must then be closed.
+    pub(super) async fn force(&self, vote: Vote, entries: &[Entry]) -> Result<(), String> {
+        let mut changes = vec![meta(Key::Vote, &vote)?];
+        for entry in entries {
+            changes.push(Change::Put {
+                index: entry.log_id.index,
+                bytes: encode(entry)?,
+            });
+            changes.push(meta(Key::Committed, &entry.log_id)?);
+        }
+        self.write(changes).await
+    }
+
     /// Stores a snapshot of the state machine.
     pub(super) async fn save_snapshot(
         &self,

@@ -30,6 +30,7 @@ fn a_single_node_leads_and_restores_its_state() {
             address: "127.0.0.1:1".to_owned(),
             peer: None,
             replicas: 1,
+            version: None,
         };
         log.propose(register).await.expect("it leads");
         let done = log

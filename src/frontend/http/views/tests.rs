@@ -63,6 +63,9 @@ fn catalog(last: ReplicaState) -> Catalog {
         replicas: 1,
         since: Index(1),
         boot: None,
+        version: None,
+        is_leaving: false,
+        successor: None,
     };
     catalog.nodes.insert(node.id, node);
     let replicas = [replica(1, ReplicaState::InSync), replica(2, last)];

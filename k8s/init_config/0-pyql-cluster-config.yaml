@@ -1,0 +1,41 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: pyql-cluster-config
+  labels: {app: pyql-cluster}
+data:
+  # Where endpoints reach the nodes.
+  PYQL_CLUSTER_SVC: pyql-cluster-lb.default.svc.cluster.local
+  # Must be the port "http" of the StatefulSet.
+  PYQL_PORT: "80"
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: pyql-cluster
+  labels: {app: pyql-cluster}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: pyql-cluster
+  labels: {app: pyql-cluster}
+rules:
+  # The wanted number of pods tells a scale-down from a restart.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [pyql-cluster]
+    verbs: [get]
+  # The first pod founds no group while another volume may hold one.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: pyql-cluster
+  labels: {app: pyql-cluster}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: pyql-cluster}
+subjects:
+  - {kind: ServiceAccount, name: pyql-cluster}

@@ -1,0 +1,6 @@
+#!/usr/bin/env python3
+"""Generates a seed and replicas of a data cluster."""
+import os
+import sys
+
+os.execvp("pyql", ["pyql", "k8s", "generate-pyql-rest", *sys.argv[1:]])

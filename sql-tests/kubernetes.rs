@@ -1,0 +1,28 @@
+//! The manifests in k8s/ and their generators.
+
+use std::path::Path;
+use std::process::Command;
+
+fn run(script: &str) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("sql-tests/kubernetes")
+        .join(script);
+    let python = crate::drivers::python().expect("the packages can be installed");
+    let ran = Command::new(python)
+        .arg("-B")
+        .arg(script)
+        .arg(env!("CARGO_BIN_EXE_pyql"))
+        .status();
+    assert!(ran.expect("it starts").success());
+}
+
+#[test]
+fn manifests_match_the_schemas() {
+    run("manifests.py");
+}
+
+#[test]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+fn rehearsal_with_containers() {
+    run("rehearsal.py");
+}

@@ -1,0 +1,277 @@
+//! Nodes that are added, removed, moved and replaced while clients write.
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::repeats::answer;
+use super::{Group, PASSWORD, REACH_MAX, leader, values};
+use crate::cluster::{Sandbox, http};
+
+pub(super) const IDS: &str = "SELECT id FROM pyql.nodes ORDER BY 1";
+pub(super) const VOTERS: &str =
+    "SELECT id FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
+
+/// The pause between two writes, or two looks at a state.
+const PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) fn data(group: &Group, name: &str) -> PathBuf {
+    group.directory.path().join(name)
+}
+
+/// Starts a node that joins through another one.
+pub(super) fn join(group: &Group, name: &str, through: usize, peer: &str) -> Sandbox {
+    let url = group.nodes[through].url();
+    let flags = ["--peer", peer, "--join", &url, "--admin-password", PASSWORD];
+    Sandbox::node(&data(group, name), &flags.map(str::to_owned))
+}
+
+/// Runs a command on the data of a node. Returns whether it succeeds, and all that it prints.
+pub(super) fn run(group: &Group, name: &str, arguments: &str) -> (bool, String) {
+    let ran = Command::new("timeout")
+        .args(["30", env!("CARGO_BIN_EXE_pyql")])
+        .args(arguments.split(' '))
+        .arg("--data")
+        .arg(data(group, name))
+        .output()
+        .expect("it starts");
+    (
+        ran.status.success(),
+        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned(),
+    )
+}
+
+/// Waits until a statement of the admin has these values, or an error with this text.
+pub(super) async fn shows(node: &Sandbox, sql: &str, expected: &str) {
+    let began = Instant::now();
+    loop {
+        let found = match node.client_as("admin", PASSWORD, "pyql").await {
+            Ok(client) => values(&client, sql).await,
+            Err(error) => format!("{error:?}"),
+        };
+        if found == expected || expected.starts_with("node") && found.contains(expected) {
+            return;
+        }
+        assert!(
+            began.elapsed() < REACH_MAX,
+            "{sql}: {found}, not {expected}"
+        );
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A client writes during the work. It must see no error, and each write must be there once.
+async fn under_load(client: tokio_postgres::Client, work: impl Future<Output = ()>) {
+    assert_eq!(
+        values(&client, "CREATE TABLE numbers (number int)").await,
+        ""
+    );
+    let stop = CancellationToken::new();
+    let guard = stop.clone().drop_guard();
+    let writing = tokio::spawn(async move {
+        let mut count = 0;
+        while !stop.is_cancelled() {
+            count += 1;
+            assert_eq!(values(&client, "INSERT INTO numbers VALUES (1)").await, "");
+            assert_eq!(
+                values(&client, "SELECT count(*) FROM numbers").await,
+                count.to_string()
+            );
+            tokio::time::sleep(PAUSE).await;
+        }
+    });
+    work.await;
+    drop(guard);
+    writing.await.expect("the client notices nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_are_removed_under_load() {
+    let mut group = Group::start(3).await;
+    shows(&group.nodes[0], VOTERS, "1 2 3").await;
+    let first = leader(&group).await;
+    let (second, last) = ((first + 1) % 3, (first + 2) % 3);
+    let remove = |node: usize| format!("CALL pyql.remove_node({})", node + 1);
+    under_load(group.nodes[last].client().await, async {
+        let admin = group.admin(last).await;
+        assert_eq!(answer(&admin, &remove(8)).await, "42704");
+        let url = format!(
+            "{}/cluster/pyql/node/{}",
+            group.nodes[second].url(),
+            second + 1
+        );
+        for (user, password, status) in [("demo", "demo1234", 403), ("admin", PASSWORD, 200)] {
+            let sent = http()
+                .delete(&url)
+                .basic_auth(user, Some(password))
+                .send()
+                .await;
+            assert_eq!(sent.expect("it answers").status(), status);
+        }
+        assert_eq!(answer(&admin, &remove(first)).await, "");
+        for node in [first, second] {
+            shows(
+                &group.nodes[node],
+                IDS,
+                &format!("node {} was removed", node + 1),
+            )
+            .await;
+        }
+        assert_eq!(answer(&admin, &remove(last)).await, "55000");
+        assert_eq!(
+            answer(&admin, "SELECT version FROM pyql.nodes").await,
+            env!("CARGO_PKG_VERSION")
+        );
+        assert_eq!(
+            answer(&admin, "SELECT count(*) FROM pyql.replicas").await,
+            "1"
+        );
+    })
+    .await;
+    assert!(group.nodes[first].terminate());
+    let (starts, told) = run(
+        &group,
+        &first.to_string(),
+        "node --init --pg=127.0.0.1:0 --http=127.0.0.1:0 --peer=127.0.0.1:0",
+    );
+    assert!(!starts && told.contains("was removed"), "{told}");
+    let new = join(&group, "new", last, "127.0.0.1:0");
+    shows(&new, IDS, &format!("{} 4", last + 1)).await;
+    // A client must not make calls in the name of its node.
+    let sent = http().post(format!("{}/leave", new.url())).send().await;
+    assert_eq!(sent.expect("it answers").status(), 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn learners_serve_and_are_promoted() {
+    let mut group = Group::start(1).await;
+    let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1,
+        "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"}});
+    let asking = http().post(format!("{}/cluster/pyql/join", group.nodes[0].url()));
+    let sent = asking
+        .basic_auth("admin", Some(PASSWORD))
+        .json(&absent)
+        .send()
+        .await;
+    assert_eq!(sent.expect("it answers").status(), 200);
+    for id in 3..=6 {
+        group
+            .nodes
+            .push(join(&group, &id.to_string(), 0, "127.0.0.1:0"));
+    }
+    shows(&group.nodes[0], VOTERS, "1 3 4 5 6").await;
+    let learner = join(&group, "7", 0, "127.0.0.1:0");
+    shows(
+        &learner,
+        "SELECT id FROM pyql.nodes WHERE state = 'learner'",
+        "7",
+    )
+    .await;
+    under_load(learner.client().await, async {
+        shows(
+            &learner,
+            "CALL pyql.remove_node(3)",
+            "node 2 must be upgraded",
+        )
+        .await;
+        shows(&learner, "CALL pyql.remove_node(2)", "").await;
+        group.nodes[1].kill();
+        group.nodes[2].signal("-STOP");
+        shows(&learner, VOTERS, "1 5 6").await;
+        shows(
+            &learner,
+            "CALL pyql.remove_node(5)",
+            "node 5 cannot be removed: 2 of the other 4",
+        )
+        .await;
+        shows(&learner, "CALL pyql.remove_node(4)", "").await;
+        shows(&learner, VOTERS, "1 5 6 7").await;
+        // Its connections are still open.
+        group.nodes[2].signal("-CONT");
+        shows(&group.nodes[2], IDS, "node 4 was removed").await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn a_node_without_its_disk_replaces_itself() {
+    let group = Group::start(2).await;
+    let free = TcpListener::bind("127.0.0.7:0")
+        .and_then(|it| it.local_addr())
+        .expect("a port is free");
+    let mut node = join(&group, "third", 0, &free.to_string());
+    shows(&node, VOTERS, "1 2 3").await;
+    under_load(group.nodes[1].client().await, async {
+        for (lost, ids) in [("third/log", "1 2 4"), ("third", "1 2 5")] {
+            node.kill();
+            std::fs::remove_dir_all(data(&group, lost)).expect("it is there");
+            node.restart();
+            shows(&node, IDS, ids).await;
+            shows(&node, VOTERS, ids).await;
+            shows(
+                &node,
+                "SELECT state FROM pyql.replicas",
+                "in_sync in_sync in_sync",
+            )
+            .await;
+        }
+    })
+    .await;
+}
+
+/// Each start has new ports.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn moved_nodes_are_found_without_a_leader() {
+    let mut group = Group::start(3).await;
+    shows(&group.nodes[0], VOTERS, "1 2 3").await;
+    // The node that stays will have a longer log than the first to return.
+    group.nodes[0].kill();
+    shows(&group.nodes[2], VOTERS, "2 3").await;
+    group.nodes[1].kill();
+    group.nodes[0].restart();
+    group.nodes[1].restart();
+    group.is_whole().await;
+}
+
+#[tokio::test]
+async fn nodes_take_the_variables_of_the_original() {
+    let group = Group::start(1).await;
+    let (token, url) = (
+        super::join_token(&group.nodes[0]).await,
+        group.nodes[0].url(),
+    );
+    let mut node = Command::new("timeout")
+        .args([
+            "40",
+            env!("CARGO_BIN_EXE_pyql"),
+            "node",
+            "--pg=127.0.0.1:0",
+            "--peer=127.0.0.1:0",
+        ])
+        .envs([
+            ("PYQL_CLUSTER_ACTION", "join"),
+            ("PYQL_CLUSTER_SVC", url.trim_start_matches("http://")),
+            ("PYQL_CLUSTER_JOIN_TOKEN", &token),
+            ("PYQL_NODE", "localhost"),
+            ("PYQL_PORT", "0"),
+        ])
+        .env("PYQL_VOLUME_PATH", data(&group, "original"))
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .expect("it starts");
+    shows(
+        &group.nodes[0],
+        "SELECT state FROM pyql.nodes WHERE address LIKE 'localhost:%'",
+        "follower",
+    )
+    .await;
+    crate::cluster::send_signal(&node, "-TERM");
+    node.wait().expect("it ends");
+}

@@ -1,0 +1,79 @@
+//! The versions of the nodes, their ids, and the epoch of their group.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Place};
+use crate::types::id::{Index, NodeId, Term};
+
+/// The format from which on the log can remove nodes and begin epochs.
+pub const FORMAT_REMOVAL: u32 = 1;
+
+/// The format of this program. It grows with each new kind of log entry.
+const FORMAT: u32 = FORMAT_REMOVAL;
+
+/// The ids that a recovery skips, since the lost nodes may have admitted others.
+pub const SKIPPED_IDS: u64 = 100;
+
+/// The version of a node's program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    pub release: String,
+    /// Tells which kinds of log entries it knows.
+    pub format: u32,
+}
+
+impl Version {
+    pub fn current() -> Version {
+        Version {
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            format: FORMAT,
+        }
+    }
+
+    /// Whether a program can read the entries of a format.
+    pub fn knows(version: Option<&Version>, format: u32) -> bool {
+        version.is_some_and(|it| it.format >= format)
+    }
+}
+
+/// The time from one recovery of a group to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// The number of recoveries.
+    pub number: u64,
+    /// The last entry of the epoch before. The lost nodes may have had other ones after it.
+    pub after: Index,
+    /// The first term, which is far beyond those of the lost nodes.
+    pub term: Term,
+    /// New nodes get higher ids than this.
+    pub last_node: NodeId,
+}
+
+impl Catalog {
+    /// The highest id that a node may ever have had.
+    pub fn last_node(&self) -> NodeId {
+        let ids = self
+            .nodes
+            .keys()
+            .copied()
+            .chain(self.removed.iter().map(|it| it.id));
+        ids.chain(self.epoch.map(|it| it.last_node))
+            .max()
+            .unwrap_or(NodeId(0))
+    }
+
+    pub fn was_removed(&self, node: NodeId) -> bool {
+        self.removed.iter().any(|it| it.id == node)
+    }
+
+    /// Whether a place is on a node that is being removed, or was removed.
+    pub fn is_leaving(&self, place: &Place) -> bool {
+        match place {
+            Place::Embedded(node) => self
+                .nodes
+                .get(node)
+                .map_or_else(|| self.was_removed(*node), |it| it.is_leaving),
+            Place::Remote(_) => false,
+        }
+    }
+}

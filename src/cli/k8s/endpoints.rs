@@ -1,0 +1,235 @@
+//! Generates the endpoints of a data cluster: a seed for an existing database, and for MySQL also
+//! replicas that have their database as a side-car.
+
+use clap::Args;
+
+use super::objects::{
+    ENDPOINTS, Manifest, REPLICA_CLASS, config_map, fill, quoted, secret, volume,
+};
+use crate::error::{Error, Result, SqlState};
+
+/// Kubernetes adds 11 characters to the name of a StatefulSet for a label, which can have 63.
+const SET_NAME_MAX: usize = 52;
+
+/// The name of a side-car's database has 18 more characters, and can have 64.
+const NAME_MAX: usize = 46;
+
+/// The user of a side-car's database.
+const REPLICA_USER: &str = "pyql";
+
+#[derive(Args)]
+pub(super) struct Endpoints {
+    /// Names the objects of this data cluster in Kubernetes
+    #[arg(long, value_parser = name_part)]
+    clusterid: String,
+    /// Tells this seed from others of the data cluster
+    #[arg(long, value_parser = name_part)]
+    tag: String,
+    /// The name of the data cluster
+    #[arg(long, value_parser = |text: &str| label(text, "-_"))]
+    clustername: String,
+    /// The tables to bring: ALL, or names with commas in between
+    #[arg(long)]
+    tables: String,
+    /// The name of the database, or of the SQLite file
+    #[arg(long)]
+    databases: String,
+    /// The kind of the database
+    #[arg(long, value_parser = ["mysql", "mariadb", "postgres", "postgresql", "sqlite", "sqlite3"])]
+    dbtype: String,
+    /// The user of the database
+    #[arg(long)]
+    dbuser: String,
+    /// The user's password, which the databases of replicas get too
+    #[arg(
+        long,
+        env = "DB_PASSWORD",
+        hide_env_values = true,
+        allow_hyphen_values = true
+    )]
+    dbpassword: String,
+    /// The host at which pods reach the database
+    #[arg(long)]
+    dbhost: String,
+    /// The port of the database
+    #[arg(long)]
+    dbport: u16,
+    /// A join token of the user who owns the data cluster
+    #[arg(long, env = "PYQL_CLUSTER_JOIN_TOKEN", hide_env_values = true)]
+    token: String,
+    /// The port on which the endpoints listen
+    #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// The REST address of the nodes
+    #[arg(long, default_value = "pyql-cluster-lb")]
+    pyqlclustersvc: String,
+    /// The image of pyql
+    #[arg(long, default_value = concat!("pyql:", env!("CARGO_PKG_VERSION")))]
+    image: String,
+}
+
+fn name_part(text: &str) -> Result<String, String> {
+    label(&text.to_ascii_lowercase(), "-")
+}
+
+fn label(text: &str, signs: &str) -> Result<String, String> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric();
+    let is_valid = text.starts_with(is_plain)
+        && text.ends_with(is_plain)
+        && text.chars().all(|it| is_plain(it) || signs.contains(it));
+    match is_valid && text.len() <= NAME_MAX {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "expected up to {NAME_MAX} letters and digits, with any of \"{signs}\" in between"
+        )),
+    }
+}
+
+impl Endpoints {
+    pub(super) fn manifests(&self) -> Result<Vec<Manifest>> {
+        if self.databases.contains(',') {
+            let message = "--databases takes one name: generate a seed with another --tag for each";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        let name = format!("pyql-rest-cluster-config-{}", self.clusterid);
+        let shared = config_map(
+            &name,
+            &[
+                ("PYQL_CLUSTER_SVC", &self.pyqlclustersvc),
+                ("PYQL_PORT", &self.port.to_string()),
+            ],
+        );
+        let mut all = vec![shared.written_to(&format!("{name}-{}", self.tag))];
+        all.extend(self.seed()?);
+        if matches!(self.dbtype.as_str(), "mysql" | "mariadb") {
+            all.extend(self.replicas()?);
+        }
+        Ok(all)
+    }
+
+    fn seed(&self) -> Result<Vec<Manifest>> {
+        let named = |what: &str| format!("pyql-rest-{what}-{}-{}", self.clusterid, self.tag);
+        let [config, secrets, disk, class] =
+            ["seed-db-config", "seed-db-secrets", "seed-pv", "seed-sc"].map(named);
+        let mut all = vec![
+            config_map(
+                &config,
+                &[
+                    ("PYQL_CLUSTER_NAME", &self.clustername),
+                    ("PYQL_CLUSTER_TABLES", &self.tables),
+                    ("DB_TYPE", &self.dbtype),
+                    ("DB_NAMES", &self.databases),
+                ],
+            ),
+            secret(
+                ENDPOINTS,
+                &secrets,
+                &[
+                    ("DB_HOST", &self.dbhost),
+                    ("DB_PORT", &self.dbport.to_string()),
+                    ("DB_USER", &self.dbuser),
+                    ("DB_PASSWORD", &self.dbpassword),
+                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token),
+                ],
+            ),
+            volume(ENDPOINTS, &disk, &class).written_to(&disk),
+        ];
+        for action in ["init", "join"] {
+            let values = [
+                ("sidecar", ""),
+                ("replicas", "1"),
+                ("action", action),
+                ("config", &config),
+                ("secret", &secrets),
+                ("claim", "pyql-rest-seed-store"),
+                ("class", &class),
+            ];
+            let file = named(&format!("cluster-seed-ss-{action}"));
+            all.push(
+                self.stateful_set(&named("seed-ss"), &values)?
+                    .written_to(&file),
+            );
+        }
+        Ok(all)
+    }
+
+    fn replicas(&self) -> Result<Vec<Manifest>> {
+        let named = |what: &str| format!("pyql-rest-replica-{what}-{}", self.clusterid);
+        let [config, secrets, claim] = ["config", "secrets", "mysql-store"].map(named);
+        let database = format!("pyql_rest_{}_replica", self.clustername.replace('-', "_"));
+        let password = self.dbpassword.as_str();
+        let values = [
+            ("sidecar", include_str!("sidecar.yaml")),
+            ("replicas", "2"),
+            ("action", "join"),
+            ("config", &config),
+            ("secret", &secrets),
+            ("claim", &claim),
+            ("class", REPLICA_CLASS),
+        ];
+        Ok(vec![
+            secret(
+                ENDPOINTS,
+                &named("mysql-secrets"),
+                &[
+                    ("MYSQL_ROOT_PASSWORD", password),
+                    ("MYSQL_PASSWORD", password),
+                ],
+            ),
+            config_map(
+                &named("mysql-config"),
+                &[
+                    ("MYSQL_DATABASE", &database),
+                    ("MYSQL_USER", REPLICA_USER),
+                    ("MYSQL_PORT", "3306"),
+                ],
+            ),
+            config_map(
+                &config,
+                &[
+                    ("PYQL_CLUSTER_NAME", &self.clustername),
+                    ("PYQL_CLUSTER_TABLES", &self.tables),
+                    ("DB_USER", REPLICA_USER),
+                    ("DB_HOST", "localhost"),
+                    ("DB_PORT", "3306"),
+                    ("DB_NAMES", &database),
+                    ("DB_TYPE", "mysql"),
+                ],
+            ),
+            secret(
+                ENDPOINTS,
+                &secrets,
+                &[
+                    ("DB_PASSWORD", password),
+                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token),
+                ],
+            ),
+            self.stateful_set(&named("ss"), &values)?,
+        ])
+    }
+
+    /// A StatefulSet with its Service and its NetworkPolicy.
+    fn stateful_set(&self, name: &str, values: &[(&str, &str)]) -> Result<Manifest> {
+        if name.len() > SET_NAME_MAX {
+            let message = format!("the name {name} has more than {SET_NAME_MAX} characters");
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .hint("Shorten --clusterid or --tag."));
+        }
+        let text = fill(include_str!("endpoints.yaml"), values);
+        let text = fill(
+            &text,
+            &[
+                ("name", name),
+                ("id", &self.clusterid),
+                ("cluster", &self.clustername),
+                ("port", &self.port.to_string()),
+                ("image", &quoted(&self.image)),
+            ],
+        );
+        Ok(Manifest {
+            text,
+            file: Some(name.to_owned()),
+            is_applied: false,
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! The command `pyql k8s`: generates objects of Kubernetes, and applies them with kubectl.
+
+mod endpoints;
+mod objects;
+
+use std::io::{self, Write};
+use std::process::{Command, Stdio};
+
+use clap::{Args, Subcommand};
+
+use super::run::print;
+use crate::error::{Error, Result, SqlState};
+use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
+
+#[derive(Args)]
+pub(super) struct K8s {
+    #[command(subcommand)]
+    generator: Generator,
+    /// Prints the objects instead of applying them
+    #[arg(long, global = true)]
+    print: bool,
+}
+
+#[derive(Subcommand)]
+enum Generator {
+    /// Applies volumes in directories of the host, numbered from 00.
+    #[command(alias = "generate_pvs")]
+    GeneratePvs {
+        #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
+        count: u8,
+        /// For replicas with a side-car, instead of nodes
+        #[arg(long)]
+        rest: bool,
+    },
+    /// Applies the Secret with the password of "admin".
+    #[command(alias = "create_admin_secret")]
+    CreateAdminSecret {
+        #[arg(env = "PYQL_CLUSTER_INIT_ADMIN_PW", hide_env_values = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        password: String,
+    },
+    /// Applies the Secret with an admin's join token, which pods then use instead of the password.
+    #[command(alias = "create_secret_join_token")]
+    CreateSecretJoinToken {
+        #[arg(env = "PYQL_CLUSTER_JOIN_TOKEN", hide_env_values = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        token: String,
+    },
+    /// Applies the settings of a data cluster's seed and replicas, and writes their StatefulSets to files.
+    GeneratePyqlRest(Box<endpoints::Endpoints>),
+}
+
+impl Generator {
+    fn manifests(self) -> Result<Vec<Manifest>> {
+        Ok(match self {
+            Generator::GeneratePvs { count, rest } => {
+                let (app, name, class) = match rest {
+                    true => (ENDPOINTS, "pyql-rest-pv", REPLICA_CLASS),
+                    false => (NODES, "pyql-pv-volume", "pyql-pv-manual-sc"),
+                };
+                (0..count)
+                    .map(|number| volume(app, &format!("{name}-{number:02}"), class))
+                    .collect()
+            }
+            Generator::CreateAdminSecret { password } => vec![secret(
+                NODES,
+                "pyql-cluster-init-auth",
+                &[("PYQL_CLUSTER_INIT_ADMIN_PW", &password)],
+            )],
+            Generator::CreateSecretJoinToken { token } => vec![secret(
+                NODES,
+                "pyql-cluster-join-token",
+                &[("PYQL_CLUSTER_JOIN_TOKEN", &token)],
+            )],
+            Generator::GeneratePyqlRest(endpoints) => endpoints.manifests()?,
+        })
+    }
+}
+
+impl K8s {
+    pub(super) fn run(self) -> Result<()> {
+        let failed =
+            |what: &str, error| Error::new(SqlState::IO_ERROR, format!("cannot {what}: {error}"));
+        let mut applied = Vec::new();
+        for Manifest {
+            text,
+            file,
+            is_applied,
+        } in self.generator.manifests()?
+        {
+            if let Some(file) = file.map(|it| format!("{it}.yaml")) {
+                std::fs::write(&file, &text)
+                    .map_err(|error| failed(&format!("write {file}"), error))?;
+                print(&format!("# wrote {file}\n"));
+            }
+            applied.extend(is_applied.then_some(text));
+        }
+        let text = applied.join("---\n");
+        if self.print {
+            print(&text);
+            return Ok(());
+        }
+        apply(&text).map_err(|error| {
+            failed("apply the objects with kubectl", error).hint("--print shows them instead.")
+        })
+    }
+}
+
+fn apply(text: &str) -> io::Result<()> {
+    let mut kubectl = Command::new("kubectl")
+        .args(["apply", "-f", "-"])
+        .stdin(Stdio::piped())
+        .spawn()?;
+    let written = kubectl
+        .stdin
+        .take()
+        .map_or(Ok(()), |mut it| it.write_all(text.as_bytes()));
+    match kubectl.wait()? {
+        status if status.success() => written,
+        status => Err(io::Error::other(status.to_string())),
+    }
+}

@@ -1,0 +1,78 @@
+//! The command `pyql recover`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::run::print;
+use crate::error::Result;
+use crate::node::recover::{Recovery, Source, recover};
+use crate::runtime::Runtime;
+
+const COSTS: &str = "
+What this may cost:
+- Writes that only the lost nodes had are gone, even if they were acknowledged. That includes
+  changes of users and rights. Sequences may return their values again.
+- Writes whose clients got no answer, or 08007, may take effect.
+- A joined database that has later writes than this node is copied afresh. The rows in which it
+  differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
+- The removed nodes refuse clients once they reach this one. If most of them run and cannot reach
+  it, they go on as a second group. Keep them stopped, or empty their data directories.
+";
+
+#[derive(Args)]
+pub(super) struct Recover {
+    /// The data directory of the surviving node, which must be stopped
+    #[arg(long, env = "PYQL_DATA")]
+    data: PathBuf,
+    /// Only tells what would be done
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Recover {
+    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let Recovery {
+            survivor,
+            epoch,
+            end,
+            removed,
+            clusters,
+        } = recover(&self.data, self.dry_run, &runtime).await?;
+        print(&format!(
+            "The log of node {survivor} ends at entry {end}.\n"
+        ));
+        for (id, address) in removed {
+            print(&format!("Node {id} at {address} is given up.\n"));
+        }
+        for (name, source) in clusters {
+            print(&format!("Database {name} {}.\n", explained(source)));
+        }
+        print(COSTS);
+        print(&match self.dry_run {
+            true => "\nNothing was changed.\n".to_owned(),
+            false => format!(
+                "\nNode {survivor} is the only node of epoch {epoch}. Start it, and let new nodes join.\n"
+            ),
+        });
+        Ok(())
+    }
+}
+
+fn explained(source: Source) -> &'static str {
+    match source {
+        Source::InSync => "continues from this node's replica, which was in sync",
+        Source::Replayed => {
+            "continues from this node's replica, which was not in sync: it is completed from the log, \
+             and any damage to its rows remains"
+        }
+        Source::Joined => {
+            "continues from its joined databases. If all are ahead of the log, it is not served: \
+             drop it, which leaves them their tables, and let one of them found it again"
+        }
+        Source::Nothing => {
+            "CANNOT BE SERVED: this node lacks rows that are no longer in the log. Put back the file \
+             of a replica, or drop the database"
+        }
+    }
+}

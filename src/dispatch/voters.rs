@@ -1,0 +1,212 @@
+//! Decides which nodes vote, and removes nodes.
+//!
+//! A removal begins with an entry of the log, so any later leader completes it: the node's
+//! replicas are taken out and their leases end, it loses its vote, it leaves the catalog, and it
+//! no longer receives the log.
+
+use std::time::Duration;
+
+use futures::future::select_ok;
+
+use super::Dispatch;
+use crate::catalog::Place;
+use crate::catalog::group::{FORMAT_REMOVAL, Version};
+use crate::error::{Error, Result, SqlState};
+use crate::log::command::Command;
+use crate::types::id::NodeId;
+
+/// Further nodes are learners: more voters would only make commits slower.
+pub(super) const VOTERS_MAX: usize = 5;
+
+/// The time for which one look waits for a learner to catch up.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// The time for which a client waits for the end of a removal, and the interval of its looks.
+const REMOVAL_MAX: Duration = Duration::from_secs(10);
+const REMOVAL_LOOK: Duration = Duration::from_millis(20);
+
+impl Dispatch {
+    /// Removes a node for good. Returns a note for the client if that continues in the background.
+    pub async fn remove_node(&self, id: NodeId) -> Result<Option<String>> {
+        self.dismiss(id).await?;
+        if id == self.node {
+            return Ok(Some(format!(
+                "node {id} hands the lead over, and is then removed"
+            )));
+        }
+        let deadline = self.runtime.now() + REMOVAL_MAX;
+        while !self.catalog().was_removed(id) {
+            if self.runtime.now() >= deadline || self.leaving.is_cancelled() {
+                return Ok(Some(format!(
+                    "the removal of node {id} has begun, and continues"
+                )));
+            }
+            self.runtime.sleep(REMOVAL_LOOK).await;
+        }
+        Ok(None)
+    }
+
+    /// Begins the removal of a node, unless it has begun. Fails with 42704 if there never was such a
+    /// node, and with 55000 if the group needs it.
+    pub async fn dismiss(&self, id: NodeId) -> Result<()> {
+        let _alone = self.admitting.lock().await;
+        let (catalog, missing) = (self.catalog(), self.log.missing());
+        if catalog.is_leaving(&Place::Embedded(id)) {
+            return Ok(());
+        }
+        if !catalog.nodes.contains_key(&id) {
+            return Err(Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("node {id} does not exist"),
+            ));
+        }
+        let mut readers = catalog
+            .nodes
+            .values()
+            .filter(|it| it.id != id || !missing.contains_key(&id));
+        if let Some(old) = readers.find(|it| !Version::knows(it.version.as_ref(), FORMAT_REMOVAL)) {
+            return Err(needed(
+                id,
+                &format!("node {} must be upgraded first", old.id),
+            ));
+        }
+        let stays = |place: &Place| *place != Place::Embedded(id) && !catalog.is_leaving(place);
+        self.check_majority(id, |node| stays(&Place::Embedded(node)))?;
+        let answers =
+            |place: &Place| !matches!(place, Place::Embedded(node) if missing.contains_key(node));
+        for cluster in catalog.clusters.values() {
+            let has_one = cluster.in_sync().any(|it| it.place == Place::Embedded(id));
+            if has_one
+                && !cluster
+                    .in_sync()
+                    .any(|it| stays(&it.place) && answers(&it.place))
+            {
+                let reason = format!(
+                    "it has the last replica in sync of database \"{}\"",
+                    cluster.name
+                );
+                return Err(needed(id, &reason));
+            }
+        }
+        self.agree(Command::DismissNode(id)).await
+    }
+
+    /// Fails unless most of the voters that stay answer.
+    fn check_majority(&self, id: NodeId, stays: impl Fn(NodeId) -> bool) -> Result<()> {
+        let rest: Vec<_> = self
+            .log
+            .voters()
+            .into_keys()
+            .filter(|it| stays(*it))
+            .collect();
+        match (
+            rest.iter().filter(|it| !self.log.is_quiet(**it)).count(),
+            rest.len(),
+        ) {
+            (_, 0) => Err(needed(id, "it is the last voter")),
+            (reached, all) if reached > all / 2 => Ok(()),
+            (reached, all) => {
+                let reason = format!("{reached} of the other {all} voters would be no majority");
+                Err(needed(id, &reason).hint("Start or remove the missing nodes first."))
+            }
+        }
+    }
+
+    /// Brings the members of the log closer to the nodes in the catalog.
+    pub(super) async fn tend_voters(&self) -> Result<()> {
+        self.log.complete_change().await?;
+        let (catalog, members) = (self.catalog(), self.log.members());
+        for id in members.iter().filter(|it| catalog.was_removed(**it)) {
+            self.log.remove_learner(*id).await?;
+        }
+        for node in catalog
+            .nodes
+            .values()
+            .filter(|it| !members.contains(&it.id))
+        {
+            if let Some(peer) = &node.peer {
+                self.log.add_learner(node.id, &peer.address).await?;
+            }
+        }
+        // A node that cannot be removed does not hold up the others.
+        let mut removed = Ok(());
+        for node in catalog.nodes.values() {
+            if node.is_leaving {
+                removed = removed.and(self.continue_removal(node.id).await);
+            } else if node
+                .successor
+                .is_some_and(|it| self.is_replaced(node.id, it))
+            {
+                removed = removed.and(self.dismiss(node.id).await);
+            }
+        }
+        self.promote_one().await.and(removed)
+    }
+
+    /// Whether a new node answers at the address of an old one, which is silent.
+    fn is_replaced(&self, old: NodeId, new: NodeId) -> bool {
+        let has_answered = self
+            .log
+            .followers()
+            .get(&new)
+            .is_some_and(|it| it.behind.is_some());
+        has_answered && self.log.missing().contains_key(&old)
+    }
+
+    async fn continue_removal(&self, id: NodeId) -> Result<()> {
+        self.check_majority(id, |it| it != id)?;
+        let (catalog, place) = (self.catalog(), Place::Embedded(id));
+        if id == self.node {
+            // The next leader has to read somewhere.
+            if catalog
+                .clusters
+                .values()
+                .all(|it| it.in_sync().any(|it| it.place != place))
+            {
+                self.leaving.cancel();
+            }
+            return Ok(());
+        }
+        let mut is_out = true;
+        for cluster in catalog.clusters.values() {
+            for replica in cluster.replicas.values().filter(|it| it.place == place) {
+                is_out &= self.cluster(cluster.id)?.replicas.withdraw(replica.id);
+            }
+        }
+        if is_out {
+            self.log.demote(id).await?;
+            self.agree(Command::RemoveNode(id)).await?;
+            tracing::warn!(node = %id, "a node was removed");
+        }
+        Ok(())
+    }
+
+    /// Gives a vote to the learner that catches up first, if one is free.
+    async fn promote_one(&self) -> Result<()> {
+        let (catalog, voters) = (self.catalog(), self.log.voters());
+        let mut waits = Vec::new();
+        for node in catalog.nodes.values() {
+            let id = node.id;
+            if !node.is_leaving && !voters.contains_key(&id) && !self.log.is_quiet(id) {
+                waits.push(Box::pin(async move {
+                    self.log.caught_up(id).await.map(|()| id)
+                }));
+            }
+        }
+        if voters.len() >= VOTERS_MAX || waits.is_empty() {
+            return Ok(());
+        }
+        let Ok(first) = self.runtime.timeout(CATCH_UP_MAX, select_ok(waits)).await else {
+            return Ok(());
+        };
+        let (id, _) = first?;
+        self.log.promote(id).await
+    }
+}
+
+fn needed(id: NodeId, reason: &str) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("node {id} cannot be removed: {reason}"),
+    )
+}

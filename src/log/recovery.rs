@@ -1,0 +1,107 @@
+//! Makes a stopped node the only voter of its group, without the consent of the others.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::storage::RaftStateMachine;
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+
+use super::apply::State;
+use super::command::Command;
+use super::fatal;
+use super::raft::{Entry, LogId, Proposal, Vote};
+use super::state_machine::StateMachine;
+use super::store::{Identity, Store};
+use crate::error::Result;
+use crate::runtime::Runtime;
+use crate::types::id::{ClusterId, Index, NodeId};
+
+/// The terms that a recovery skips. Joined databases refuse lower terms than they have seen, and so
+/// the lost nodes, if these return.
+const SKIPPED_TERMS: u64 = 1 << 20;
+
+/// The size of the entries that are read at once.
+const READ_BYTES: usize = 8 << 20;
+
+/// The log of a node that does not run.
+pub struct StoppedLog {
+    node: u64,
+    machine: StateMachine,
+}
+
+impl StoppedLog {
+    /// Applies all entries in memory. Those that are not known to be committed may have been
+    /// acknowledged, so they count.
+    pub async fn open(runtime: &Runtime, directory: &Path) -> Result<StoppedLog> {
+        let stored = |it: Option<Identity>| it.ok_or_else(|| "the log is empty".to_owned());
+        let (store, identity) = Store::open(runtime, directory, stored)
+            .await
+            .map_err(fatal)?;
+        let mut machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
+        let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
+        while next < store.end() {
+            let entries = store
+                .entries(next, store.end() - 1, READ_BYTES)
+                .await
+                .map_err(fatal)?;
+            next += entries.len() as u64;
+            machine.apply(entries).await.map_err(fatal)?;
+        }
+        Ok(StoppedLog {
+            node: identity.node,
+            machine,
+        })
+    }
+
+    pub fn state(&self) -> Arc<State> {
+        self.machine.state()
+    }
+
+    pub fn first_index(&self) -> Index {
+        Index(self.machine.store().first())
+    }
+
+    pub fn voters(&self) -> Vec<NodeId> {
+        self.machine
+            .contents()
+            .membership
+            .voter_ids()
+            .map(NodeId)
+            .collect()
+    }
+
+    /// Appends [`Command::Recover`] and the new membership. The log must then be closed.
+    pub async fn recover(&self, sources: Vec<(ClusterId, uuid::Uuid)>) -> Result<()> {
+        let (state, node) = (self.state(), self.node);
+        let term = state.term.0 + SKIPPED_TERMS;
+        let entry = |offset: u64, payload| Entry {
+            log_id: LogId::new(CommittedLeaderId::new(term, node), state.applied.0 + offset),
+            payload,
+        };
+        let command = Command::Recover {
+            survivor: NodeId(node),
+            sources,
+        };
+        let alone = Membership::new(
+            vec![[node].into()],
+            BTreeMap::from([(node, BasicNode::default())]),
+        );
+        let entries = [
+            entry(
+                1,
+                EntryPayload::Normal(Proposal::new(command, None).map_err(fatal)?),
+            ),
+            entry(2, EntryPayload::Membership(alone)),
+        ];
+        self.machine
+            .store()
+            .force(Vote::new_committed(term, node), &entries)
+            .await
+            .map_err(fatal)
+    }
+
+    pub async fn close(self) {
+        self.machine.store().close().await;
+    }
+}

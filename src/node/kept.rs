@@ -1,0 +1,83 @@
+//! The file with the id of a node and what it knows of the others, and what becomes of the data
+//! when that id can no longer be used.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::KnownNode;
+use crate::endpoint::directory::{failed, keep};
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::runtime::Runtime;
+use crate::types::id::NodeId;
+
+const FILE: &str = "group.json";
+
+/// The directory with the data that the node had under its last id.
+pub(super) const FORMER: &str = "former";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) id: NodeId,
+    pub(super) group: uuid::Uuid,
+    pub(super) nodes: Vec<KnownNode>,
+    #[serde(default)]
+    pub(super) removed: BTreeSet<NodeId>,
+}
+
+impl Kept {
+    pub(super) fn read(runtime: &Runtime, data: &Path) -> Result<Option<Kept>> {
+        let path = data.join(FILE);
+        match runtime.disk().read(&path) {
+            Ok(text) => {
+                serde_json::from_slice(&text).map_err(|error| failed("read", &path, &error.into()))
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failed("read", &path, &error)),
+        }
+    }
+
+    pub(super) fn write(&self, runtime: &Runtime, data: &Path) -> Result<()> {
+        let text =
+            serde_json::to_vec_pretty(self).map_err(|error| Error::internal(error.to_string()))?;
+        keep(runtime, &data.join(FILE), &text)
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.removed.contains(&self.id)
+    }
+
+    /// Why the id can no longer be used. Without its log, a node could vote twice in a term, or
+    /// for a leader that lacks acknowledged writes.
+    pub(super) fn obstacle(&self, runtime: &Runtime, data: &Path) -> Option<String> {
+        let (id, log) = (self.id, data.join("log"));
+        if self.is_removed() {
+            return Some(format!("node {id} was removed from its group"));
+        }
+        (!Log::exists(runtime, &log))
+            .then(|| format!("node {id} has lost its log in {}", log.display()))
+    }
+
+    /// Moves the node's files to [`FORMER`]. This file goes last, so that a crash repeats the rest.
+    pub(super) fn set_aside(&self, runtime: &Runtime, data: &Path) -> Result<()> {
+        let (disk, former) = (runtime.disk(), data.join(FORMER));
+        let target = former.join(self.id.to_string());
+        let moving = || {
+            if !disk.exists(&target) {
+                disk.remove_directory(&former)?;
+                disk.create_directory(&target)?;
+            }
+            for name in ["log", "replicas", "peer.pem", FILE] {
+                let (from, to) = (data.join(name), target.join(name));
+                if disk.exists(&from) && !disk.exists(&to) {
+                    disk.rename(&from, &to)?;
+                    disk.sync_parent(&from)?;
+                }
+            }
+            disk.create_directory(&data.join("replicas"))
+        };
+        moving().map_err(|error| failed("move the old files to", &target, &error))
+    }
+}

@@ -1,0 +1,193 @@
+//! A node as a pod of a StatefulSet, all of whose pods have the same arguments.
+//!
+//! A pod without data asks the others to admit it. The first pod founds the group, but only if
+//! each other pod that is wanted or has a volume says that it never was a member: silence proves
+//! nothing. A pod whose ordinal is beyond the wanted number is removed, unless that is zero.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value as Json, json};
+use tokio::net::TcpListener;
+
+use super::kubernetes::{claiming_pods, wanted_pods};
+use crate::dispatch::members::Admission;
+use crate::dispatch::serving::Serving;
+use crate::error::{Error, Result, SqlState};
+use crate::peer::joining::plain_client;
+use crate::runtime::Runtime;
+
+/// The path at which a pod tells whether it is blank. The probe for liveness uses it too.
+const NODE: &str = "/pyql/node";
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The time limit for a request to a pod that has not joined.
+const REQUEST_MAX: Duration = Duration::from_secs(2);
+
+/// The number of attempts of a pod that stops to learn whether it is wanted.
+const ATTEMPTS_MAX: usize = 3;
+
+/// The interval at which the leader asks whether missing pods are wanted.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) struct Pod {
+    set: String,
+    ordinal: u64,
+    /// What follows the name of a pod and a dot in its REST address.
+    domain: String,
+    runtime: Runtime,
+}
+
+/// Splits an address such as `pyql-2.pyql.default.svc:80`.
+fn split(address: &str) -> Option<(&str, u64, &str)> {
+    let (name, domain) = address.split_once('.')?;
+    let (set, ordinal) = name.rsplit_once('-')?;
+    Some((set, ordinal.parse().ok()?, domain))
+}
+
+impl Pod {
+    pub(super) fn new(host: Option<&str>, port: u16, runtime: &Runtime) -> Result<Pod> {
+        let (set, ordinal, domain) = host.and_then(split).ok_or_else(|| {
+            let message = "--stateful-set needs --advertise with the pod's name in its Service";
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .hint("For example: pyql-cluster-0.pyql-cluster")
+        })?;
+        Ok(Pod {
+            set: set.to_owned(),
+            ordinal,
+            domain: format!("{domain}:{port}"),
+            runtime: runtime.clone(),
+        })
+    }
+
+    /// Waits until another pod has admitted this one, or (`None`) until it may found the group.
+    /// There is no time limit, since a new start would only wait again.
+    pub(super) async fn enter<F: Future<Output = Result<Admission>>>(
+        &self,
+        listener: &TcpListener,
+        is_blank: bool,
+        ask: impl Fn(String) -> F,
+    ) -> Result<Option<Admission>> {
+        let client =
+            plain_client(REQUEST_MAX).map_err(|error| Error::internal(error.to_string()))?;
+        let entering = async {
+            loop {
+                match self.try_to_enter(&client, is_blank, &ask).await {
+                    Ok(entered) => return entered,
+                    Err(error) => tracing::warn!(%error, "this pod has not joined yet"),
+                }
+                self.runtime.sleep(PAUSE).await;
+            }
+        };
+        tokio::select! {
+            entered = entering => Ok(entered),
+            never = self.answer_meanwhile(listener, is_blank) => match never {},
+        }
+    }
+
+    async fn try_to_enter<F: Future<Output = Result<Admission>>>(
+        &self,
+        client: &reqwest::Client,
+        is_blank: bool,
+        ask: &impl Fn(String) -> F,
+    ) -> Result<Option<Admission>> {
+        let mut others: BTreeSet<u64> = (0..wanted_pods(&self.runtime, &self.set).await?).collect();
+        if !others.contains(&self.ordinal) {
+            return Err(Error::unavailable("its StatefulSet does not want it"));
+        }
+        others.extend(claiming_pods(&self.runtime, &self.set).await?);
+        others.remove(&self.ordinal);
+        let mut obstacles = Vec::new();
+        for ordinal in others {
+            let url = format!("http://{}-{ordinal}.{}", self.set, self.domain);
+            let asking = client.get(format!("{url}{NODE}")).timeout(REQUEST_MAX);
+            match async { asking.send().await?.json::<Json>().await }.await {
+                Ok(told) if told["blank"] == true => {}
+                Ok(_) => match ask(url).await {
+                    Ok(admission) => return Ok(Some(admission)),
+                    Err(error) => obstacles.push(error.message().to_owned()),
+                },
+                Err(_) => obstacles.push(format!("{url} does not answer, and may have data")),
+            }
+        }
+        match obstacles.is_empty() {
+            true if is_blank && self.ordinal == 0 => Ok(None),
+            true => Err(Error::unavailable("no other pod is a member of a group")),
+            false => Err(Error::unavailable(obstacles.join("; "))),
+        }
+    }
+
+    /// Answers probes and other pods, one at a time.
+    async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> Infallible {
+        let answer = move |request: Request<hyper::body::Incoming>| {
+            let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a group yet"});
+            let status = if request.uri().path() == NODE {
+                StatusCode::OK
+            } else {
+                StatusCode::SERVICE_UNAVAILABLE
+            };
+            std::future::ready(Response::builder().status(status).body(body.to_string()))
+        };
+        loop {
+            let Ok((stream, _)) = listener.accept().await else {
+                self.runtime.sleep(PAUSE).await;
+                continue;
+            };
+            let served = http1::Builder::new()
+                .keep_alive(false)
+                .serve_connection(TokioIo::new(stream), service_fn(answer));
+            let _ = self.runtime.timeout(REQUEST_MAX, served).await;
+        }
+    }
+
+    /// Whether this pod stops because its StatefulSet shrinks. In doubt it stays a member.
+    pub(super) async fn is_surplus(&self) -> bool {
+        for _ in 0..ATTEMPTS_MAX {
+            match wanted_pods(&self.runtime, &self.set).await {
+                Ok(wanted) => return (1..=self.ordinal).contains(&wanted),
+                Err(error) => tracing::warn!(%error, "it is not known whether this pod returns"),
+            }
+            self.runtime.sleep(PAUSE).await;
+        }
+        false
+    }
+
+    /// Removes the surplus pods that could not leave by themselves. Never returns.
+    pub(super) async fn watch_others(&self, serving: &Serving) {
+        loop {
+            self.runtime.sleep(LOOK_EVERY).await;
+            if let Err(error) = self.remove_surplus(serving).await {
+                tracing::warn!(%error, "surplus pods are not removed");
+            }
+        }
+    }
+
+    async fn remove_surplus(&self, serving: &Serving) -> Result<()> {
+        let missing = serving.parts().log.missing();
+        let Some(dispatch) = serving.dispatch().filter(|_| !missing.is_empty()) else {
+            return Ok(());
+        };
+        let (wanted, catalog) = (
+            wanted_pods(&self.runtime, &self.set).await?,
+            dispatch.catalog(),
+        );
+        for node in catalog.nodes.values() {
+            if let Some((set, ordinal, domain)) = split(&node.address)
+                && set == self.set
+                && domain == self.domain
+                && missing.contains_key(&node.id)
+                && (1..=ordinal).contains(&wanted)
+            {
+                dispatch.dismiss(node.id).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! Brings back a group that has lost its majority for good, from the data of one stopped node.
+
+use std::path::Path;
+
+use super::config::refused_certificate;
+use super::directory::open_directory;
+use super::kept::Kept;
+use crate::catalog::{Cluster, Place, ReplicaState};
+use crate::endpoint::embedded::found;
+use crate::engine::sqlite::memory;
+use crate::error::{Error, Result, SqlState};
+use crate::log::StoppedLog;
+use crate::peer::Peers;
+use crate::runtime::Runtime;
+use crate::types::id::{Index, NodeId};
+
+/// What a recovery does.
+pub struct Recovery {
+    pub survivor: NodeId,
+    pub epoch: u64,
+    /// The last entry of the survivor's log.
+    pub end: Index,
+    /// The nodes that are removed, with their REST addresses.
+    pub removed: Vec<(NodeId, String)>,
+    /// The data clusters by name.
+    pub clusters: Vec<(String, Source)>,
+}
+
+/// Where the rows of a data cluster come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The survivor's replica, which was in sync.
+    InSync,
+    /// The survivor's replica, which was not in sync or did not exist, and the log.
+    Replayed,
+    /// Joined databases that were in sync.
+    Joined,
+    /// Nothing is known to have the entries that were deleted from the log.
+    Nothing,
+}
+
+/// Makes the node in a directory the only one of its group, or only tells what that would do.
+/// Fails if the node runs, or if it would have a majority with the nodes that answer.
+pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result<Recovery> {
+    memory::install();
+    let kept = Kept::read(runtime, data)?;
+    let kept =
+        kept.ok_or_else(|| refused(format!("there is no node of a group in {}", data.display())))?;
+    let _lock = open_directory(data, runtime)?;
+    if let Some(obstacle) = kept.obstacle(runtime, data) {
+        return Err(refused(obstacle));
+    }
+    let log = StoppedLog::open(runtime, &data.join("log")).await?;
+    let survivor = Survivor {
+        data,
+        kept,
+        log,
+        runtime,
+    };
+    let recovered = survivor.recover(is_dry_run).await;
+    survivor.log.close().await;
+    recovered
+}
+
+struct Survivor<'a> {
+    data: &'a Path,
+    kept: Kept,
+    log: StoppedLog,
+    runtime: &'a Runtime,
+}
+
+impl Survivor<'_> {
+    async fn recover(&self, is_dry_run: bool) -> Result<Recovery> {
+        let (state, survivor) = (self.log.state(), self.kept.id);
+        if !state.catalog.nodes.contains_key(&survivor) {
+            return Err(refused(format!(
+                "node {survivor} is not a member according to its own log"
+            )));
+        }
+        self.check_majority_is_lost().await?;
+        let (mut clusters, mut sources) = (Vec::new(), Vec::new());
+        for cluster in state.catalog.clusters.values() {
+            let (source, endpoint) = self.source(cluster);
+            clusters.push((cluster.name.clone(), source));
+            sources.extend((source != Source::Joined).then_some((cluster.id, endpoint)));
+        }
+        if !is_dry_run {
+            // The file may name nodes that the log does not know.
+            Kept {
+                nodes: state.catalog.reachable(),
+                ..self.kept.clone()
+            }
+            .write(self.runtime, self.data)?;
+            self.log.recover(sources).await?;
+        }
+        let others = state.catalog.nodes.values().filter(|it| it.id != survivor);
+        Ok(Recovery {
+            survivor,
+            epoch: state.catalog.epoch.map_or(1, |it| it.number + 1),
+            end: state.applied,
+            removed: others.map(|it| (it.id, it.address.clone())).collect(),
+            clusters,
+        })
+    }
+
+    async fn check_majority_is_lost(&self) -> Result<()> {
+        let peers = Peers::open(self.data, self.runtime).map_err(refused_certificate)?;
+        peers.learn(&self.kept.nodes);
+        peers.learn(&self.log.state().catalog.reachable());
+        let (voters, mut reached) = (self.log.voters(), 0);
+        for voter in &voters {
+            reached += usize::from(*voter == self.kept.id || peers.connect(*voter).await.is_ok());
+        }
+        if reached <= voters.len() / 2 {
+            return Ok(());
+        }
+        let message = format!(
+            "the majority is not lost: {reached} of {} voters are there",
+            voters.len()
+        );
+        Err(refused(message)
+            .hint("Start this node, and remove lost ones with CALL pyql.remove_node(ID)."))
+    }
+
+    /// Returns the source of a data cluster, and the endpoint of its replica on the survivor.
+    fn source(&self, cluster: &Cluster) -> (Source, uuid::Uuid) {
+        let own = cluster
+            .replicas
+            .values()
+            .find(|it| it.place == Place::Embedded(self.kept.id));
+        let path = own.map(|it| found::path(&self.data.join("replicas"), cluster.id, it.id));
+        let applied = path
+            .and_then(|it| found::applied(&it))
+            .unwrap_or(cluster.created_at);
+        let is_complete =
+            applied >= cluster.last_write || applied.0 + 1 >= self.log.first_index().0;
+        let has_joined = cluster.in_sync().any(|it| it.place.is_remote());
+        let source = match own.map(|it| it.state) {
+            Some(ReplicaState::InSync) if is_complete => Source::InSync,
+            None | Some(ReplicaState::Barred) if has_joined => Source::Joined,
+            _ if is_complete => Source::Replayed,
+            _ if has_joined => Source::Joined,
+            _ => Source::Nothing,
+        };
+        (
+            source,
+            own.map_or_else(|| self.runtime.random_uuid(), |it| it.endpoint),
+        )
+    }
+}
+
+fn refused(message: String) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

@@ -1,0 +1,141 @@
+//! Keeps what a node knows of the others up to date, and what they know of it.
+//!
+//! The catalog is not enough for that: a node that was away may know neither the address nor the
+//! certificate of the leader, and a removed one receives no more entries. So nodes also ask each other.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::group::Membership;
+use super::kept::Kept;
+use crate::catalog::Catalog;
+use crate::dispatch::NodeParts;
+use crate::peer::{LEAVE, NODE, Peers, ROSTER, Roster, says_removed};
+use crate::types::id::NodeId;
+
+/// The interval at which the catalog is read, and at which a node asks for its removal.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The pause between two exchanges with the other nodes.
+const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+
+/// The time limit for another node to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// The time limit for a node that stops to be removed.
+const LEAVE_MAX: Duration = Duration::from_secs(30);
+
+impl Membership {
+    /// Learns the nodes of a catalog, and which were removed.
+    pub(super) fn learn(&self, catalog: &Catalog) {
+        if let Some(peers) = &self.peers {
+            peers.refuse(catalog.removed.iter().map(|it| it.id));
+            peers.learn(&catalog.removed);
+            peers.learn(&catalog.reachable());
+        }
+    }
+
+    /// Runs until this node is removed.
+    pub(super) async fn keep_known(&self, parts: &NodeParts) {
+        let Some(peers) = &self.peers else { return };
+        let exchanging = async {
+            loop {
+                let mut others = peers.roster().nodes;
+                others.retain(|it| it.id != self.node && !peers.is_removed(it.id));
+                join_all(
+                    others
+                        .into_iter()
+                        .map(|it| self.exchange(parts, peers, it.id)),
+                )
+                .await;
+                parts.runtime.sleep(EXCHANGE_EVERY).await;
+            }
+        };
+        tokio::select! {
+            () = self.follow_catalog(parts, peers) => {}
+            () = exchanging => {}
+        }
+        tracing::error!(node = %self.node, "this node was removed from its group, and refuses clients");
+        parts.log.retire();
+        parts.log.removed().cancel();
+    }
+
+    async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {
+        let mut written = None;
+        loop {
+            let catalog = parts.log.state().catalog.clone();
+            peers.learn(&catalog.reachable());
+            let Roster { nodes, removed } = peers.roster();
+            let kept = Kept {
+                id: self.node,
+                group: parts.log.group(),
+                nodes,
+                removed,
+            };
+            let is_removed = kept.is_removed();
+            if written.as_ref() != Some(&kept) {
+                match kept.write(&parts.runtime, &self.data) {
+                    Ok(()) => written = Some(kept),
+                    Err(error) => tracing::warn!(%error, "the nodes' addresses are not kept"),
+                }
+            }
+            if is_removed {
+                return;
+            }
+            let own = catalog.nodes.get(&self.node);
+            if let Some(Err(error)) = own.map(|own| self.keep_name(&parts.runtime, own)) {
+                tracing::warn!(%error, "the node's name is not kept");
+            }
+            // The client that has removed a node may get its answer through that node.
+            parts.runtime.sleep(LOOK_EVERY).await;
+            self.learn(&catalog);
+        }
+    }
+
+    /// Tells a node about this one, and learns its roster.
+    async fn exchange(&self, parts: &NodeParts, peers: &Peers, node: NodeId) {
+        let Ok(record) = serde_json::to_vec(&self.record) else {
+            return;
+        };
+        // Earlier versions know only the second path.
+        for path in [ROSTER, NODE] {
+            match parts
+                .runtime
+                .timeout(ANSWER_MAX, peers.call(node, path, record.clone()))
+                .await
+            {
+                Ok(Ok(answer)) => {
+                    let roster: Roster = serde_json::from_slice(&answer).unwrap_or_default();
+                    peers.refuse(roster.removed);
+                    return peers.learn(&roster.nodes);
+                }
+                Ok(Err(error)) if says_removed(&error) => return peers.refuse([self.node]),
+                Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotConnected => return,
+                Ok(Err(error)) => tracing::debug!(%node, %error, "no roster"),
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Has this node removed. It votes until then, since the others may be no majority without it.
+    pub(super) async fn leave(&self, parts: &NodeParts) {
+        let Some(peers) = &self.peers else { return };
+        let (log, runtime) = (&parts.log, &parts.runtime);
+        let (deadline, mut reason) = (runtime.now() + LEAVE_MAX, "no leader answers".to_owned());
+        while !log.removed().is_cancelled() {
+            if runtime.now() >= deadline {
+                return tracing::error!(reason, "this node stops before it was removed");
+            }
+            log.hand_over().await;
+            if let Some(leader) = log.leader()
+                && let Ok(Ok(answer)) = runtime
+                    .timeout(ANSWER_MAX, peers.call(leader, LEAVE, Vec::new()))
+                    .await
+            {
+                reason = String::from_utf8_lossy(&answer).into_owned();
+            }
+            runtime.sleep(LOOK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Which nodes belong to the group, and which no longer do.
+//!
+//! The certificate of a removed node still passes the handshake, so that the node can be told of
+//! its removal. Nothing else is done for it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::Peers;
+use crate::catalog::KnownNode;
+use crate::types::id::NodeId;
+
+/// What a node knows of the others. It may be ahead of its log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Roster {
+    pub nodes: Vec<KnownNode>,
+    pub removed: BTreeSet<NodeId>,
+}
+
+impl Peers {
+    pub fn roster(&self) -> Roster {
+        let nodes = self.known.read().values().cloned().collect();
+        Roster {
+            nodes,
+            removed: self.removed.borrow().clone(),
+        }
+    }
+
+    /// Refuses nodes from now on.
+    pub fn refuse(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.removed.send_if_modified(|removed| {
+            let before = removed.len();
+            removed.extend(nodes);
+            removed.len() > before
+        });
+    }
+
+    /// Notes the address that a node has told itself. The log may need it to elect a leader.
+    pub fn moved(&self, node: NodeId, address: &str) {
+        if let Some(known) = self.known.write().get_mut(&node) {
+            address.clone_into(&mut known.peer.address);
+        }
+    }
+
+    /// The node that has a certificate.
+    pub fn owner(&self, certificate: &[u8]) -> Option<NodeId> {
+        self.known
+            .read()
+            .values()
+            .find(|it| it.peer.certificate == certificate)
+            .map(|it| it.id)
+    }
+
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.removed.borrow().contains(&node)
+    }
+
+    /// Completes when a node is removed.
+    pub async fn removal(&self, node: NodeId) {
+        // This object has the sender.
+        let _ = self
+            .removed
+            .subscribe()
+            .wait_for(|it| it.contains(&node))
+            .await;
+    }
+}
