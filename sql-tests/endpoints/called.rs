@@ -40,7 +40,7 @@ const LOGIN: [&str; 4] = ["--user", USER.0, "--password", USER.1];
 pub(super) struct Served {
     _program: super::Program,
     pub(super) address: String,
-    token: String,
+    pub(super) token: String,
 }
 
 impl Served {
@@ -57,6 +57,15 @@ impl Served {
             _program: program,
             address,
         }
+    }
+
+    /// Uses the token that earlier versions issued. Nodes then call without TLS, so that a
+    /// proxy can tell one call from another.
+    pub(super) fn use_earlier_token(&mut self, place: &Place, name: &str) {
+        let key = std::fs::read(place.directory.path().join(name).join("token_key"));
+        let service = pyql::types::id::UserId(uuid::Uuid::nil());
+        self.token = pyql::auth::token::service_token(&key.expect("it has a key"), service)
+            .expect("it is signed");
     }
 
     /// The statement that makes the database a replica.

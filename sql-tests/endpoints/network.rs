@@ -20,6 +20,15 @@ pub(super) struct Proxied {
 
 /// Lets a new database join over SQL, with its tables.
 pub(super) async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxied {
+    found_with(place, cluster, embedded, |_| {}).await
+}
+
+async fn found_with(
+    place: &Place,
+    cluster: &str,
+    embedded: bool,
+    prepare: impl FnOnce(&mut Served),
+) -> Proxied {
     create(place, cluster).await;
     run(
         &place.client("pyql").await,
@@ -29,6 +38,7 @@ pub(super) async fn found(place: &Place, cluster: &str, embedded: bool) -> Proxi
     let behind = Proxy::to(place.port_of(place.engine)).await;
     let database = place.engine.url(behind.port, cluster);
     let mut served = Served::start(place, &database, cluster).await;
+    prepare(&mut served);
     let address: SocketAddr = served.address.parse().expect("it is an address");
     let before = Proxy::to(address.port()).await;
     served.address = format!("127.0.0.1:{}", before.port);
@@ -82,7 +92,10 @@ async fn silent_server(place: &Place) -> Vec<String> {
 
 /// The only replica applies entries, and its answers do not arrive.
 async fn lost_answers(place: &Place) -> Vec<String> {
-    let proxied = found(place, "lost", false).await;
+    let proxied = found_with(place, "lost", false, |it| {
+        it.use_earlier_token(place, "lost")
+    })
+    .await;
     let (load, began) = (Load::start(place, "lost", 0).await, Instant::now());
     for _ in 0..5 {
         proxied.before.losses.store(1, SeqCst);

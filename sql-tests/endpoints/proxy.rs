@@ -1,7 +1,7 @@
 //! A TCP proxy that behaves like a bad network.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -27,6 +27,10 @@ pub(super) struct Proxy {
     pub(super) countdown: parking_lot::Mutex<Option<(u64, oneshot::Sender<()>)>>,
     /// The size of all answers.
     pub(super) answered_bytes: AtomicU64,
+    /// Unless it is `None`, all bytes of both directions are appended.
+    pub(super) recorded: parking_lot::Mutex<Option<Vec<u8>>>,
+    /// Unless it is 0, new connections go to this port instead.
+    pub(super) diverted: AtomicU16,
 }
 
 impl Proxy {
@@ -57,6 +61,10 @@ impl Proxy {
 
     async fn pass(self: Arc<Self>, mut client: TcpStream, target: u16) -> std::io::Result<()> {
         let silences = self.silences.load(SeqCst);
+        let target = match self.diverted.load(SeqCst) {
+            0 => target,
+            other => other,
+        };
         let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
         client.set_nodelay(true).and(server.set_nodelay(true))?;
         let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
@@ -71,6 +79,13 @@ impl Proxy {
             }
             if length == 0 || self.is_cut.load(SeqCst) {
                 return Ok(());
+            }
+            if let Some(recorded) = &mut *self.recorded.lock() {
+                recorded.extend_from_slice(if is_request {
+                    &up[..length]
+                } else {
+                    &down[..length]
+                });
             }
             if is_request {
                 if self.stalls(&up[..length]) {

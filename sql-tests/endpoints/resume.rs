@@ -87,6 +87,7 @@ pub(crate) async fn joins_resume() -> Vec<String> {
 async fn serve(place: &Place, name: &str) -> (Served, Arc<Proxy>) {
     let database = format!("postgres://test@127.0.0.1:{}/{name}", place.port());
     let mut served = Served::start(place, &database, name).await;
+    served.use_earlier_token(place, name);
     let address: SocketAddr = served.address.parse().expect("it is an address");
     let proxy = Proxy::to(address.port()).await;
     served.address = format!("127.0.0.1:{}", proxy.port);

@@ -63,6 +63,9 @@ struct Claims {
     expiration: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     create_time: Option<f64>,
+    /// The public key of the issuer; see [`crate::peer::keys`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls: Option<String>,
 }
 
 /// The key for the tokens of a user with this password, and for those of the
@@ -73,10 +76,24 @@ pub fn key_of(cluster_key: &[u8], verifier: &ScramVerifier) -> [u8; KEY_BYTES] {
 
 /// Whose token this claims to be: says which key must have signed it.
 pub fn claimed_id(token: &str) -> Option<UserId> {
-    let claims = token.split('.').nth(1)?;
-    let claims = URL_SAFE_NO_PAD.decode(claims).ok()?;
-    let claims: Claims = serde_json::from_slice(&claims).ok()?;
-    Uuid::parse_str(&claims.id).ok().map(UserId)
+    Uuid::parse_str(&claims_of(token)?.id).ok().map(UserId)
+}
+
+fn claims_of(token: &str) -> Option<Claims> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice(&claims).ok()
+}
+
+/// Adds the issuer's public key to a token that it has just created. The text of the result
+/// must never change, since a key is derived from it.
+pub fn with_public_key(key: &[u8], token: &str, public: String) -> Option<String> {
+    encode(
+        key,
+        &Claims {
+            tls: Some(public),
+            ..claims_of(token)?
+        },
+    )
 }
 
 /// Creates a token that is valid for an hour from `now` (Unix time in seconds).
@@ -131,10 +148,15 @@ fn sign(key: &[u8], id: UserId, expiration: Value, create_time: Option<f64>) -> 
         id: id.to_string(),
         expiration,
         create_time,
+        tls: None,
     };
+    encode(key, &claims)
+}
+
+fn encode(key: &[u8], claims: &Claims) -> Option<String> {
     let header = Header::new(Algorithm::HS256);
     signature::install();
-    jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(key)).ok()
+    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(key)).ok()
 }
 
 #[cfg(test)]

@@ -8,8 +8,11 @@ use crate::types::id::{Index, NodeId, Term};
 /// The format from which on the log can remove nodes and begin epochs.
 pub const FORMAT_REMOVAL: u32 = 1;
 
+/// The format from which on nodes use the keys that tokens name.
+pub const FORMAT_TLS: u32 = 2;
+
 /// The format of this program. It grows with each new kind of log entry.
-const FORMAT: u32 = FORMAT_REMOVAL;
+const FORMAT: u32 = FORMAT_TLS;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;

@@ -369,6 +369,13 @@ impl Catalog {
         }
     }
 
+    /// Whether all nodes call programs with TLS, and accept it in requests to join.
+    pub fn all_nodes_know_tls(&self) -> bool {
+        self.nodes
+            .values()
+            .all(|it| group::Version::knows(it.version.as_ref(), group::FORMAT_TLS))
+    }
+
     /// The nodes that others can reach.
     pub fn reachable(&self) -> Vec<KnownNode> {
         let known = |node: &Node| {

@@ -205,7 +205,19 @@ impl Dispatch {
         id: (ClusterId, ReplicaId),
     ) -> Result<Remote> {
         let engine = program.engine;
-        let line = ProgramLine::new(program, database, self.limits()).map(Line::Program);
+        let log = self.log.clone();
+        let all_use_tls = Box::new(move |program: &Program| {
+            // Until a join is complete, the catalog may have an earlier token.
+            let has_it =
+                |it: &Replica| matches!(&it.place, Place::Remote(known) if known == program);
+            log.with_state(|state| {
+                let cluster = state.catalog.cluster(id.0);
+                state.catalog.all_nodes_know_tls()
+                    && cluster.is_some_and(|it| it.replicas.values().any(has_it))
+            })
+        });
+        let line =
+            ProgramLine::new(program, database, self.limits(), all_use_tls).map(Line::Program);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         Ok(self.remote(line, engine, id))
     }

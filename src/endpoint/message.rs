@@ -31,6 +31,9 @@ use crate::types::id::{
 /// beside a database.
 pub const PATH: &str = "/replica";
 
+/// The header by which a node tells a program that all nodes call it with TLS.
+pub const TLS_ONLY: &str = "pyql-tls-only";
+
 /// The size in bytes of the parts in which a copy is sent.
 pub const PART_BYTES: usize = 1 << 20;
 

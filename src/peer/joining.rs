@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::keys::{Expected, Key, tls_error, with_tls};
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::Runtime;
 
@@ -12,6 +13,9 @@ use crate::runtime::Runtime;
 const PAUSE: Duration = Duration::from_millis(500);
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// An error of HTTP or of TLS.
+pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Proves on whose behalf a process joins.
 #[derive(Clone)]
@@ -47,7 +51,7 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
         Error::new(state, message)
     };
     let unavailable = |error: &dyn std::fmt::Display| failed(SqlState::CANNOT_CONNECT_NOW, error);
-    let client = client(CONNECT_MAX).map_err(|error| unavailable(&error))?;
+
     let base = with_scheme(url);
     let mut route = reqwest::Url::parse(&base).map_err(|error| unavailable(&error))?;
     if let Ok(mut segments) = route.path_segments_mut() {
@@ -56,13 +60,7 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
     }
     let deadline = runtime.now() + request.attempts_max;
     loop {
-        let asking = client.post(route.clone());
-        let asking = match request.login {
-            Login::Token(token) => asking.header("Authentication", format!("Token {token}")),
-            Login::Password { user, password } => asking.basic_auth(user, Some(password)),
-        };
-        let sent = asking.timeout(request.answer_max).json(request.body);
-        let reason = match sent.send().await {
+        let reason = match send(request, &route).await {
             Ok(answer) if answer.status().is_success() => {
                 let bytes = answer.bytes().await.map_err(|error| unavailable(&error))?;
                 return Ok(bytes.into());
@@ -79,13 +77,56 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
                 }
                 reason
             }
-            Err(error) => cause(&error).to_string(),
+            Err(error) => match tls_error(&*error) {
+                Some(rustls::Error::InvalidCertificate(_)) if route.scheme() == "http" => {
+                    let reason = "token authentication failed: the token is not from this group";
+                    return Err(failed(SqlState::INVALID_PASSWORD, &reason));
+                }
+                Some(rustls::Error::InvalidMessage(_)) => "it does not answer with TLS".to_owned(),
+                _ => cause(&*error).to_string(),
+            },
         };
         if runtime.now() >= deadline {
             return Err(unavailable(&reason));
         }
         tracing::warn!(url, reason, "not admitted yet");
         runtime.sleep(PAUSE).await;
+    }
+}
+
+/// Sends the request with TLS. Only if the login names no key, it is sent without to a server
+/// that speaks none: a node of an earlier version, or a proxy.
+async fn send<T: Serialize>(
+    request: &Request<'_, T>,
+    route: &reqwest::Url,
+) -> Result<reqwest::Response, AnyError> {
+    let post = |client: reqwest::Client, url: reqwest::Url| {
+        let asking = client.post(url);
+        let asking = match request.login {
+            Login::Token(token) => asking.header("Authentication", format!("Token {token}")),
+            Login::Password { user, password } => asking.basic_auth(user, Some(password)),
+        };
+        asking.timeout(request.answer_max).json(request.body).send()
+    };
+    if route.scheme() != "http" {
+        return Ok(post(client(CONNECT_MAX)?, route.clone()).await?);
+    }
+    let issuer = match request.login {
+        Login::Token(token) => Expected::issuer_of(token),
+        Login::Password { .. } => None,
+    };
+    let needs_tls = issuer.is_some();
+    let client = tls_client(CONNECT_MAX, issuer.unwrap_or(Expected::Anybody), None)?;
+    let url = with_tls(route.clone()).ok_or("the address has no host")?;
+    match post(client, url).await {
+        Err(error)
+            if !needs_tls
+                && matches!(tls_error(&error), Some(rustls::Error::InvalidMessage(_))) =>
+        {
+            tracing::warn!(url = request.url, "the request to join is not encrypted");
+            Ok(post(plain_client(CONNECT_MAX)?, route.clone()).await?)
+        }
+        answer => Ok(answer?),
     }
 }
 
@@ -120,6 +161,18 @@ pub fn client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
 /// A client for `http://` only. Reading the root certificates takes long.
 pub fn plain_client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
     builder(connect_max).tls_certs_only([]).build()
+}
+
+/// A client for `https://` only, which knows the server by its key.
+pub fn tls_client(
+    connect_max: Duration,
+    server: Expected,
+    own: Option<&Key>,
+) -> Result<reqwest::Client, AnyError> {
+    let builder = builder(connect_max).https_only(true);
+    Ok(builder
+        .tls_backend_preconfigured(server.client(own)?)
+        .build()?)
 }
 
 fn builder(connect_max: Duration) -> reqwest::ClientBuilder {

@@ -10,6 +10,7 @@ mod client;
 mod connect;
 mod identity;
 pub mod joining;
+pub mod keys;
 mod roster;
 mod trust;
 

@@ -4,10 +4,12 @@
 //! The key that signs tokens never leaves the data directory. Without the file,
 //! a new key is made, and all earlier tokens are invalid.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use tokio_rustls::TlsAcceptor;
 use uuid::Uuid;
 
 use super::config::Config;
@@ -20,12 +22,15 @@ use crate::error::{Error, Result, SqlState};
 use crate::frontend::http::credentials::Passwords;
 use crate::frontend::http::error::Failure;
 use crate::frontend::http::now;
+use crate::peer::keys::Key;
 use crate::runtime::Runtime;
 use crate::types::id::UserId;
 
 /// The files in the data directory.
 const KEY_FILE: &str = "token_key";
 const USER_FILE: &str = "user";
+/// While this one exists, calls of nodes are refused without TLS.
+const TLS_ONLY_FILE: &str = "tls_only";
 
 /// The id in the tokens of this program's own service account.
 const SERVICE: UserId = UserId(Uuid::nil());
@@ -34,6 +39,8 @@ pub(super) struct Access {
     key: [u8; KEY_BYTES],
     user: Option<User>,
     passwords: Passwords,
+    tls_only_file: PathBuf,
+    is_tls_only: AtomicBool,
 }
 
 /// The local user, as it is stored.
@@ -76,7 +83,10 @@ impl Access {
                 Some(user)
             }
         };
+        let tls_only_file = config.data.join(TLS_ONLY_FILE);
         Ok(Access {
+            is_tls_only: runtime.disk().exists(&tls_only_file).into(),
+            tls_only_file,
             key,
             user,
             passwords: Passwords::new(rand::random()),
@@ -90,7 +100,38 @@ impl Access {
 
     /// Returns a token that does not expire, for programs that use this one.
     pub(super) fn token(&self) -> Option<String> {
-        token::service_token(&self.key, SERVICE)
+        let public = Key::of_server(&self.key).ok()?.public();
+        token::with_public_key(
+            &self.key,
+            &token::service_token(&self.key, SERVICE)?,
+            public,
+        )
+    }
+
+    /// Accepts the connections of those who have the token.
+    pub(super) fn acceptor(&self) -> Result<TlsAcceptor> {
+        let token = self
+            .token()
+            .ok_or_else(|| Error::internal("the token cannot be signed"))?;
+        let made = Key::of_caller(&token)
+            .and_then(|caller| Key::of_server(&self.key)?.acceptor(Some(caller.public())));
+        made.map_err(|error| Error::internal(error.to_string()))
+    }
+
+    pub(super) fn is_tls_only(&self) -> bool {
+        self.is_tls_only.load(Ordering::Relaxed)
+    }
+
+    /// Refuses calls without TLS from now on, also after a restart.
+    pub(super) async fn require_tls(&self) {
+        if self.is_tls_only.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (runtime, file) = (Runtime::current(), self.tls_only_file.clone());
+        let disk = runtime.disk();
+        if let Err(error) = runtime.blocking(move || disk.write(&file, b"")).await {
+            tracing::warn!(%error, "after a restart, TLS is optional until a node calls");
+        }
     }
 
     pub(super) async fn check(&self, credentials: Credentials) -> Result<(), Failure> {

@@ -9,8 +9,10 @@ use axum::response::Response;
 use serde_json::json;
 
 use super::served::Served;
+use crate::endpoint::message::TLS_ONLY;
 use crate::frontend::http::credentials::credentials;
 use crate::frontend::http::error::{Failure, ok};
+use crate::frontend::http::server::OverTls;
 
 /// The local user, or the holder of a local token.
 pub(super) struct Local;
@@ -21,6 +23,30 @@ impl FromRequestParts<Arc<Served>> for Local {
     async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Local, Failure> {
         served.access.check(credentials(&parts.headers)?).await?;
         Ok(Local)
+    }
+}
+
+/// A node that calls the replica. The handshake of TLS has authenticated it, unless it is
+/// of an earlier version.
+pub(super) struct Node;
+
+impl FromRequestParts<Arc<Served>> for Node {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Node, Failure> {
+        if parts.extensions.get::<OverTls>().is_some() {
+            if parts.headers.contains_key(TLS_ONLY) {
+                served.access.require_tls().await;
+            }
+            return Ok(Node);
+        }
+        if served.access.is_tls_only() {
+            return Err(Failure::error(
+                StatusCode::FORBIDDEN,
+                "calls to this replica need TLS",
+            ));
+        }
+        Local::from_request_parts(parts, served).await.map(|_| Node)
     }
 }
 

@@ -32,6 +32,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
 use crate::endpoint::directory;
 use crate::error::{Error, Result, SqlState};
@@ -117,7 +118,7 @@ impl Program {
             replica,
             &tasks,
         ));
-        let answering = Arc::new(Routes(router(served.clone())));
+        let answering = Arc::new(Routes(router(served.clone()), served.access.acceptor()?));
         let shutdown = tasks.token().clone();
         let files = disk.raise_file_limit().unwrap_or(FILES_OF_PROGRAM * 2);
         let files = usize::try_from(files.saturating_sub(FILES_OF_PROGRAM)).unwrap_or(usize::MAX);
@@ -163,7 +164,7 @@ impl Program {
     }
 }
 
-struct Routes(Router);
+struct Routes(Router, TlsAcceptor);
 
 impl Answer for Routes {
     async fn answer(&self, request: Request<Incoming>) -> Response {
@@ -172,6 +173,10 @@ impl Answer for Routes {
 
     fn is_probe(&self, path: &str) -> bool {
         [NODE, READY].contains(&path)
+    }
+
+    fn tls(&self) -> Option<TlsAcceptor> {
+        Some(self.1.clone())
     }
 }
 

@@ -16,13 +16,13 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::local::Local;
+use super::local::Node;
 use super::served::Served;
 use crate::endpoint::channel::{Channel, PROTOCOL};
 use crate::endpoint::message::PATH;
-use crate::endpoint::program::Program;
 use crate::error::{Result, SqlState};
 use crate::frontend::http::error::Failure;
+use crate::frontend::http::server::OverTls;
 use crate::peer::joining::{self, Login};
 use crate::runtime::Runtime;
 
@@ -68,7 +68,7 @@ pub(super) fn routes() -> Router<Arc<Served>> {
 }
 
 /// Turns the connection into a channel for short calls.
-async fn open_channel(State(served): State<Arc<Served>>, _: Local, request: Request) -> Response {
+async fn open_channel(State(served): State<Arc<Served>>, _: Node, request: Request) -> Response {
     let headers = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
     if request
         .headers()
@@ -80,9 +80,9 @@ async fn open_channel(State(served): State<Arc<Served>>, _: Local, request: Requ
     let Ok(place) = served.channels.clone().try_acquire_owned() else {
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     };
-    let (replica, stop) = (served.replica.clone(), served.tasks.token().clone());
+    let (serving, stop) = (served.clone(), served.tasks.token().clone());
     served.tasks.spawn("channel", async move {
-        stop.run_until_cancelled(serve_channel(&replica, request))
+        stop.run_until_cancelled(serve_channel(&serving, request))
             .await;
         drop(place);
     });
@@ -90,12 +90,19 @@ async fn open_channel(State(served): State<Arc<Served>>, _: Local, request: Requ
 }
 
 /// Answers calls until the connection ends or is idle.
-async fn serve_channel(replica: &Arc<Program>, request: Request) -> Option<Infallible> {
+async fn serve_channel(served: &Served, request: Request) -> Option<Infallible> {
+    let is_tls = request.extensions().get::<OverTls>().is_some();
     let mut channel = Channel::new(TokioIo::new(hyper::upgrade::on(request).await.ok()?));
     loop {
         let exchanged = timeout(CHANNEL_IDLE_MAX, async {
             let call = channel.receive().await?;
-            channel.send(&replica.receive(&call).await?).await.ok()
+            if !is_tls && served.access.is_tls_only() {
+                return None;
+            }
+            channel
+                .send(&served.replica.receive(&call).await?)
+                .await
+                .ok()
         });
         exchanged.await.ok()??;
     }
@@ -104,7 +111,7 @@ async fn serve_channel(replica: &Arc<Program>, request: Request) -> Option<Infal
 /// Passes a call of the leader on.
 async fn call(
     State(served): State<Arc<Served>>,
-    _: Local,
+    _: Node,
     request: Request,
 ) -> Result<Response, Failure> {
     let wrong = |text: &str| Failure::error(StatusCode::BAD_REQUEST, text);

@@ -1,7 +1,7 @@
 //! The connections to the program beside a database.
 //!
-//! Not handled: encryption. The token and the rows can be read by whoever reads the
-//! traffic.
+//! They use mutual TLS ([`crate::peer::keys`]), unless the token is from a program of an earlier
+//! version. Only the token decides that, never an answer from the network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,13 @@ use uuid::Uuid;
 use crate::catalog::Program;
 use crate::endpoint::Fault;
 use crate::endpoint::channel::{Channel, PROTOCOL};
-use crate::endpoint::message::PATH;
+use crate::endpoint::message::{PATH, TLS_ONLY};
 use crate::limits::NodeLimits;
-use crate::peer::joining;
+use crate::peer::joining::{self, AnyError};
+use crate::peer::keys::{Expected, Key, tls_error, with_tls};
 
-/// The time limit for connecting to a program.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// The time limit for connecting to a program, including the TLS handshake.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// Longer answers are read only while the node has memory for decoding them, too.
 const LARGE_ANSWER_BYTES: usize = 16 << 20;
@@ -29,13 +30,41 @@ const LARGE_ANSWER_BYTES: usize = 16 << 20;
 /// much larger than those before them.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
+/// Says whether every node that may lead would call this program with TLS.
+type AllUseTls = Box<dyn Fn(&Program) -> bool + Send + Sync>;
+
 pub struct ProgramLine {
-    client: reqwest::Client,
-    program: ArcSwap<Program>,
+    target: ArcSwap<Target>,
+    all_use_tls: AllUseTls,
     pub(super) database: Option<Uuid>,
     limits: Arc<NodeLimits>,
     /// The idle channels: at most as many as were in use at once.
     channels: Mutex<Vec<Channel<Upgraded>>>,
+}
+
+/// A program, and the client for its address and token.
+struct Target {
+    program: Program,
+    client: reqwest::Client,
+    url: reqwest::Url,
+}
+
+impl Target {
+    fn new(program: Program) -> Result<Target, AnyError> {
+        let url = reqwest::Url::parse(&format!("http://{}{PATH}", program.address))?;
+        let (client, url) = match Expected::issuer_of(&program.token) {
+            Some(server) => (
+                joining::tls_client(CONNECT_MAX, server, Some(&Key::of_caller(&program.token)?))?,
+                with_tls(url).ok_or("the address has no host")?,
+            ),
+            None => (joining::plain_client(CONNECT_MAX)?, url),
+        };
+        Ok(Target {
+            program,
+            client,
+            url,
+        })
+    }
 }
 
 impl ProgramLine {
@@ -44,11 +73,12 @@ impl ProgramLine {
         program: Program,
         database: Option<Uuid>,
         limits: &Arc<NodeLimits>,
+        all_use_tls: AllUseTls,
     ) -> Result<ProgramLine, Fault> {
+        let target = Target::new(program).map_err(|error| Fault::Failed(error.to_string()))?;
         Ok(ProgramLine {
-            client: joining::plain_client(CONNECT_MAX)
-                .map_err(|error| Fault::Failed(error.to_string()))?,
-            program: ArcSwap::from_pointee(program),
+            target: ArcSwap::from_pointee(target),
+            all_use_tls,
             database,
             limits: limits.clone(),
             channels: Mutex::default(),
@@ -56,13 +86,16 @@ impl ProgramLine {
     }
 
     pub(super) fn address(&self) -> String {
-        self.program.load().address.clone()
+        self.target.load().program.address.clone()
     }
 
     /// Uses another address or token from now on.
     pub fn move_to(&self, to: &Program) {
-        if **self.program.load() != *to {
-            self.program.store(Arc::new(to.clone()));
+        if self.target.load().program != *to {
+            match Target::new(to.clone()) {
+                Ok(target) => self.target.store(Arc::new(target)),
+                Err(error) => tracing::warn!(%error, ?to, "the program cannot be called"),
+            }
             self.channels.lock().clear();
         }
     }
@@ -117,11 +150,13 @@ impl ProgramLine {
     }
 
     fn request(&self, method: Method) -> RequestBuilder {
-        let program = self.program.load();
-        let request = self
-            .client
-            .request(method, format!("http://{}{PATH}", program.address));
-        request.header("Authentication", format!("Token {}", program.token))
+        let target = self.target.load();
+        let request = target.client.request(method, target.url.clone());
+        match target.url.scheme() {
+            "http" => request.header("Authentication", format!("Token {}", target.program.token)),
+            _ if (self.all_use_tls)(&target.program) => request.header(TLS_ONLY, "1"),
+            _ => request,
+        }
     }
 }
 
@@ -133,7 +168,15 @@ pub fn is_address(text: &str) -> bool {
 }
 
 /// The innermost error, which says most.
-fn reason(error: &dyn std::error::Error) -> String {
+fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+    match tls_error(error) {
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            return "it has not issued the token".to_owned();
+        }
+        Some(rustls::Error::AlertReceived(_)) => return "it refuses the token".to_owned(),
+        Some(rustls::Error::InvalidMessage(_)) => return "it does not answer with TLS".to_owned(),
+        _ => {}
+    }
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::Request;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::error::Failure;
@@ -19,6 +20,7 @@ use super::{Http, router, system};
 use crate::dispatch::Dispatch;
 use crate::dispatch::serving::{Role, Serving};
 use crate::error::{Error, Result};
+use crate::peer::keys::Key;
 use crate::{host, peer};
 
 /// The REST API of a node, whoever leads.
@@ -129,5 +131,11 @@ impl Answer for Front {
 
     fn is_probe(&self, path: &str) -> bool {
         system::is_probe(path)
+    }
+
+    fn tls(&self) -> Option<TlsAcceptor> {
+        let state = self.serving.parts().log.state();
+        let key = Key::of_server(&state.catalog.token_key.as_ref()?.0);
+        key.ok()?.acceptor(None).ok()
     }
 }

@@ -20,6 +20,8 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
@@ -46,6 +48,13 @@ const MAX_REQUEST_ID_BYTES: usize = 64;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
+/// The first byte of a TLS handshake. No HTTP request begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// The extension of requests whose connection [`Answer::tls`] has accepted.
+#[derive(Clone, Copy)]
+pub struct OverTls;
+
 /// What answers the requests that a server receives.
 pub trait Answer: Send + Sync + 'static {
     fn answer(&self, request: hyper::Request<Incoming>) -> impl Future<Output = Response> + Send;
@@ -53,6 +62,9 @@ pub trait Answer: Send + Sync + 'static {
     /// Whether monitoring systems use this path. Such requests take almost no
     /// time, and are answered even if there are too many others.
     fn is_probe(&self, path: &str) -> bool;
+
+    /// Accepts a connection that begins with TLS. With `None` it is closed.
+    fn tls(&self) -> Option<TlsAcceptor>;
 }
 
 /// Serves clients until `shutdown`. Running requests may then finish.
@@ -91,8 +103,30 @@ struct Server<A> {
 impl<A: Answer> Server<A> {
     /// Serves one connection.
     async fn connection(self, stream: TcpStream, peer: SocketAddr, shutdown: CancellationToken) {
-        let place = self.place.clone();
-        let service = service_fn(move |request| self.answer(request));
+        let opening = async {
+            let mut first = [0];
+            stream.peek(&mut first).await.ok()?;
+            if first != [TLS_HANDSHAKE] {
+                return Some(Either::Left(stream));
+            }
+            let accepted = Box::pin(self.answering.tls()?.accept(stream)).await;
+            let accepted = accepted.inspect_err(|error| tracing::debug!(%peer, %error, "no TLS"));
+            Some(Either::Right(Box::new(accepted.ok()?)))
+        };
+        let opened = tokio::select! {
+            biased;
+            opened = tokio::time::timeout(HEADER_LIMIT, opening) => opened,
+            () = self.place.dropped() => return,
+            () = shutdown.cancelled() => return,
+        };
+        let Ok(Some(stream)) = opened else { return };
+        let (place, is_tls) = (self.place.clone(), matches!(stream, Either::Right(_)));
+        let service = service_fn(move |mut request: hyper::Request<Incoming>| {
+            if is_tls {
+                request.extensions_mut().insert(OverTls);
+            }
+            self.answer(request)
+        });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_LIMIT)

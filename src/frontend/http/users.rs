@@ -17,6 +17,7 @@ use crate::auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use crate::auth::{rights, token};
 use crate::catalog::UserKind;
 use crate::error::{Error, SqlState};
+use crate::peer::keys::Key;
 use crate::plan::pyql::Json;
 use crate::types::id::UserId;
 
@@ -134,7 +135,21 @@ async fn join_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Res
             Failure::error(StatusCode::BAD_REQUEST, "the user has no service account")
         })?;
     let key = signing_key(&http, &caller)?;
-    signed("join", token::join_token(&key, service, now()))
+    let (mut token, catalog) = (
+        token::join_token(&key, service, now()),
+        http.dispatch.catalog(),
+    );
+    // Its holder then insists on TLS, at whichever node.
+    if let Some(secret) = catalog
+        .token_key
+        .as_ref()
+        .filter(|_| catalog.all_nodes_know_tls())
+    {
+        token = token.and_then(|it| {
+            token::with_public_key(&key, &it, Key::of_server(&secret.0).ok()?.public())
+        });
+    }
+    signed("join", token)
 }
 
 /// Returns the token of this process's own service account. It is valid until
