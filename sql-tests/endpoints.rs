@@ -8,6 +8,7 @@ mod alone;
 mod called;
 mod contract;
 mod doctor;
+mod encrypted;
 mod faults;
 mod files;
 mod joining;

@@ -3,6 +3,7 @@
 mod changes;
 pub(crate) mod failover;
 pub(crate) mod members;
+mod monitoring;
 pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;
@@ -136,11 +137,13 @@ pub(crate) fn status_is_shown(group: &Group) -> Vec<String> {
     // Nothing listens on the first port.
     let urls = format!("127.0.0.1:1,{}", group.nodes[1].url());
     let shown = status(&urls, &login).unwrap_or_else(|error| error);
-    let mut words: Vec<&str> = shown.split_whitespace().collect();
-    words.retain(|word| !word.contains(':'));
+    let words = shown.split_whitespace().skip_while(|it| *it != "NODE");
+    let mut words: Vec<&str> = words.take_while(|it| *it != "JOB").collect();
+    // Addresses and leases vary.
+    words.retain(|word| !word.contains('.'));
     let expected = "NODE ADDRESS STATE BEHIND 1 leader 0 2 follower 0 \
         CLUSTER OWNER IN SYNC company demo 2 of 2 \
-        CLUSTER REPLICA ENGINE ADDRESS STATE BEHIND NOTE \
+        CLUSTER REPLICA ENGINE ADDRESS STATE BEHIND LEASE NOTE \
         company 0 sqlite in_sync 0 company 1 sqlite in_sync 0";
     let mut wrong = Differences::default();
     wrong.check("status", &words.join(" "), expected);

@@ -195,6 +195,18 @@ pub enum Kind {
 }
 
 impl Kind {
+    pub const ALL: [Kind; 9] = [
+        Kind::Request,
+        Kind::Data,
+        Kind::Unsupported,
+        Kind::Denied,
+        Kind::Conflict,
+        Kind::Cancelled,
+        Kind::Unavailable,
+        Kind::OutcomeUnknown,
+        Kind::Internal,
+    ];
+
     pub fn label(self) -> &'static str {
         match self {
             Kind::Request => "request",

@@ -3,29 +3,38 @@
 //! They are atomic counters, which cost the write path only nanoseconds. They
 //! are rendered in the text format of Prometheus (version 0.0.4) on request.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
 
-/// The number and total duration of events of one kind.
+/// The upper bounds of the buckets of histograms, in microseconds.
+const BOUNDS: [u64; 14] = [
+    50, 200, 500, 1_000, 2_000, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 1_000_000,
+    2_500_000, 10_000_000,
+];
+
+/// The number and the durations of events of one kind.
 #[derive(Debug, Default)]
 pub struct Timing {
-    count: AtomicU64,
+    /// Each event is counted in one bucket. The last has no bound.
+    buckets: [AtomicU64; BOUNDS.len() + 1],
     nanos: AtomicU64,
 }
 
 impl Timing {
     pub fn record(&self, took: Duration) {
-        self.count.fetch_add(1, Ordering::Relaxed);
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        self.nanos.fetch_add(nanos, Ordering::Relaxed);
+        self.record_times(took, 1);
     }
 
-    fn read(&self) -> (u64, f64) {
-        let nanos = self.nanos.load(Ordering::Relaxed);
-        (self.count.load(Ordering::Relaxed), nanos as f64 / 1e9)
+    /// Records a sample that stands for so many events.
+    pub fn record_times(&self, took: Duration, times: u32) {
+        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let bucket = BOUNDS.partition_point(|bound| bound * 1000 < nanos);
+        self.buckets[bucket].fetch_add(times.into(), Ordering::Relaxed);
+        self.nanos
+            .fetch_add(nanos.saturating_mul(times.into()), Ordering::Relaxed);
     }
 }
 
@@ -54,6 +63,16 @@ pub struct Metrics {
     pub taken_out: DashMap<u64, u64>,
     /// 1 while this node leads, else 0.
     pub leader: AtomicU64,
+    /// The id of the last leader that this node knew, or 0, and how often that has changed.
+    last_leader: AtomicU64,
+    leader_changes: AtomicU64,
+    /// The time until the result of a statement begins.
+    pub queries: Timing,
+    pub other_statements: Timing,
+    /// The errors of PostgreSQL clients by their kind.
+    pub sql_errors: DashMap<&'static str, u64>,
+    /// The responses to REST clients with a status of 4xx, and of 5xx.
+    pub http_errors: [AtomicU64; 2],
 }
 
 impl Metrics {
@@ -70,71 +89,149 @@ impl Metrics {
             .fetch_add(transactions as u64, Ordering::Relaxed);
     }
 
-    /// Renders all metrics in the text format of Prometheus.
-    pub fn render(&self) -> String {
-        let mut out = String::new();
-        let stages = [
+    pub fn sql_error(&self, kind: &'static str) {
+        *self.sql_errors.entry(kind).or_default() += 1;
+    }
+
+    pub fn http_answer(&self, status: u16) {
+        if status >= 400 {
+            self.http_errors[usize::from(status >= 500)].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn led_by(&self, node: u64) {
+        if ![0, node].contains(&self.last_leader.swap(node, Ordering::Relaxed)) {
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Renders the timings and the plain counters.
+    pub fn render(&self) -> Page {
+        let mut page = Page::default();
+        page.begin(
+            "write_stage_seconds",
+            "histogram",
+            "Time of a write's stages.",
+        );
+        for (stage, timing) in [
             ("queue", &self.queue),
             ("log", &self.log),
             ("answer", &self.answer),
-        ];
-        out.push_str("# HELP pyql_write_stage_seconds Time of a write's stages.\n");
-        out.push_str("# TYPE pyql_write_stage_seconds summary\n");
-        for (stage, timing) in stages {
-            summary(
-                &mut out,
-                "pyql_write_stage_seconds",
-                &format!("stage=\"{stage}\""),
-                timing,
-            );
+        ] {
+            page.timing(&[("stage", &stage)], timing);
         }
-        out.push_str("# HELP pyql_apply_seconds Time of one delivery on a replica, without the work done before the commit.\n");
-        out.push_str("# TYPE pyql_apply_seconds summary\n");
+        page.begin(
+            "statement_seconds",
+            "histogram",
+            "Time until a result begins, from samples.",
+        );
+        page.timing(&[("kind", &"query")], &self.queries);
+        page.timing(&[("kind", &"other")], &self.other_statements);
+        page.begin(
+            "apply_seconds",
+            "histogram",
+            "Time of a delivery on a replica after the commit.",
+        );
         for timing in &self.apply {
-            let label = format!("replica=\"{}\"", timing.key());
-            summary(&mut out, "pyql_apply_seconds", &label, timing.value());
+            page.timing(&[("replica", timing.key())], timing.value());
         }
+        page.begin(
+            "comparison_seconds",
+            "histogram",
+            "Time of a complete comparison of replicas.",
+        );
+        page.timing(&[], &self.comparison);
         for (name, help, counter) in [
-            ("pyql_entries_total", "Entries of writes.", &self.entries),
+            ("entries_total", "Entries of writes.", &self.entries),
             (
-                "pyql_transactions_total",
+                "transactions_total",
                 "Transactions in the log.",
                 &self.transactions,
             ),
             (
-                "pyql_follower_reads_total",
+                "follower_reads_total",
                 "Reads answered by this node while another one led.",
                 &self.follower_reads,
             ),
+            (
+                "leader_changes_total",
+                "Changes of the leader that this node has seen.",
+                &self.leader_changes,
+            ),
         ] {
-            let value = counter.load(Ordering::Relaxed);
-            let _ = writeln!(
-                out,
-                "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}"
-            );
+            page.begin(name, "counter", help);
+            page.sample(&[], counter.load(Ordering::Relaxed));
         }
-        out.push_str("# HELP pyql_comparison_seconds Time of one complete comparison of the replicas in the background.\n");
-        out.push_str("# TYPE pyql_comparison_seconds summary\n");
-        let (count, seconds) = self.comparison.read();
-        let _ = writeln!(
-            out,
-            "pyql_comparison_seconds_sum {seconds}\npyql_comparison_seconds_count {count}"
+        page.gauge(
+            "leader",
+            "Whether this node leads.",
+            self.leader.load(Ordering::Relaxed),
         );
-        let leader = self.leader.load(Ordering::Relaxed);
-        let _ = writeln!(
-            out,
-            "# HELP pyql_leader Whether this node leads.\n# TYPE pyql_leader gauge\npyql_leader {leader}"
-        );
-        out
+        page
     }
 }
 
-fn summary(out: &mut String, name: &str, label: &str, timing: &Timing) {
-    let (count, seconds) = timing.read();
-    let _ = writeln!(
-        out,
-        "{name}_sum{{{label}}} {seconds}\n{name}_count{{{label}}} {count}"
-    );
+/// The names and values of labels. Values are ids and fixed words, which need no escaping.
+type Labels<'a> = [(&'a str, &'a dyn Display)];
+
+/// Metrics in the text format of Prometheus. All names get the prefix `pyql_`.
+#[derive(Default)]
+pub struct Page {
+    pub text: String,
+    /// The metric that was begun last, to which samples belong.
+    name: &'static str,
+}
+
+impl Page {
+    pub fn begin(&mut self, name: &'static str, kind: &str, help: &str) {
+        self.name = name;
+        let _ = writeln!(
+            self.text,
+            "# HELP pyql_{name} {help}\n# TYPE pyql_{name} {kind}"
+        );
+    }
+
+    pub fn sample(&mut self, labels: &Labels<'_>, value: impl Display) {
+        self.line("", labels, &value);
+    }
+
+    /// Adds a gauge without labels.
+    pub fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.begin(name, "gauge", help);
+        self.sample(&[], value);
+    }
+
+    fn timing(&mut self, labels: &Labels<'_>, timing: &Timing) {
+        let bounds = BOUNDS
+            .iter()
+            .map(|micros| (*micros as f64 / 1e6).to_string());
+        let mut count = 0;
+        for (bound, bucket) in bounds.chain(["+Inf".to_owned()]).zip(&timing.buckets) {
+            count += bucket.load(Ordering::Relaxed);
+            let mut labels = labels.to_vec();
+            labels.push(("le", &bound));
+            self.line("_bucket", &labels, &count);
+        }
+        self.line(
+            "_sum",
+            labels,
+            &(timing.nanos.load(Ordering::Relaxed) as f64 / 1e9),
+        );
+        self.line("_count", labels, &count);
+    }
+
+    fn line(&mut self, suffix: &str, labels: &Labels<'_>, value: &dyn Display) {
+        let labels: Vec<String> = labels
+            .iter()
+            .map(|(name, value)| format!("{name}=\"{value}\""))
+            .collect();
+        let labels = if labels.is_empty() {
+            String::new()
+        } else {
+            format!("{{{}}}", labels.join(","))
+        };
+        let _ = writeln!(self.text, "pyql_{}{suffix}{labels} {value}", self.name);
+    }
 }
 
 #[cfg(test)]
@@ -149,7 +246,13 @@ mod tests {
         metrics.applied(7, Duration::from_secs(1));
         metrics.logged(3);
         metrics.comparison.record(Duration::from_secs(2));
-        let text = metrics.render();
+        let text = metrics.render().text;
+        for bucket in ["le=\"0.1\"} 0", "le=\"0.25\"} 2", "le=\"+Inf\"} 2"] {
+            assert!(
+                text.contains(&format!("stage=\"queue\",{bucket}")),
+                "{text}"
+            );
+        }
         assert!(
             text.contains("pyql_write_stage_seconds_sum{stage=\"queue\"} 0.5\n"),
             "{text}"

@@ -64,17 +64,27 @@ impl Status {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         loop {
-            let shown = shown(&self.url, &client, (&user, &password), self.json).await;
-            let Some(seconds) = self.watch else {
-                return shown.map(|text| print(&text));
-            };
-            let is_terminal = !self.json && std::io::stdout().is_terminal();
-            let text = match shown {
-                Ok(text) => text,
-                // The nodes may be there again the next time.
-                Err(error) if error.kind().is_retryable() => format!("{error}\n"),
+            let show = |path| shown((&self.url, path), &client, (&user, &password), self.json);
+            let (mut text, failure) = match show("status").await {
+                Ok(text) => (text, None),
+                Err(error) if error.kind().is_retryable() => {
+                    (show("status/node").await.unwrap_or_default(), Some(error))
+                }
                 Err(error) => return Err(error),
             };
+            let Some(seconds) = self.watch else {
+                print(&text);
+                return failure.map_or(Ok(()), Err);
+            };
+            // The nodes may be there again the next time.
+            match failure {
+                Some(error) if !self.json => text.push_str(&format!("{error}\n")),
+                Some(error) if text.is_empty() => {
+                    text = format!("{}\n", serde_json::json!({"error": error.message()}))
+                }
+                _ => {}
+            }
+            let is_terminal = !self.json && std::io::stdout().is_terminal();
             print(&format!("{}{text}", if is_terminal { CLEAR } else { "" }));
             runtime.sleep(Duration::from_secs(seconds)).await;
         }
@@ -83,18 +93,18 @@ impl Status {
 
 /// Asks for the state and returns it as tables or JSON.
 async fn shown(
-    urls: &[String],
+    (urls, path): (&[String], &str),
     client: &Client,
     (user, password): (&str, &str),
     json: bool,
 ) -> Result<String> {
     let asking = |url: &str| {
-        let asking = client.get(format!("{url}/pyql/status"));
+        let asking = client.get(format!("{url}/pyql/{path}"));
         asking.basic_auth(user, Some(password))
     };
     let (url, text) = ask(urls, asking).await?;
     if json {
-        return Ok(text);
+        return Ok(format!("{}\n", text.trim_end()));
     }
     table::tables(&text).map_err(|error| {
         Error::internal(format!("{url} gives another answer than expected: {error}"))

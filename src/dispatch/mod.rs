@@ -17,6 +17,7 @@ pub mod evaluate;
 mod explain;
 mod following;
 mod handover;
+mod jobs;
 pub mod joining;
 pub mod members;
 mod nodes;
@@ -28,6 +29,7 @@ mod repair;
 mod run;
 pub mod seed;
 pub mod serving;
+pub mod transactions;
 mod voters;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -44,6 +46,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::host::Host;
 use crate::leader::cluster::{DataCluster, Space, TransactionIds};
 use crate::leader::logged_locks;
+use crate::leader::recurring::Recurring;
 use crate::leader::refused::{ambiguous, no_access};
 use crate::leader::replica::Replicas;
 use crate::leader::replica::lease::Leadership;
@@ -109,6 +112,7 @@ pub struct Dispatch {
     /// The databases that are bringing tables, by their uuids.
     seeds: DashMap<uuid::Uuid, Weak<seed::Seed>>,
     system: Arc<System>,
+    compaction: Recurring,
     presences: Arc<presence::Presences>,
     ids: Arc<TransactionIds>,
     space: Arc<Space>,
@@ -187,6 +191,7 @@ impl Dispatch {
             opening: tokio::sync::Mutex::new(()),
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
+            compaction: Recurring::default(),
             seeds: DashMap::new(),
             presences: Arc::default(),
             ids: parts.ids.clone(),

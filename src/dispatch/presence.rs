@@ -1,7 +1,7 @@
 //! The sessions that are connected to this node, for `pg_stat_activity`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -21,6 +21,10 @@ pub struct Presence {
     /// Whether the session is running a statement.
     pub active: AtomicBool,
     pub in_transaction: AtomicBool,
+    /// When that transaction began, in microseconds since 2000-01-01 UTC.
+    pub began: AtomicI64,
+    /// The number by which the claims of its data cluster know it.
+    pub owner: u64,
 }
 
 /// Removes a session from the list when it is dropped.
@@ -50,6 +54,11 @@ impl Presences {
             id: u64::try_from(process).unwrap_or_default(),
             user: presence.user.to_string(),
             database: presence.database,
+            owner: presence.owner,
+            began: presence
+                .in_transaction
+                .load(Ordering::Acquire)
+                .then(|| presence.began.load(Ordering::Relaxed)),
             application: presence.application.lock().clone(),
             state: match () {
                 () if presence.active.load(Ordering::Relaxed) => "active",

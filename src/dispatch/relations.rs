@@ -4,14 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Dispatch;
 use super::run::{Call, RunResult};
+use super::{Dispatch, transactions};
 use crate::catalog::schema::Arrival;
-use crate::catalog::{Cluster, Replica, ReplicaState};
+use crate::catalog::{Cluster, Place, Replica, ReplicaState};
 use crate::endpoint::RowStream;
 use crate::error::Result;
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::Refused;
+use crate::leader::replica::lease::LEASE;
+use crate::peer::keys::Expected;
 use crate::plan::query::Query;
 use crate::plan::statement::Statement;
 use crate::plan::{Derived, Plan};
@@ -89,6 +91,9 @@ impl Dispatch {
             context: call.context.clone(),
             sessions: self.presences.views(),
             locks: cluster.advisory.views(),
+            quorum: self.quorum_view(),
+            jobs: self.jobs(&shown),
+            transactions: Box::new(move |sessions| transactions::views(&shown, sessions)),
             session: call.session.clone().unwrap_or_default(),
             claims: cluster.claims.count().1,
             applied: *self.log.applied().borrow(),
@@ -105,14 +110,18 @@ impl Dispatch {
             let definition = shown.definition();
             definition.is_ok_and(|it| it.is_visible_to(&call.user))
         };
-        let mut shown: Vec<_> = self.clusters.iter().map(|entry| entry.clone()).collect();
-        shown.retain(may_see);
-        shown.sort_by_key(|shown| shown.id);
-        shown
+        self.data_clusters().into_iter().filter(may_see).collect()
+    }
+
+    /// Returns all data clusters that are served.
+    pub fn data_clusters(&self) -> Vec<Arc<DataCluster>> {
+        let mut all: Vec<_> = self.clusters.iter().map(|entry| entry.clone()).collect();
+        all.sort_by_key(|it| it.id);
+        all
     }
 
     /// Returns the replicas of a data cluster, or none if it was dropped.
-    fn replicas_of(&self, cluster: &DataCluster) -> Vec<ReplicaView> {
+    pub fn replicas_of(&self, cluster: &DataCluster) -> Vec<ReplicaView> {
         let Ok(definition) = cluster.definition() else {
             return Vec::new();
         };
@@ -152,6 +161,8 @@ impl Dispatch {
         let progress = status.progress.as_ref();
         let pace = progress.map(|progress| progress.pace(self.runtime.now()));
         let pace = pace.unwrap_or_default();
+        let granted = status.lease_granted_at;
+        let lease = granted.and_then(|at| LEASE.checked_sub(self.runtime.now().since(at)));
         ReplicaView {
             id: Some(replica.id),
             cluster: definition.name.clone(),
@@ -161,6 +172,11 @@ impl Dispatch {
                 LOST
             } else {
                 replica.state.name()
+            },
+            lease_seconds: lease.map(|it| it.as_secs_f64()),
+            encrypted: match &replica.place {
+                Place::Remote(program) => Some(Expected::issuer_of(&program.token).is_some()),
+                Place::Embedded(_) => None,
             },
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),

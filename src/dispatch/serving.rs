@@ -136,6 +136,11 @@ impl Serving {
         let leads = matches!(role, Role::Leads(_));
         let metric = &self.parts.metrics.leader;
         metric.store(leads.into(), Ordering::Relaxed);
+        match &role {
+            Role::Leads(dispatch) => self.parts.metrics.led_by(dispatch.node.0),
+            Role::Follows(leader) => self.parts.metrics.led_by(leader.0),
+            _ => {}
+        }
         self.role.send_replace(role);
     }
 

@@ -24,6 +24,7 @@ pub mod deferral;
 pub mod logged_locks;
 pub mod order;
 pub mod pieces;
+pub mod recurring;
 pub mod refused;
 pub mod replica;
 pub mod sequence;

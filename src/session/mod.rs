@@ -5,6 +5,7 @@
 //! code behind the session does not know whether a plan was created from SQL or
 //! from PYQL JSON.
 
+mod activity;
 mod arrival;
 mod block;
 mod cancel;
@@ -52,7 +53,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catalog::User;
 use crate::catalog::schema::Schema;
 use crate::dispatch::evaluate::copy::Copying;
-use crate::dispatch::presence::{Presence, Present};
+use crate::dispatch::presence::Present;
 use crate::dispatch::{Call, Dispatch};
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
@@ -145,6 +146,8 @@ pub struct Session {
     seen: Index,
     /// Lists the session in `pg_stat_activity` until it is dropped.
     present: Option<Present>,
+    /// The number of statements that it has run.
+    statements: u64,
     hiding: Hiding,
     /// The current request, if the client is at another node.
     relayed: Option<Relayed>,
@@ -235,6 +238,7 @@ impl Session {
             limits,
             seen: Index(0),
             present: None,
+            statements: 0,
             hiding: Hiding::default(),
             relayed: None,
             is_resent: false,
@@ -246,37 +250,6 @@ impl Session {
     pub fn set_server_value(&mut self, name: &str, value: &str) {
         self.variables.fix(name, value);
         self.shared_variables = OnceLock::new();
-    }
-
-    /// Adds the session to `pg_stat_activity` under the process id that its
-    /// client received.
-    pub fn register_activity(&mut self, process: i32) {
-        self.variables.fix("pyql.backend_pid", &process.to_string());
-        self.shared_variables = OnceLock::new();
-        self.effects.state.lock().process = process;
-        let presence = Presence {
-            user: Arc::from(self.user.name.as_str()),
-            database: self.cluster.id.oid(),
-            application: Mutex::new(self.application()),
-            active: AtomicBool::new(false),
-            in_transaction: AtomicBool::new(false),
-        };
-        self.present = Some(self.dispatch.presences().enter(process, presence));
-    }
-
-    fn application(&self) -> String {
-        self.variables.get("application_name").unwrap_or_default()
-    }
-
-    fn show_activity(&self, active: bool) {
-        if let Some(present) = &self.present {
-            let in_transaction = self.status() != TransactionStatus::Idle;
-            present.presence.active.store(active, Ordering::Relaxed);
-            present
-                .presence
-                .in_transaction
-                .store(in_transaction, Ordering::Relaxed);
-        }
     }
 
     /// Creates the context for expressions of a statement that begins now.
@@ -362,6 +335,7 @@ impl Session {
             return Err(error);
         }
         self.show_activity(true);
+        let began = self.begin_timing();
         // Rows of the previous statement may still be computed and change
         // sequences.
         match Arc::get_mut(&mut self.used_sequence) {
@@ -384,6 +358,7 @@ impl Session {
             self.fail();
         }
         self.show_activity(false);
+        self.end_timing(plan, began);
         reply
     }
 

@@ -33,6 +33,7 @@ impl Session {
         {
             return None;
         }
+        let began = self.begin_timing();
         let rows = self.cluster.log.with_state(|state| {
             let definition = state.catalog.cluster(self.cluster.id)?;
             let own = self
@@ -55,6 +56,7 @@ impl Session {
             self.show_activity(false);
             rows
         })?;
+        self.end_timing(plan, began);
         self.block.queried |= self.block.is_open();
         self.seen = self.seen.max(self.cluster.replicas.stable());
         Some(Reply::Rows {

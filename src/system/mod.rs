@@ -15,8 +15,10 @@ mod object;
 mod pg_catalog;
 mod pg_type;
 mod pyql;
+mod pyql_work;
 mod relation;
 mod value;
+pub mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +42,7 @@ use crate::types::id::{ColumnId, Index, NodeId, ReplicaId};
 use crate::types::{Row, Type, Value};
 use filled::{Filled, Kept};
 use relation::Relation;
+pub use work::SessionView;
 
 /// SQLite instructions between two checks of the statement's limits.
 const STEPS_PER_TICK: i32 = 1_000;
@@ -118,6 +121,9 @@ pub struct CatalogView {
     pub differences: Vec<(ReplicaId, Difference)>,
     pub sessions: Vec<SessionView>,
     pub locks: BTreeSet<LockView>,
+    pub quorum: work::QuorumView,
+    pub jobs: Vec<work::JobView>,
+    pub transactions: work::ListTransactions,
     pub session: Arc<SessionObjects>,
     /// The number of transactions that hold claims.
     pub claims: usize,
@@ -232,6 +238,10 @@ pub struct ReplicaView {
     pub reason: Option<String>,
     /// The host and port of the node or program that serves it.
     pub address: String,
+    /// For how long it may still answer strong reads.
+    pub lease_seconds: Option<f64>,
+    /// Whether its program is called with TLS; `None` for the replica of a node.
+    pub encrypted: Option<bool>,
 }
 
 /// An advisory lock as `pg_locks` shows it.
@@ -240,17 +250,6 @@ pub struct LockView {
     pub process: i32,
     pub lock: AdvisoryLock,
     pub is_granted: bool,
-}
-
-/// One client session as `pg_stat_activity` shows it.
-#[derive(Clone, Debug)]
-pub struct SessionView {
-    pub id: u64,
-    pub user: String,
-    /// The oid of its data cluster.
-    pub database: u32,
-    pub application: String,
-    pub state: &'static str,
 }
 
 /// The system's relations.

@@ -13,7 +13,7 @@ use crate::types::id::ReplicaId;
 use crate::types::{Row, Type, Value};
 
 /// The columns of `pyql.replicas`.
-const REPLICAS: [(&str, Type); 16] = [
+const REPLICAS: [(&str, Type); 18] = [
     ("id", Type::Int8),
     ("endpoint", Type::Uuid),
     ("engine", Type::Text),
@@ -30,10 +30,18 @@ const REPLICAS: [(&str, Type); 16] = [
     ("reason", Type::Text),
     ("cluster", Type::Text),
     ("address", Type::Text),
+    ("lease_seconds", Type::Float8),
+    ("encrypted", Type::Bool),
 ];
 
 /// The relations of schema `pyql`.
 pub(crate) fn relations() -> Vec<Relation> {
+    let mut all = of_catalog();
+    all.extend(super::pyql_work::relations());
+    all
+}
+
+fn of_catalog() -> Vec<Relation> {
     let relation = |oid, name, columns: Vec<(&str, Type)>, source| {
         Relation::new(oid, Namespace::Pyql, name, &columns, source)
     };
@@ -185,6 +193,8 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             optional(replica.reason.as_deref()),
             Value::text(&*replica.cluster),
             Value::text(&*replica.address),
+            replica.lease_seconds.map_or(Value::Null, Value::Float),
+            replica.encrypted.map_or(Value::Null, Value::Bool),
         ]
     };
     view.replicas.iter().map(row).collect()

@@ -2,6 +2,18 @@
 
 use serde_json::Value as Json;
 
+const TRANSACTIONS: [&str; 9] = [
+    "CLUSTER",
+    "SESSION",
+    "PID",
+    "USER",
+    "STATE",
+    "AGE",
+    "TABLES",
+    "WAITS FOR",
+    "BLOCKED BY",
+];
+
 /// Returns the tables for the answer of a node.
 pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     let answer: Json = serde_json::from_str(answer)?;
@@ -20,29 +32,102 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     let replicas = rows("replicas").map(|row| {
         let [cluster, id, engine, address, state, behind] =
             ["cluster", "id", "engine", "address", "state", "behind"].map(|it| cell(row, it));
-        [cluster, id, engine, address, state, behind, note(row)]
+        let lease = seconds(row, "lease_seconds");
+        [
+            cluster,
+            id,
+            engine,
+            address,
+            state,
+            behind,
+            lease,
+            note(row),
+        ]
     });
-    let tables = [
+    let quorum = rows("quorum").map(|row| {
+        let [leader, term, reached, voters, needed, applied] =
+            ["leader", "term", "reached", "voters", "needed", "applied"].map(|it| cell(row, it));
+        let leader = if leader.is_empty() {
+            "none".to_owned()
+        } else {
+            leader
+        };
+        [
+            leader,
+            term,
+            format!("{reached} of {voters}, {needed} needed"),
+            applied,
+        ]
+    });
+    let warning = answer.get("node").and_then(Json::as_u64).map(|node| {
+        format!("The leader does not answer. What node {node} knows may be out of date:\n")
+    });
+    let mut tables = vec![
+        warning.unwrap_or_default(),
+        table(["LEADER", "TERM", "VOTERS REACHED", "LOG"], quorum),
         table(["NODE", "ADDRESS", "STATE", "BEHIND"], nodes),
         table(["CLUSTER", "OWNER", "IN SYNC"], clusters),
         table(
             [
-                "CLUSTER", "REPLICA", "ENGINE", "ADDRESS", "STATE", "BEHIND", "NOTE",
+                "CLUSTER", "REPLICA", "ENGINE", "ADDRESS", "STATE", "BEHIND", "LEASE", "NOTE",
             ],
             replicas,
         ),
+        table(
+            ["JOB", "CLUSTER", "REPLICA", "STATE", "PROGRESS", "NOTE"],
+            rows("jobs").map(job),
+        ),
+        table(TRANSACTIONS, rows("transactions").map(transaction)),
     ];
+    tables.retain(|it| !it.is_empty());
     Ok(tables.join("\n"))
+}
+
+fn job(row: &Json) -> [String; 6] {
+    let [kind, cluster, replica, state, note] =
+        ["kind", "cluster", "replica", "state", "note"].map(|it| cell(row, it));
+    let progress = match ["done", "total", "unit"].map(|it| cell(row, it)) {
+        [done, ..] if done.is_empty() => done,
+        [done, total, unit] if total.is_empty() => format!("{done} {unit}"),
+        [done, total, unit] => format!("{done} of {total} {unit}"),
+    };
+    [kind, cluster, replica, state, progress, note]
+}
+
+fn transaction(row: &Json) -> [String; 9] {
+    let of = |column| cell(row, column);
+    let wait = format!("{} {}", of("waits_for"), seconds(row, "waiting_seconds"));
+    [
+        of("cluster"),
+        of("session"),
+        of("pid"),
+        of("user_name"),
+        of("state"),
+        seconds(row, "seconds"),
+        of("tables"),
+        wait,
+        of("blocked_by"),
+    ]
+}
+
+fn seconds(row: &Json, column: &str) -> String {
+    let seconds = row.get(column).and_then(Json::as_f64);
+    seconds.map(|it| format!("{it:.1}s")).unwrap_or_default()
 }
 
 /// Returns a value as text; an empty text for null, and if an older node does not
 /// know the column.
 fn cell(row: &Json, column: &str) -> String {
-    match row.get(column) {
-        None | Some(Json::Null) => String::new(),
+    row.get(column).map(text).unwrap_or_default()
+}
+
+fn text(value: &Json) -> String {
+    match value {
+        Json::Null => String::new(),
         // Names and reasons must not control the terminal.
-        Some(Json::String(text)) => text.replace(char::is_control, " "),
-        Some(other) => other.to_string(),
+        Json::String(text) => text.replace(char::is_control, " "),
+        Json::Array(values) => values.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
     }
 }
 
@@ -61,16 +146,20 @@ fn note(replica: &Json) -> String {
         number("rows_per_second").map(|it| format!("{it:.0} rows/s")),
         number("seconds_left").map(|it| format!("{it:.0} s left")),
         Some(cell(replica, "reason")),
+        (replica["encrypted"] == false).then(|| "not encrypted".to_owned()),
     ];
     let parts = parts.into_iter().flatten().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a table whose columns are as wide as their longest value.
+/// Returns a table whose columns are as wide as their longest value; nothing without rows.
 fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<[String; N]> = std::iter::once(heads.map(str::to_owned))
         .chain(rows)
         .collect();
+    if rows.len() == 1 {
+        return String::new();
+    }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
     let mut text = String::new();
@@ -113,9 +202,9 @@ NODE  ADDRESS     STATE    BEHIND
 CLUSTER  OWNER  IN SYNC
 company  demo   1 of 2
 
-CLUSTER  REPLICA  ENGINE    ADDRESS     STATE    BEHIND  NOTE
+CLUSTER  REPLICA  ENGINE    ADDRESS     STATE    BEHIND  LEASE  NOTE
 company  1        sqlite    node1:8080  in_sync  0
-company  2        postgres  db:8080     copying  12      copying, 5 of 20 rows, 2 rows/s, 6 s left, it is new
+company  2        postgres  db:8080     copying  12             copying, 5 of 20 rows, 2 rows/s, 6 s left, it is new
 ";
         assert_eq!(tables(answer).unwrap(), expected);
     }

@@ -119,10 +119,19 @@ impl Answer for Front {
             return StatusCode::NOT_FOUND.into_response();
         }
         request.headers_mut().remove(ATTEMPT);
+        let (is_probe, metrics) = (
+            system::is_probe(request.uri().path()),
+            &self.serving.parts().metrics,
+        );
         let mut failure = match self.answer_client(request).await {
-            Ok(answer) => return answer,
+            Ok(answer) if is_probe => return answer,
+            Ok(answer) => {
+                metrics.http_answer(answer.status().as_u16());
+                return answer;
+            }
             Err(error) => Failure::read(&error),
         };
+        metrics.http_answer(failure.status.as_u16());
         if failure.status == StatusCode::SERVICE_UNAVAILABLE {
             failure.body["quorum"] = quorum_json(&self.serving.following().quorum().await);
         }

@@ -47,6 +47,9 @@ pub(super) struct Local;
 /// Like level `pyql`, but does not require a quorum.
 pub(super) struct Operator;
 
+/// Any user that this node knows, even if it is not in quorum.
+pub(super) struct Observer(pub(super) Arc<User>);
+
 /// The data cluster in a path, as the user sees it.
 pub(super) enum NamedCluster {
     /// The system cluster.
@@ -94,6 +97,15 @@ impl FromRequestParts<Arc<Http>> for Operator {
             return Err(Failure::unauthorized());
         }
         Ok(Operator)
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Observer {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Observer, Failure> {
+        let (caller, purpose) = authenticate(http, &parts.headers).await?;
+        refuse_join(purpose).map(|()| Observer(caller.user))
     }
 }
 

@@ -131,7 +131,7 @@ async fn read(
     wanted: Wanted<'_>,
 ) -> Result<Response, Failure> {
     let cluster = match caller.home(http, name)? {
-        NamedCluster::System => return views::read(http, table, &wanted),
+        NamedCluster::System => return Box::pin(views::read(http, table, &wanted)).await,
         NamedCluster::Data(cluster) => cluster,
     };
     let definition = find(&cluster, name, table)?;

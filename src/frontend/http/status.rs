@@ -8,11 +8,12 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use serde_json::json;
 
 use super::Http;
 use super::encode::RowEncoder;
-use super::error::Failure;
-use super::request::Caller;
+use super::error::{Failure, ok};
+use super::request::{Caller, Observer};
 use super::write::{Running, start};
 use crate::catalog::SYSTEM_CLUSTER;
 use crate::endpoint::RowStream;
@@ -21,14 +22,76 @@ use crate::plan::pyql::Translation;
 use crate::session::Reply;
 
 /// The relations of schema `pyql` that are returned.
-const SHOWN: [(&str, &str); 3] = [
+const SHOWN: [(&str, &str); 6] = [
+    ("quorum", "term"),
     ("nodes", "id"),
     ("clusters", "name, id"),
     ("replicas", "cluster, id"),
+    ("transactions", "cluster, session"),
+    ("jobs", "cluster, kind, replica"),
 ];
 
 pub(super) fn routes() -> Router<Arc<Http>> {
-    Router::new().route("/pyql/status", get(status))
+    Router::new()
+        .route("/pyql/status", get(status))
+        .route("/pyql/status/node", get(own_status))
+}
+
+/// Returns what this node knows without the leader, in the same form. It may be out of date.
+async fn own_status(State(http): State<Arc<Http>>, Observer(user): Observer) -> Response {
+    let (dispatch, in_quorum) = (&http.dispatch, http.check_quorum().await.in_quorum);
+    let (catalog, view, missing) = (
+        dispatch.catalog(),
+        dispatch.quorum_view(),
+        dispatch.log.missing(),
+    );
+    let (mut nodes, mut clusters, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, node) in &catalog.nodes {
+        let state = match missing.contains_key(id) {
+            true => "missing",
+            false if *id == dispatch.node() => "asked",
+            false => "reached",
+        };
+        nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
+    }
+    for cluster in catalog
+        .clusters
+        .values()
+        .filter(|it| it.is_visible_to(&user))
+    {
+        clusters.push(json!({
+            "id": cluster.id.to_string(),
+            "name": cluster.name,
+            "owner": catalog.users.get(&cluster.owner).map(|it| &it.name),
+            "replicas": cluster.replicas.len(),
+            "in_sync": cluster.in_sync().count(),
+        }));
+        for replica in cluster.replicas.values() {
+            replicas.push(json!({
+                "id": replica.id.0,
+                "cluster": cluster.name,
+                "engine": replica.engine.name(),
+                "address": catalog.address_of(replica),
+                "state": replica.state.name(),
+                "reason": replica.reason,
+            }));
+        }
+    }
+    ok(&json!({
+        "node": dispatch.node().0,
+        "in_quorum": in_quorum,
+        "quorum": [{
+            "leader": view.leader.filter(|_| in_quorum).map(|it| it.0),
+            "term": view.term,
+            "voters": view.voters,
+            "reached": view.reached,
+            "needed": view.needed(),
+            "applied": view.applied,
+        }],
+        "nodes": nodes,
+        "clusters": clusters,
+        "replicas": replicas,
+    }))
 }
 
 /// Returns the rows of each relation as the user sees them in the database `pyql`.

@@ -42,16 +42,20 @@ pub(super) fn is_probe(path: &str) -> bool {
 
 /// Whether a request asks for the state of the node that receives it.
 pub(super) fn is_about_node(path: &str) -> bool {
-    is_probe(path) || [NODE, "/pyql/quorum", "/auth/token/local"].contains(&path)
+    is_probe(path)
+        || [
+            NODE,
+            "/pyql/quorum",
+            "/pyql/status/node",
+            "/auth/token/local",
+        ]
+        .contains(&path)
 }
 
 pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
         .route(READY, get(ready))
-        .route(
-            METRICS,
-            get(async |State(http): State<Arc<Http>>| metrics::render(&http.dispatch)),
-        )
+        .route(METRICS, get(metrics::render))
         .route(NODE, get(node))
         .route("/pyql/quorum", get(local_quorum).post(local_quorum))
         .route("/pyql/quorum/check", post(check_quorum))
@@ -132,7 +136,7 @@ async fn check_quorum(State(http): State<Arc<Http>>, _: Admin) -> Result<Respons
 }
 
 /// Asks another node for its view of the quorum.
-async fn quorum_of(http: &Http, node: NodeId) -> Option<Json> {
+pub(super) async fn quorum_of(http: &Http, node: NodeId) -> Option<Json> {
     let asking = async {
         let request = hyper::Request::get(READY)
             .body(peer::body(Vec::new()))

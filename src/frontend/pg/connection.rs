@@ -387,6 +387,7 @@ impl Connection {
         self.session.fail();
         self.session.forget_cancel();
         self.put_notices();
+        self.dispatch.metrics().sql_error(error.kind().label());
         put_error(&mut self.wire.out, "ERROR", error);
     }
 

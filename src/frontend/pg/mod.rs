@@ -226,6 +226,7 @@ impl Server {
             Ok(Started::Ended) => {}
             Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "client left at startup"),
             Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                self.serving.parts().metrics.sql_error(error.kind().label());
                 tracing::info!(%peer, %error, "client refused");
             }
         }

@@ -13,11 +13,12 @@
 mod changed;
 mod key;
 mod mode;
+mod overview;
 mod slot;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::{Error, Result, SqlState};
+use crate::runtime::Instant;
 pub use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::Index;
 use changed::Changed;
@@ -32,6 +34,7 @@ use key::KeyHash;
 pub use key::Owner;
 pub use mode::Mode;
 use mode::Modes;
+pub use overview::{Claimant, Wait};
 use slot::{Holding, Slot, Waiter};
 
 /// All claims of a data cluster.
@@ -192,13 +195,13 @@ impl Claims {
     ) -> Result<Attempt> {
         let mut state = self.state.lock();
         if state.is_free(owner, key, mode) {
-            state.hold(owner, key, mode);
+            state.hold((owner, partner), key, mode);
             return Ok(Attempt::Done);
         }
         if contended != Contended::Wait {
             return Ok(Attempt::Refused);
         }
-        state.owners.entry(owner).or_default().waits_for = Some(key);
+        state.holding((owner, partner)).waits_for = Some(key);
         state.waiting_partners.extend(partner.map(|it| (it, owner)));
         if state.would_deadlock(owner, key, mode) {
             state.unlink(partner);
@@ -211,6 +214,7 @@ impl Claims {
             owner,
             mode,
             granted: sender,
+            since: Instant::current(),
         };
         let slot = state.slots.entry(key).or_default();
         let place = slot.place_in_queue(owner);
@@ -294,6 +298,12 @@ impl Claims {
         self.state.lock().changed.since(key, mode, index)
     }
 
+    /// Returns what each session holds and waits for. Of its claims, those on `tables` are named.
+    pub fn overview(&self, tables: &[ClaimKey]) -> BTreeMap<Owner, Claimant> {
+        let state = self.state.lock();
+        overview::claimants(&state.slots, &state.owners, tables)
+    }
+
     /// Returns the number of claimed keys and the number of transactions that
     /// hold claims.
     pub fn count(&self) -> (usize, usize) {
@@ -322,10 +332,20 @@ impl State {
         !keys.iter().any(taken)
     }
 
-    fn hold(&mut self, owner: Owner, key: ClaimKey, mode: Mode) {
+    fn holding(&mut self, (owner, partner): (Owner, Option<Owner>)) -> &mut Holding {
+        self.owners.entry(owner).or_insert_with(|| Holding {
+            // A session gets its owner before its transactions do.
+            origin: partner
+                .filter(|it| *it < owner)
+                .map(|it| (it, Instant::current())),
+            ..Holding::default()
+        })
+    }
+
+    fn hold(&mut self, owners: (Owner, Option<Owner>), key: ClaimKey, mode: Mode) {
         let slot = self.slots.entry(key).or_default();
-        if slot.hold(owner, mode) {
-            self.owners.entry(owner).or_default().keys.push((key, mode));
+        if slot.hold(owners.0, mode) {
+            self.holding(owners).keys.push((key, mode));
         }
     }
 

@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 
 use super::key::Owner;
 use super::mode::{MODES, Mode, Modes};
+use crate::runtime::Instant;
 use crate::types::claim::ClaimKey;
 
 /// A claimed key.
@@ -19,7 +20,7 @@ pub(super) struct Slot {
     counts: [u32; MODES],
     /// The modes whose count is not zero.
     held: Modes,
-    holders: Vec<(Owner, Modes)>,
+    pub(super) holders: Vec<(Owner, Modes)>,
     pub(super) waiters: VecDeque<Waiter>,
 }
 
@@ -27,6 +28,7 @@ pub(super) struct Waiter {
     pub(super) owner: Owner,
     pub(super) mode: Mode,
     pub(super) granted: oneshot::Sender<()>,
+    pub(super) since: Instant,
 }
 
 impl Slot {
@@ -154,4 +156,6 @@ pub(super) struct Holding {
     /// can release the later ones.
     pub(super) keys: Vec<(ClaimKey, Mode)>,
     pub(super) waits_for: Option<ClaimKey>,
+    /// For a transaction: the owner that stands for its session, and the time of its first claim.
+    pub(super) origin: Option<(Owner, Instant)>,
 }

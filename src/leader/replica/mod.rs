@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::recurring::Recurring;
 use crate::catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
 use crate::endpoint::shared_index::SharedIndex;
 use crate::endpoint::{Endpoint, Position, Queries, Stamp};
@@ -61,6 +62,8 @@ pub struct Replicas {
     stable: SharedIndex,
     settled: Mutex<Option<Settled>>,
     agreed: Mutex<Agreed>,
+    /// The comparison of the replicas in the background.
+    pub comparison: Recurring,
     /// Whether the last in-sync replica fails. No new write may enter the log
     /// then.
     stalled: watch::Sender<bool>,
@@ -228,6 +231,7 @@ impl Replicas {
             stable: SharedIndex::new(Index(0)),
             settled: Mutex::default(),
             agreed: Mutex::default(),
+            comparison: Recurring::default(),
             stalled: watch::Sender::new(false),
             stall_reason: Mutex::default(),
             advice: Mutex::default(),

@@ -114,6 +114,10 @@ impl Replicas {
             let began = self.runtime.now();
             self.compare_all(&mut round).await;
             self.take_out_losers(&round);
+            self.comparison.end(match round.incomplete {
+                true => Err("the last run could not compare everything".to_owned()),
+                false => Ok(self.runtime.unix_micros()),
+            });
             if !round.incomplete {
                 let took = self.runtime.now().since(began);
                 self.metrics.comparison.record(took);
@@ -156,8 +160,12 @@ impl Replicas {
         self.agreed
             .lock()
             .keep_tables(|table| tables.contains(&table));
+        let total = tables.len() as u64;
         let subjects = tables.into_iter().map(Subject::Table);
-        for subject in subjects.chain([Subject::Outcomes]) {
+        for (done, subject) in (0..).zip(subjects.chain([Subject::Outcomes])) {
+            if !round.hurries {
+                self.comparison.advance(done, total);
+            }
             let late = |found| self.runtime.now().since(found) > FINISH_MAX;
             if round.found_at.is_some_and(late) {
                 round.incomplete = true;

@@ -28,6 +28,17 @@ use crate::types::{Row, Type};
 
 pub(super) use share::write;
 
+/// The columns of `quorum`.
+static QUORUM: [(&str, Type); 7] = [
+    ("node", Type::Text),
+    ("ready", Type::Bool),
+    ("in_quorum", Type::Bool),
+    ("health", Type::Text),
+    ("nodes", Type::Text),
+    ("missing", Type::Text),
+    ("last_update_time", Type::Float8),
+];
+
 /// A table of the data cluster `pyql`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum View {
@@ -38,6 +49,8 @@ pub(super) enum View {
     Transactions,
     Jobs,
     Auth,
+    /// As in the original, it is not listed among the tables.
+    Quorum,
 }
 
 impl View {
@@ -52,7 +65,10 @@ impl View {
     ];
 
     pub(super) fn named(name: &str) -> Result<View, Failure> {
-        let found = View::ALL.into_iter().find(|view| view.name() == name);
+        let found = View::ALL
+            .into_iter()
+            .chain([View::Quorum])
+            .find(|view| view.name() == name);
         found.ok_or_else(|| {
             Failure::message(
                 StatusCode::NOT_FOUND,
@@ -70,6 +86,7 @@ impl View {
             View::Transactions => "transactions",
             View::Jobs => "jobs",
             View::Auth => "auth",
+            View::Quorum => "quorum",
         }
     }
 
@@ -131,6 +148,7 @@ impl View {
                 ("next_run_time", Float8),
                 ("last_error", Text),
             ],
+            View::Quorum => &QUORUM,
             View::Auth => &[
                 ("id", Text),
                 ("username", Text),
@@ -172,7 +190,7 @@ impl View {
         })
     }
 
-    /// Returns the current rows.
+    /// Returns the rows that follow from the catalog.
     fn rows(self, catalog: &Catalog) -> Result<Vec<Row>> {
         Ok(match self {
             View::Clusters => rows::cluster_rows(catalog),
@@ -187,6 +205,7 @@ impl View {
             }
             View::Jobs => rows::job_rows(catalog),
             View::Auth => rows::user_rows(catalog),
+            View::Quorum => Vec::new(),
         })
     }
 }
@@ -196,13 +215,28 @@ pub(super) fn describe(table: &Table) -> JsonValue {
 }
 
 /// Handles a read of one of the tables.
-pub(super) fn read(http: &Http, table: &str, wanted: &Wanted<'_>) -> Result<Response, Failure> {
+pub(super) async fn read(
+    http: &Http,
+    table: &str,
+    wanted: &Wanted<'_>,
+) -> Result<Response, Failure> {
     let view = View::named(table)?;
-    let text = answer(view, wanted, &http.dispatch.catalog())?;
+    let live = match view {
+        View::Jobs => rows::other_job_rows(&http.dispatch),
+        View::Quorum => rows::quorum_rows(http).await,
+        _ => Vec::new(),
+    };
+    let text = answer(view, wanted, &http.dispatch.catalog(), &live)?;
     Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
 }
 
-fn answer(view: View, wanted: &Wanted<'_>, catalog: &Catalog) -> Result<String, Failure> {
+/// `live` has the rows of which the catalog knows nothing.
+fn answer(
+    view: View,
+    wanted: &Wanted<'_>,
+    catalog: &Catalog,
+    live: &[Row],
+) -> Result<String, Failure> {
     if wanted.is_without_selection() {
         return Err(Failure::missing_selection(view.name()));
     }
@@ -213,7 +247,7 @@ fn answer(view: View, wanted: &Wanted<'_>, catalog: &Catalog) -> Result<String, 
     let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
     let mut text = String::from("{\"data\":[");
     let mut first = true;
-    for row in &rows {
+    for row in rows.iter().chain(live) {
         if conditions.iter().all(|condition| condition.holds(row)) {
             if !std::mem::take(&mut first) {
                 text.push(',');

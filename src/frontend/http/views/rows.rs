@@ -7,8 +7,10 @@ use serde_json::{Value as JsonValue, json};
 
 use super::{View, describe};
 use crate::catalog::schema::{Namespace, Table};
-use crate::catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER, UserKind};
-use crate::frontend::http::system;
+use crate::catalog::{Catalog, Cluster, Node, ReplicaState, SYSTEM_CLUSTER, UserKind};
+use crate::dispatch::Dispatch;
+use crate::frontend::http::quorum::quorum_json;
+use crate::frontend::http::{Http, system};
 use crate::plan::pyql;
 use crate::types::{Row, Value};
 
@@ -174,8 +176,7 @@ pub(super) fn everything_in_sync(catalog: &Catalog) -> bool {
         .all(|replica| replica.state == ReplicaState::InSync)
 }
 
-/// Returns a row for each repair that is running or waiting. There are no other
-/// jobs.
+/// Returns a row for each repair that is running or waiting.
 pub(super) fn job_rows(catalog: &Catalog) -> Vec<Row> {
     let mut rows = Vec::new();
     for cluster in catalog.clusters.values() {
@@ -206,6 +207,65 @@ pub(super) fn job_rows(catalog: &Catalog) -> Vec<Row> {
         }
     }
     rows
+}
+
+/// Returns a row for each job that is not a repair.
+pub(super) fn other_job_rows(dispatch: &Dispatch) -> Vec<Row> {
+    let node = dispatch
+        .catalog()
+        .nodes
+        .get(&dispatch.node())
+        .map_or(Value::Null, |it| text(&it.name));
+    let jobs = dispatch.jobs(&dispatch.data_clusters()).into_iter();
+    let rows = jobs.filter(|job| job.replica.is_none()).map(|job| {
+        let name = job
+            .subject
+            .map_or(job.kind.to_owned(), |it| format!("{}_{it}", job.kind));
+        let recurs = ["compare", "compact_log"].contains(&job.kind);
+        vec![
+            text(&name),
+            text(&name),
+            text(if recurs { "cron" } else { "jobs" }),
+            text(job.state),
+            node.clone(),
+            text(job.kind),
+            text(json!({"done": job.done, "total": job.total, "unit": job.unit})),
+            Value::Null,
+            Value::Null,
+            job.note.filter(|_| recurs).map_or(Value::Null, text),
+        ]
+    });
+    rows.collect()
+}
+
+/// Returns what each node says of the quorum: nulls if it does not answer.
+pub(super) async fn quorum_rows(http: &Http) -> Vec<Row> {
+    let catalog = http.dispatch.catalog();
+    let asked: Vec<_> = catalog
+        .nodes
+        .values()
+        .map(|node| quorum_row(http, node))
+        .collect();
+    futures::future::join_all(asked).await
+}
+
+async fn quorum_row(http: &Http, node: &Node) -> Row {
+    let said = match node.id == http.dispatch.node() {
+        true => quorum_json(&http.check_quorum().await),
+        false => system::quorum_of(http, node.id).await.unwrap_or_default(),
+    };
+    let values = View::Quorum
+        .columns()
+        .iter()
+        .map(|(column, _)| match &said[*column] {
+            _ if *column == "node" => text(&node.name),
+            JsonValue::Null => Value::Null,
+            JsonValue::Bool(value) => Value::Bool(*value),
+            JsonValue::Number(number) => number.as_f64().map_or(Value::Null, Value::Float),
+            JsonValue::String(word) => text(word),
+            other => text(other),
+        });
+    values.collect()
 }
 
 pub(super) fn user_rows(catalog: &Catalog) -> Vec<Row> {

@@ -92,14 +92,14 @@ fn catalog(last: ReplicaState) -> Catalog {
 }
 
 fn shown(view: View, wanted: &Wanted<'_>, catalog: &Catalog) -> JsonValue {
-    let text = answer(view, wanted, catalog).unwrap();
+    let text = answer(view, wanted, catalog, &[]).unwrap();
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
 fn no_view_shows_a_secret() {
     for view in View::ALL {
-        let text = answer(view, &Wanted::All, &catalog(ReplicaState::InSync)).unwrap();
+        let text = answer(view, &Wanted::All, &catalog(ReplicaState::InSync), &[]).unwrap();
         for secret in ["secret", "salt", "storedkey"] {
             assert!(!text.to_lowercase().contains(secret), "{view:?}: {text}");
         }
@@ -135,7 +135,7 @@ fn views_show_what_is() {
         "running"
     );
     assert_eq!(
-        answer(View::Transactions, &Wanted::All, &catalog)
+        answer(View::Transactions, &Wanted::All, &catalog, &[])
             .unwrap_err()
             .body["code"],
         "0A000"

@@ -1,0 +1,141 @@
+# Alert rules for Prometheus; see docs/monitoring.md. The nodes of one group share the labels
+# job and, if there is one, namespace.
+groups:
+  - name: pyql
+    rules:
+      - alert: PyqlNoLeader
+        expr: max by (namespace, job) (pyql_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node leads, so nothing is served."
+          description: "Start the missing nodes or mend the network. pyql status shows whom a node reaches."
+      - alert: PyqlAllNodesDown
+        expr: max by (namespace, job) (max_over_time(pyql_ready[1h])) unless max by (namespace, job) (pyql_ready)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of the group answers Prometheus."
+          description: "Start the nodes, in any order. This alert ends by itself after an hour."
+      - alert: PyqlNodeOutOfQuorum
+        expr: pyql_in_quorum == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is cut off and refuses clients."
+          description: "Check the network between the peer ports."
+      - alert: PyqlNodeNotReady
+        expr: pyql_ready == 0 and pyql_in_quorum == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is in quorum but takes no clients."
+          description: "pyql status shows how far its replicas are."
+      - alert: PyqlNodeMissing
+        expr: max by (namespace, job) (pyql_nodes_missing) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node does not answer the others."
+          description: "Start it, or remove it if it is gone for good."
+      - alert: PyqlLeaderChangesOften
+        expr: max by (namespace, job) (increase(pyql_leader_changes_total[15m])) > 6
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader changes more often than a rolling restart explains."
+          description: "Look for slow disks, throttled processors and lost packets."
+      - alert: PyqlNodeLags
+        expr: pyql_node_lag_entries > 5000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node_id }} lacks {{ $value }} log entries."
+          description: "Check its disk and network."
+      - alert: PyqlDiskFull
+        expr: pyql_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is too full for writes."
+          description: "Free space or enlarge the volume."
+      - alert: PyqlClusterStalled
+        expr: pyql_clusters_stalled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The last replica in sync of a data cluster fails."
+          description: "The column reason of pyql.replicas says what to do."
+      - alert: PyqlReplicaNotInSync
+        expr: max by (namespace, job, replica) (pyql_replica_state{state!="in_sync"})
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replica {{ $labels.replica }} is not in sync."
+          description: "pyql status shows the reason and the progress of its repair."
+      - alert: PyqlReplicaBarred
+        expr: max by (namespace, job, replica) (pyql_replica_state{state="barred"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replica {{ $labels.replica }} has differed three times and is no longer repaired."
+          description: "See pyql.differences, remove the cause, and ask for a repair."
+      - alert: PyqlReplicaUnencrypted
+        expr: pyql_replicas_unencrypted > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A joined database is called without TLS."
+          description: "Upgrade its pyql rest and let it join again."
+      - alert: PyqlLongTransaction
+        expr: pyql_oldest_transaction_seconds > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction has been open for more than 15 minutes."
+          description: "pyql.transactions names its client."
+      - alert: PyqlLongLockWait
+        expr: pyql_longest_lock_wait_seconds > 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A session has waited for a lock for more than a minute."
+          description: "pyql.transactions shows who blocks it."
+      - alert: PyqlSqlErrors
+        expr: sum by (namespace, job, kind) (rate(pyql_sql_errors_total{kind=~"internal|unavailable|outcome_unknown"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Statements keep failing as {{ $labels.kind }}."
+          description: "See the messages of the nodes."
+      - alert: PyqlRestErrors
+        expr: sum by (namespace, job) (rate(pyql_http_errors_total{status="5xx"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "REST requests keep failing."
+          description: "See the messages of the nodes."
+      - alert: PyqlSlowWrites
+        expr: histogram_quantile(0.99, sum by (namespace, job, le) (rate(pyql_write_stage_seconds_bucket{stage="answer"}[5m]))) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "One write in a hundred takes more than a second."
+          description: "The dashboard shows whether the log or a replica is slow."

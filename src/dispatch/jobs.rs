@@ -1,0 +1,72 @@
+//! Collects the state of the quorum and of the work in the background.
+
+use std::sync::Arc;
+
+use super::Dispatch;
+use crate::leader::cluster::DataCluster;
+use crate::system::ReplicaView;
+use crate::system::work::{JobView, QuorumView};
+
+impl Dispatch {
+    /// The group as this node sees it, without asking anybody.
+    pub fn quorum_view(&self) -> QuorumView {
+        let (voters, missing) = (self.log.voters(), self.log.missing());
+        QuorumView {
+            leader: self.log.leader(),
+            term: self.log.term().0,
+            voters: voters.len() as u64,
+            reached: voters.keys().filter(|it| !missing.contains_key(it)).count() as u64,
+            applied: self.log.with_state(|state| state.applied.0),
+        }
+    }
+
+    /// The jobs of the group and of these data clusters.
+    pub fn jobs(&self, clusters: &[Arc<DataCluster>]) -> Vec<JobView> {
+        let catalog = self.catalog();
+        let mut jobs = vec![self.compaction.view("compact_log", "entries")];
+        let joining = self
+            .node_views()
+            .into_iter()
+            .filter(|(_, it)| it.state == "joining");
+        jobs.extend(joining.map(|(id, _)| JobView {
+            kind: "add_node",
+            subject: catalog.nodes.get(&id).map(|it| it.name.clone()),
+            state: "running",
+            note: Some(format!("node {id} receives the log")),
+            ..JobView::default()
+        }));
+        for cluster in clusters {
+            jobs.extend(self.replicas_of(cluster).into_iter().filter_map(job_of));
+            jobs.extend(catalog.cluster(cluster.id).map(|definition| JobView {
+                cluster: Some(definition.name.clone()),
+                subject: Some(cluster.id.to_string()),
+                ..cluster.replicas.comparison.view("compare", "tables")
+            }));
+        }
+        jobs
+    }
+}
+
+/// What is done to bring a replica in sync.
+fn job_of(replica: ReplicaView) -> Option<JobView> {
+    let (kind, state) = match (replica.id, replica.state) {
+        (None, _) if replica.rows_done.is_some() => ("join", "running"),
+        (None, _) => ("join", "waiting"),
+        (_, "in_sync") => return None,
+        (_, "copying" | "catching_up") => ("repair", "running"),
+        (_, "barred" | "lost") => ("repair", "waiting"),
+        _ => ("repair", "queued"),
+    };
+    Some(JobView {
+        kind,
+        cluster: Some(replica.cluster),
+        replica: replica.id,
+        subject: Some(replica.endpoint.to_string()),
+        state,
+        done: replica.rows_done,
+        total: replica.rows_total,
+        unit: Some("rows"),
+        finished: None,
+        note: replica.phase.map(str::to_owned).or(replica.reason),
+    })
+}

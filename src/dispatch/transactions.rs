@@ -1,0 +1,70 @@
+//! Lists open transactions and their waits, from the claims and the sessions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::leader::claim::{ClaimKey, Claimant, Owner, Wait};
+use crate::leader::cluster::DataCluster;
+use crate::system::work::{SessionView, TransactionView};
+use crate::types::datetime::UNIX_EPOCH;
+
+/// The sessions of these data clusters that are in a transaction, hold locks or wait.
+pub fn views(clusters: &[Arc<DataCluster>], sessions: &[SessionView]) -> Vec<TransactionView> {
+    clusters
+        .iter()
+        .flat_map(|it| of_cluster(it, sessions))
+        .collect()
+}
+
+fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<TransactionView> {
+    let Ok(definition) = cluster.definition() else {
+        return Vec::new();
+    };
+    let tables = definition.schema.visible_tables();
+    let tables: BTreeMap<_, _> = tables.map(|it| (ClaimKey::table(it.id), it)).collect();
+    let name = |key: &ClaimKey| tables.get(key).map(|it| String::from(&*it.flat_name()));
+    let mut claimants = cluster
+        .claims
+        .overview(&tables.keys().copied().collect::<Vec<_>>());
+    let mut clients = BTreeMap::new();
+    for session in sessions.iter().filter(|it| it.database == cluster.id.oid()) {
+        clients.insert(Owner(session.owner), session);
+        if session.began.is_some() {
+            claimants.entry(Owner(session.owner)).or_default();
+        }
+    }
+    let awaited = |wait: &Wait| match name(&wait.key) {
+        Some(table) => format!("table {table}"),
+        None if wait.is_advisory => "advisory lock".to_owned(),
+        None if wait.key == ClaimKey::schema() => "schema".to_owned(),
+        None => "row".to_owned(),
+    };
+    let (now, micros) = (
+        cluster.runtime.now(),
+        cluster.runtime.unix_micros() + UNIX_EPOCH,
+    );
+    let view = |(owner, claimant): (Owner, Claimant)| {
+        let (client, wait) = (clients.get(&owner).copied(), claimant.wait.as_ref());
+        let of_block = client
+            .and_then(|it| it.began)
+            .map(|at| (micros - at).max(0) as f64 / 1e6);
+        let mut tables: Vec<String> = claimant.tables.iter().filter_map(name).collect();
+        tables.sort();
+        TransactionView {
+            cluster: cluster.id,
+            session: owner.0,
+            client: client.cloned(),
+            seconds: of_block.or(claimant.since.map(|at| now.since(at).as_secs_f64())),
+            locks: claimant.claims as u64,
+            tables,
+            waits_for: wait.map(awaited),
+            waiting_seconds: wait.map(|it| now.since(it.since).as_secs_f64()),
+            blocked_by: wait
+                .iter()
+                .flat_map(|it| &it.blockers)
+                .map(|it| it.0)
+                .collect(),
+        }
+    };
+    claimants.into_iter().map(view).collect()
+}

@@ -1,0 +1,77 @@
+//! Who holds claims and who waits for whom, for operators.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::key::{KeyHash, Owner};
+use super::slot::{Holding, Slot};
+use crate::runtime::Instant;
+use crate::types::claim::ClaimKey;
+
+/// The maximum number of blockers that are named for a wait. Holders come first.
+const BLOCKERS_MAX: usize = 16;
+
+/// The claims of a session and of its transaction.
+#[derive(Default)]
+pub struct Claimant {
+    /// The time of the transaction's first claim.
+    pub since: Option<Instant>,
+    pub claims: usize,
+    pub tables: BTreeSet<ClaimKey>,
+    pub wait: Option<Wait>,
+}
+
+/// The wait of a session for a key.
+pub struct Wait {
+    pub key: ClaimKey,
+    pub is_advisory: bool,
+    pub since: Instant,
+    /// The sessions that hold the key or are ahead in its queue.
+    pub blockers: Vec<Owner>,
+}
+
+pub(super) fn claimants(
+    slots: &HashMap<ClaimKey, Slot, KeyHash>,
+    owners: &HashMap<Owner, Holding>,
+    tables: &[ClaimKey],
+) -> BTreeMap<Owner, Claimant> {
+    let session = |owner: Owner| {
+        owners
+            .get(&owner)
+            .and_then(|it| it.origin)
+            .map_or(owner, |it| it.0)
+    };
+    let mut found = BTreeMap::<Owner, Claimant>::new();
+    for (owner, holding) in owners {
+        if !holding.keys.is_empty() || holding.waits_for.is_some() {
+            let claimant = found.entry(session(*owner)).or_default();
+            claimant.claims += holding.keys.len();
+            claimant.since = claimant.since.or(holding.origin.map(|it| it.1));
+        }
+    }
+    let awaited: BTreeSet<ClaimKey> = owners.values().filter_map(|it| it.waits_for).collect();
+    for (key, slot) in awaited.iter().filter_map(|key| slots.get_key_value(key)) {
+        for (place, waiter) in slot.waiters.iter().enumerate() {
+            let blockers = slot.blockers(waiter.owner, waiter.mode, place.min(BLOCKERS_MAX));
+            found.entry(session(waiter.owner)).or_default().wait = Some(Wait {
+                key: *key,
+                is_advisory: session(waiter.owner) == waiter.owner,
+                since: waiter.since,
+                blockers: blockers
+                    .into_iter()
+                    .take(BLOCKERS_MAX)
+                    .map(session)
+                    .collect(),
+            });
+        }
+    }
+    for (key, slot) in tables.iter().filter_map(|key| slots.get_key_value(key)) {
+        for (holder, _) in &slot.holders {
+            found
+                .entry(session(*holder))
+                .or_default()
+                .tables
+                .insert(*key);
+        }
+    }
+    found
+}

@@ -1,0 +1,124 @@
+//! The relations of schema `pyql` that show the quorum, open transactions and jobs.
+
+use super::CatalogView;
+use super::relation::{Relation, Rows};
+use super::value::{int, list, optional};
+use super::work::{JobView, TransactionView};
+use crate::catalog::UserKind;
+use crate::catalog::schema::Namespace;
+use crate::types::datetime::UNIX_EPOCH;
+use crate::types::{Type, Value};
+
+pub(super) fn relations() -> [Relation; 3] {
+    let of_quorum =
+        ["leader", "term", "voters", "reached", "needed", "applied"].map(|it| (it, Type::Int8));
+    let of_transactions = [
+        ("cluster", Type::Text),
+        ("session", Type::Int8),
+        ("pid", Type::Int4),
+        ("user_name", Type::Text),
+        ("application", Type::Text),
+        ("state", Type::Text),
+        ("seconds", Type::Float8),
+        ("locks", Type::Int8),
+        ("tables", Type::Array(Box::new(Type::Text))),
+        ("waits_for", Type::Text),
+        ("waiting_seconds", Type::Float8),
+        ("blocked_by", Type::Array(Box::new(Type::Int8))),
+    ];
+    let of_jobs = [
+        ("kind", Type::Text),
+        ("cluster", Type::Text),
+        ("replica", Type::Int8),
+        ("state", Type::Text),
+        ("done", Type::Int8),
+        ("total", Type::Int8),
+        ("unit", Type::Text),
+        ("finished", Type::Timestamptz(None)),
+        ("note", Type::Text),
+    ];
+    [
+        Relation::new(9007, Namespace::Pyql, "quorum", &of_quorum, quorum),
+        Relation::new(
+            9008,
+            Namespace::Pyql,
+            "transactions",
+            &of_transactions,
+            transactions,
+        ),
+        Relation::new(9009, Namespace::Pyql, "jobs", &of_jobs, jobs),
+    ]
+}
+
+fn quorum(view: &CatalogView) -> Rows {
+    let quorum = &view.quorum;
+    let mut row = vec![quorum.leader.map_or(Value::Null, |it| int(it.0))];
+    row.extend(
+        [
+            quorum.term,
+            quorum.voters,
+            quorum.reached,
+            quorum.needed(),
+            quorum.applied,
+        ]
+        .map(int),
+    );
+    Rows::new(&[], vec![row])
+}
+
+/// As in `pg_stat_activity`, only admins see who the clients of other users are.
+fn transactions(view: &CatalogView) -> Rows {
+    let is_admin = view.user.kind == UserKind::Admin;
+    let row = |open: TransactionView| {
+        let client = open.client.as_ref();
+        let shown = client.filter(|it| is_admin || it.user == view.user.name);
+        vec![
+            optional(
+                view.catalog
+                    .cluster(open.cluster)
+                    .map(|it| it.name.as_str()),
+            ),
+            int(open.session),
+            shown.map_or(Value::Null, |it| int(it.id)),
+            optional(shown.map(|it| it.user.as_str())),
+            optional(shown.map(|it| it.application.as_str())),
+            Value::text(if open.waits_for.is_some() {
+                "waiting"
+            } else {
+                client.map_or("active", |it| it.state)
+            }),
+            open.seconds.map_or(Value::Null, Value::Float),
+            int(open.locks),
+            list(Type::Text, open.tables.into_iter().map(Value::text)),
+            optional(open.waits_for.as_deref()),
+            open.waiting_seconds.map_or(Value::Null, Value::Float),
+            list(Type::Int8, open.blocked_by.into_iter().map(int)),
+        ]
+    };
+    Rows::new(
+        &[],
+        (view.transactions)(&view.sessions)
+            .into_iter()
+            .map(row)
+            .collect(),
+    )
+}
+
+fn jobs(view: &CatalogView) -> Rows {
+    let row = |job: &JobView| {
+        vec![
+            Value::text(job.kind),
+            optional(job.cluster.as_deref()),
+            job.replica.map_or(Value::Null, |it| int(it.0)),
+            Value::text(job.state),
+            job.done.map_or(Value::Null, int),
+            job.total.map_or(Value::Null, int),
+            optional(job.unit),
+            job.finished
+                .map_or(Value::Null, |it| Value::Timestamptz(it + UNIX_EPOCH)),
+            optional(job.note.as_deref()),
+        ]
+    };
+    let is_shown = |job: &&JobView| job.cluster.is_some() || view.user.kind == UserKind::Admin;
+    Rows::new(&[], view.jobs.iter().filter(is_shown).map(row).collect())
+}

@@ -1,0 +1,73 @@
+//! What a group is doing at the moment, as plain data for relations and metrics.
+
+use crate::types::id::{ClusterId, NodeId, ReplicaId};
+
+/// The group as one node sees it.
+pub struct QuorumView {
+    pub leader: Option<NodeId>,
+    pub term: u64,
+    pub voters: u64,
+    /// The voters that answer, including the node itself.
+    pub reached: u64,
+    pub applied: u64,
+}
+
+impl QuorumView {
+    /// The number of voters that are a majority.
+    pub fn needed(&self) -> u64 {
+        self.voters / 2 + 1
+    }
+}
+
+/// One client session as `pg_stat_activity` shows it.
+#[derive(Clone, Debug)]
+pub struct SessionView {
+    pub id: u64,
+    pub user: String,
+    /// The oid of its data cluster.
+    pub database: u32,
+    pub application: String,
+    /// The number by which the claims of its data cluster know it.
+    pub owner: u64,
+    /// When its transaction block began, in microseconds since 2000-01-01 UTC.
+    pub began: Option<i64>,
+    pub state: &'static str,
+}
+
+/// Lists the transactions. That delays writes, so it is done only for queries that ask.
+pub type ListTransactions = Box<dyn Fn(&[SessionView]) -> Vec<TransactionView> + Send + Sync>;
+
+/// A session that has an open transaction, holds locks or waits for one.
+pub struct TransactionView {
+    pub cluster: ClusterId,
+    /// Its number within the data cluster.
+    pub session: u64,
+    /// `None` for a REST request or a join.
+    pub client: Option<SessionView>,
+    /// The age of the transaction; `None` if there are only advisory locks.
+    pub seconds: Option<f64>,
+    pub locks: u64,
+    pub tables: Vec<String>,
+    pub waits_for: Option<String>,
+    pub waiting_seconds: Option<f64>,
+    pub blocked_by: Vec<u64>,
+}
+
+/// Work that the leader does in the background.
+#[derive(Clone, Default)]
+pub struct JobView {
+    pub kind: &'static str,
+    /// The name of its data cluster; `None` if it concerns the whole group.
+    pub cluster: Option<String>,
+    pub replica: Option<ReplicaId>,
+    /// What it works on: the uuid of an endpoint or a data cluster, or the name of a node.
+    pub subject: Option<String>,
+    /// `running`, `queued` if it will run by itself, or `waiting` for an operator.
+    pub state: &'static str,
+    pub done: Option<u64>,
+    pub total: Option<u64>,
+    pub unit: Option<&'static str>,
+    /// When it was last completed, in microseconds since 1970.
+    pub finished: Option<i64>,
+    pub note: Option<String>,
+}
