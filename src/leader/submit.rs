@@ -30,7 +30,13 @@ pub async fn submit(
         let (cluster, cancel) = (cluster.clone(), cancel.clone());
         let future = async move {
             let decided = cluster.sequencer.submit(order, &cancel).await;
-            let written = decided.as_ref().ok().map(|(index, _)| *index);
+            // A transaction that failed has changed no key. If it was voided, the replicas have not
+            // even reached its entry, so that statements would be evaluated again in vain.
+            let applied = decided
+                .as_ref()
+                .ok()
+                .filter(|(_, outcome)| outcome.result.is_ok());
+            let written = applied.map(|(index, _)| *index);
             cluster.claims.release(&held, written);
             let _ = sender.send(decided);
         };
