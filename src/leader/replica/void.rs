@@ -93,25 +93,45 @@ impl Replicas {
     ) -> Poison {
         member.update(|status| status.poisoned = Some((index, id)));
         let first = self.poison(index, id);
-        while first == Poison::Unknown && !self.stopped().is_cancelled() {
+        while first == Poison::Unknown
+            && !self.is_voided(index, id)
+            && !self.stopped().is_cancelled()
+        {
             self.runtime.sleep(LOOK_EVERY).await;
             match self.poison(index, id) {
                 Poison::Unknown => self.renew_lease(member).await,
                 Poison::Everywhere => return Poison::Everywhere,
-                // They may have skipped it, because it was voided.
                 Poison::Here => break,
             }
         }
         first
     }
 
+    fn is_voided(&self, index: Index, id: TransactionId) -> bool {
+        self.definition()
+            .is_some_and(|it| it.voids.get(&index).is_some_and(|ids| ids.contains(&id)))
+    }
+
     fn poison(&self, index: Index, id: TransactionId) -> Poison {
+        if self.is_voided(index, id) {
+            return Poison::Unknown;
+        }
         let definition = self.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());
         let others: Vec<_> = in_sync
             .filter_map(|replica| self.member(replica.id))
             .collect();
-        if others.iter().any(|other| other.applied() >= index) {
+        // Replicas that fail at different transactions must not wait for each other.
+        let fails_later = |other: &Member| {
+            other
+                .status()
+                .poisoned
+                .is_some_and(|it| it > (index, id) && !self.is_voided(it.0, it.1))
+        };
+        if others
+            .iter()
+            .any(|other| other.applied() >= index || fails_later(other))
+        {
             return Poison::Here;
         }
         let everywhere = others
@@ -129,7 +149,7 @@ impl Replicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Poison {
     Everywhere,
-    /// Only on this one: another replica has applied it.
+    /// Only on this one: another replica has applied it, or fails at a later one.
     Here,
     /// Not known: the replica should try again.
     Unknown,
