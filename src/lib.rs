@@ -140,4 +140,6 @@ pub mod types;
 pub use cli::run;
 
 #[cfg(test)]
+mod simulation;
+#[cfg(test)]
 mod tidy;

@@ -5,10 +5,33 @@ mod circles;
 use std::path::{Path, PathBuf};
 
 /// The layers from left to right: a module may name those right of it only.
-const LAYERS: [&str; 25] = [
-    "cli", "sandbox", "node", "rest", "frontend", "session", "dispatch", "leader", "host", "log",
-    "endpoint", "system", "engine", "plan", "auth", "peer", "catalog", "config", "types", "limits",
-    "error", "tls", "metrics", "runtime", "tidy",
+const LAYERS: [&str; 26] = [
+    "simulation",
+    "cli",
+    "sandbox",
+    "node",
+    "rest",
+    "frontend",
+    "session",
+    "dispatch",
+    "leader",
+    "host",
+    "log",
+    "endpoint",
+    "system",
+    "engine",
+    "plan",
+    "auth",
+    "peer",
+    "catalog",
+    "config",
+    "types",
+    "limits",
+    "error",
+    "tls",
+    "metrics",
+    "runtime",
+    "tidy",
 ];
 
 /// Names that an exception lets through, with its reason.
@@ -68,7 +91,10 @@ fn is_test(place: &Path) -> bool {
         .and_then(|stem| stem.to_str())
         .unwrap_or_default();
     let inside = place.components().any(|part| part.as_os_str() == "tests");
-    inside || matches!(name, "tests" | "cases" | "tidy") || name.ends_with("_tests")
+    inside
+        || place.starts_with("simulation")
+        || matches!(name, "tests" | "cases" | "tidy")
+        || name.ends_with("_tests")
 }
 
 fn layer(place: &Path) -> String {

@@ -153,7 +153,7 @@ impl Gate {
         self.stable.update(|known| known.max(stable));
     }
 
-    /// Accepts a lease that came with a delivery for this incarnation.
+    /// Accepts a lease that was granted to this incarnation.
     pub(super) fn take_grant(&self, grant: &Grant, applied: Index) {
         let for_time = u64::try_from(grant.for_time.as_nanos()).unwrap_or(0);
         // A stamp in the future is not from this process.
@@ -162,8 +162,12 @@ impl Gate {
         }
         let until = grant.asked.0.saturating_add(for_time);
         let revoked = self.revoked.lock();
+        // The database may have gone back since the leader last heard of its position.
+        let is_own = grant.incarnation.is_none_or(|it| it == self.incarnation());
+        #[cfg(test)]
+        let is_own = is_own || crate::runtime::Rule::Incarnation.is_off();
         // The lease was requested before the last call of `revoke`.
-        if grant.asked > *revoked {
+        if grant.asked > *revoked && is_own {
             self.log_at_grant.fetch_max(grant.log.0, Ordering::AcqRel);
             self.lease_until.fetch_max(until, Ordering::AcqRel);
         }

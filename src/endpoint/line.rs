@@ -39,6 +39,14 @@ impl Line {
 
     /// Sends a call and returns the answer.
     pub async fn call(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        #[cfg(test)]
+        if let Some(answer) =
+            crate::runtime::scheduler::carrier().map(|it| it(&self.place(), bytes.clone()))
+        {
+            return answer
+                .await
+                .map_err(|error| Fault::Unreachable(error.to_string()));
+        }
         match self {
             Line::Node { peers, node } => {
                 let answer = peers.call(*node, PATH, bytes).await;

@@ -305,6 +305,9 @@ pub struct Grant {
     /// as much to answer its clients, so that it knows the users and their rights.
     #[serde(default)]
     pub log: Index,
+    /// The incarnation that may use it. Leaders of earlier versions name none.
+    #[serde(default)]
+    pub incarnation: Option<Incarnation>,
 }
 
 /// A time of a replica's own monotonic clock, which only this replica can

@@ -99,3 +99,28 @@ fn schema_change<'a>(
         pieces,
     }
 }
+
+/// Fails at the first new transaction if the simulation lets the databases of this process fail.
+#[cfg(test)]
+pub(super) fn fail_in_simulation(request: &Apply, applied: Index) -> Result<(), StorageError> {
+    let fails = crate::runtime::scheduler::Pid::current().is_failing();
+    for entry in request
+        .entries
+        .iter()
+        .filter(|it| fails && it.index > applied)
+    {
+        if let DeliveryContent::Batch(batch) = &entry.content
+            && let Some(first) = batch
+                .transactions
+                .iter()
+                .find(|it| !entry.skip.contains(&it.id))
+        {
+            return Err(StorageError::Transaction {
+                index: entry.index,
+                transaction: first.id,
+                message: "a simulated failure".to_owned(),
+            });
+        }
+    }
+    Ok(())
+}

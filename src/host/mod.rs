@@ -218,7 +218,14 @@ impl Host {
     /// Adds the content of the entries to an order of the leader.
     async fn delivered(&self, cluster: ClusterId, mut order: Order) -> Result<Apply, Fault> {
         let mut applied = self.log.applied();
-        let reached = applied.wait_for(|applied| *applied >= order.upto);
+        let needed = order.upto;
+        #[cfg(test)]
+        let needed = order
+            .entries
+            .last()
+            .filter(|_| crate::runtime::Rule::Voids.is_off())
+            .map_or(needed, |it| it.index);
+        let reached = applied.wait_for(|applied| *applied >= needed);
         if self.runtime.timeout(REACH_MAX, reached).await.is_err() {
             let message = format!("its node has not reached entry {} of the log", order.upto);
             return Err(Fault::Failed(message));
@@ -234,6 +241,11 @@ impl Host {
                 let Some(ordered) = wanted.next_if(|wanted| wanted.index == entry.index) else {
                     continue;
                 };
+                #[cfg(test)]
+                if crate::runtime::Rule::Voids.is_off() {
+                    entries.extend(delivery(&self.log, cluster, entry));
+                    continue;
+                }
                 entry.skip = ordered.skip;
                 entry.reverted = ordered.reverted;
                 entries.extend(delivery(&self.log, cluster, entry));

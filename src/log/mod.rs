@@ -262,6 +262,10 @@ impl Log {
 
     /// The receipt of the transaction with a client's request id, if it is remembered.
     pub fn client_receipt(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
+        #[cfg(test)]
+        if crate::runtime::Rule::Receipt.is_off() {
+            return None;
+        }
         self.machine
             .with_receipts(|it| it.of_client(cluster, request))
     }

@@ -137,6 +137,12 @@ pub(super) async fn receive(
         Response::Misdirected
     };
     let since_support = matches!(response, Response::Vote(_)).then(|| hearing.since_support());
+    #[cfg(test)]
+    let since_support = if crate::runtime::Rule::SupportInVotes.is_off() {
+        Some(Duration::from_secs(3600))
+    } else {
+        since_support
+    };
     codec::encode(&Reply {
         boot,
         response,

@@ -134,6 +134,8 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
+        #[cfg(test)]
+        let future = crate::runtime::scheduler::scheduled("openraft", Box::pin(future));
         tokio::spawn(future)
     }
 

@@ -8,13 +8,17 @@
 //! thread.
 //!
 //! Not handled: the simulated disk is a real directory without lost or torn
-//! writes, and there is no simulated network (the log has an in-process
-//! transport of its own). `tokio::select!` without `biased` chooses at random,
+//! writes, and the simulated network is a part of the tests in
+//! `simulation`. `tokio::select!` without `biased` chooses at random,
 //! independently of the seed; code that runs in simulations must use `biased`.
 
 mod access;
 mod apart;
 mod disk;
+#[cfg(test)]
+mod rule;
+#[cfg(test)]
+pub(crate) mod scheduler;
 mod shares;
 mod simulated;
 mod task;
@@ -32,6 +36,8 @@ use rand::RngCore;
 pub use access::Unprotected;
 pub use apart::{apart, lower_priority};
 pub use disk::{DirectoryLock, Disk, FileLock};
+#[cfg(test)]
+pub(crate) use rule::Rule;
 pub use shares::{Share, Shares};
 pub use task::{Task, TaskSet};
 pub use threads::Threads;
@@ -219,7 +225,7 @@ impl Runtime {
     }
 
     /// Starts a named thread that processes a queue; see [`Worker`].
-    pub fn worker<J, F>(&self, name: &str, run: F) -> std::io::Result<Worker<J>>
+    pub fn worker<J, F>(&self, name: &'static str, run: F) -> std::io::Result<Worker<J>>
     where
         J: Send + 'static,
         F: FnMut(Vec<J>) -> Next + Send + 'static,
@@ -228,7 +234,7 @@ impl Runtime {
     }
 
     /// Like [`Runtime::worker`], for a thread that evaluates expressions.
-    pub fn evaluating_worker<J, F>(&self, name: &str, run: F) -> std::io::Result<Worker<J>>
+    pub fn evaluating_worker<J, F>(&self, name: &'static str, run: F) -> std::io::Result<Worker<J>>
     where
         J: Send + 'static,
         F: FnMut(Vec<J>) -> Next + Send + 'static,
@@ -239,7 +245,7 @@ impl Runtime {
     fn worker_with_stack<J, F>(
         &self,
         stack_bytes: usize,
-        name: &str,
+        name: &'static str,
         run: F,
     ) -> std::io::Result<Worker<J>>
     where
@@ -248,7 +254,7 @@ impl Runtime {
     {
         match &self.0 {
             Source::Real => Worker::thread(stack_bytes, name, run),
-            Source::Simulated(_) => Ok(Worker::inline(self, run)),
+            Source::Simulated(_) => Ok(Worker::inline(self, name, run)),
         }
     }
 

@@ -106,7 +106,13 @@ pub(super) fn block_on<F: Future>(
 ) -> std::io::Result<F::Output> {
     let idle = simulation.clone();
     let runtime = tokio::runtime::Builder::new_current_thread()
-        .on_thread_park(move || idle.advance())
+        .on_thread_park(move || {
+            #[cfg(test)]
+            if super::scheduler::next_turn(|| idle.advance()) {
+                return;
+            }
+            idle.advance();
+        })
         .build()?;
     let _entered = Entered::enter(simulation);
     // Declared after the guard and so dropped before it: destructors of tasks

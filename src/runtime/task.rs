@@ -27,6 +27,8 @@ impl<T: Send + 'static> Task<T> {
         name: &'static str,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Task<T> {
+        #[cfg(test)]
+        let future = super::scheduler::scheduled(name, Box::pin(future));
         Task {
             name,
             handle: tokio::spawn(future),
@@ -117,6 +119,8 @@ impl TaskSet {
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
+        #[cfg(test)]
+        let future = super::scheduler::scheduled(name, Box::pin(future));
         let mut tasks = self.tasks.lock();
         // Remove finished tasks here, so that the set does not grow.
         while let Some(ended) = tasks.try_join_next() {

@@ -49,13 +49,13 @@ impl<J: Send + 'static> Worker<J> {
         })
     }
 
-    pub(super) fn inline<F>(runtime: &Runtime, mut run: F) -> Worker<J>
+    pub(super) fn inline<F>(runtime: &Runtime, name: &'static str, mut run: F) -> Worker<J>
     where
         F: FnMut(Vec<J>) -> Next + Send + 'static,
     {
         let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
         let clock = runtime.clone();
-        let task = runtime.spawn("worker", async move {
+        let task = runtime.spawn(name, async move {
             let mut next = Next::Job;
             loop {
                 let mut jobs = Vec::new();

@@ -259,6 +259,7 @@ async fn reads_at_once_need_all_that_others_wait_for() {
     embedded.stable_at(Index(6));
     assert_eq!(ids_now(embedded, &strong), None, "no lease");
     let grant = |opening| Grant {
+        incarnation: None,
         asked: embedded.gate.now(),
         for_time: Duration::from_secs(60),
         opening: Index(opening),
@@ -634,6 +635,7 @@ async fn reads_are_answered_from_one_snapshot_at_their_level() {
     let asked = replica.embedded.apply(beat.clone()).await.unwrap().asks;
     beat.stable = Index(6);
     beat.grant = Some(Grant {
+        incarnation: None,
         asked,
         for_time: Duration::from_secs(60),
         opening: Index(5),

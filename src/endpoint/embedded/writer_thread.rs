@@ -222,6 +222,8 @@ impl WriterThread {
 
     /// Applies entries, committing those that are already prepared.
     fn apply_request(&mut self, request: &Apply) -> Result<Vec<Outcome>, StorageError> {
+        #[cfg(test)]
+        super::super::portion::fail_in_simulation(request, self.gate.applied())?;
         let mut portion = portion(request);
         if let Some(writer) = &self.writer {
             self.recent.expect(&portion.entries, writer.schema());

@@ -175,6 +175,12 @@ impl Replicas {
         let silent = |_| Fault::Unreachable("it is silent".to_owned());
         let position = asked.map_err(silent)??;
         self.note_if_ahead(member, &position);
+        // The answer to the first delivery may be lost, too.
+        member.update(|status| {
+            *status
+                .heard
+                .get_or_insert((position.incarnation, position.applied))
+        });
         self.note_position(member, position.clone());
         Ok(position)
     }
@@ -285,20 +291,22 @@ impl Replicas {
     }
 
     /// The index after which the next delivery begins. It is the applied index, unless
-    /// the answer to an earlier delivery was lost and no other replica has reported
-    /// the outcomes: then that delivery is repeated, since clients wait for them.
+    /// the answer to an earlier delivery was lost: then that delivery is repeated, since
+    /// clients wait for its outcomes, and the answers of the other replicas may be lost too.
     fn heard(&self, member: &Member, position: &Position) -> Index {
         let heard = member.status().heard;
+        #[cfg(test)]
+        let heard = heard.filter(|_| !crate::runtime::Rule::Repeat.is_off());
         let heard = heard.filter(|(incarnation, index)| {
             let is_kept = index.0 + 1 >= self.log.first_index().0;
             *incarnation == position.incarnation && is_kept
         });
-        let is_alone = || {
-            let definition = self.definition();
-            definition.is_some_and(|it| it.in_sync().all(|replica| replica.id == member.id))
+        let votes = || {
+            self.replica(member.id)
+                .is_some_and(|it| it.state == ReplicaState::InSync)
         };
         match heard {
-            Some((_, index)) if index < position.applied && is_alone() => index,
+            Some((_, index)) if index < position.applied && votes() => index,
             _ => position.applied,
         }
     }
@@ -579,6 +587,10 @@ impl Replicas {
         }
         if self.take_out(member, reason.clone(), false).await {
             return true;
+        }
+        if self.log.check_tenure().is_err() {
+            // It could not be taken out because the term is over.
+            return false;
         }
         // The database of the last replica is the only one, so it is used as it
         // is.

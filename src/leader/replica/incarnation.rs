@@ -41,11 +41,17 @@ impl Replicas {
         member: &Arc<Member>,
         position: &Position,
     ) -> bool {
-        if member.endpoint.queries() == Queries::FetchRows {
-            // Its program may have been killed between a commit and the answer, for which clients still wait.
+        if member.endpoint.queries() != Queries::Run {
+            // Its process may have been killed between a commit and the answer, for which clients still wait.
             let kept = |(_, heard): (_, Index)| (position.incarnation, heard.min(position.applied));
             member.update(|status| status.heard = status.heard.map(kept));
         }
+        #[cfg(test)]
+        member.update(|status| {
+            status
+                .heard
+                .take_if(|_| crate::runtime::Rule::RepeatAfterRestart.is_off())
+        });
         let status = member.status();
         let replayable = self.reaches(position);
         let near = self.behind(position.applied, *self.log.applied().borrow()) <= NEAR_ENTRIES;

@@ -87,6 +87,8 @@ impl Leadership {
         let state = *self.state.lock();
         let proven = state.proven?;
         let fresh = self.runtime.now().since(proven) <= PROOF_AGE_MAX;
+        #[cfg(test)]
+        let fresh = fresh || crate::runtime::Rule::FreshProof.is_off();
         state.opening.filter(|_| fresh).map(|(index, _)| index)
     }
 
@@ -125,6 +127,7 @@ impl Replicas {
                 for_time: LEASE,
                 opening,
                 log,
+                incarnation: Some(position.incarnation),
             })
         })
     }
@@ -168,6 +171,10 @@ impl Replicas {
 
     /// Whether a replica may still have a lease of an earlier leader.
     pub(super) fn may_have_earlier_lease(&self, now: Instant) -> bool {
+        #[cfg(test)]
+        if crate::runtime::Rule::EarlierLease.is_off() {
+            return false;
+        }
         self.log
             .earlier_proofs_end()
             .is_some_and(|end| now < end + AFTER_PROOF_MAX)

@@ -351,6 +351,10 @@ impl Replicas {
     /// The index that a replica must have applied for a write to be evaluated on it. Writes of
     /// earlier leaders have no claims here, and may not be stable yet.
     pub fn unclaimed(&self) -> Index {
+        #[cfg(test)]
+        if crate::runtime::Rule::Unclaimed.is_off() {
+            return self.stable();
+        }
         self.stable().max(self.log.opening().unwrap_or_default())
     }
 

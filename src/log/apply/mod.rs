@@ -90,6 +90,8 @@ impl Machine {
         self.applied = index;
         self.term = term;
         let newest = self.opening.map(|opening| opening.index);
+        #[cfg(test)]
+        let opening = opening.filter(|_| !crate::runtime::Rule::Fence.is_off());
         let result = match command {
             None => Ok(Answer::default()),
             Some(command) if opening.is_some() && opening != newest => {

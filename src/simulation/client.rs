@@ -1,0 +1,206 @@
+//! Clients, which run SQL in real sessions and write the history. They have no time limits, so a
+//! request that is never answered is noticed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::history::{Effect, Operation};
+use super::world::{NAME, World};
+use crate::dispatch::Dispatch;
+use crate::endpoint::RowStream;
+use crate::error::{Error, Result, SqlState};
+use crate::session::{Reply, Session};
+use crate::types::Value;
+
+/// The number of lists. It is low, so that clients meet.
+pub(super) const KEYS: usize = 3;
+
+pub(super) type Lists = Vec<Vec<u64>>;
+
+const READ: &str = "SELECT items FROM lists ORDER BY id";
+
+/// The errors that faults may cause, and after which nothing was written.
+const REFUSALS: [&str; 3] = ["57P03", "40001", "58030"];
+
+/// A way to append to a list.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Way {
+    /// By the primary key.
+    Point,
+    /// By a statement that the leader evaluates.
+    Evaluated,
+    /// Reads with FOR UPDATE, and writes the whole list.
+    Locked,
+    /// The same without the lock, under REPEATABLE READ.
+    Snapshot,
+    /// With a request id, again and again until it succeeds.
+    Repeated,
+}
+
+pub(super) fn session(dispatch: &Arc<Dispatch>) -> Session {
+    let user = dispatch.catalog().user_named(NAME).unwrap().clone();
+    Session::open(dispatch.clone(), user, NAME, &[]).expect("a leader serves all data clusters")
+}
+
+/// Runs a statement, and returns the lists that it selects.
+pub(super) fn sql<'a>(session: &'a mut Session, text: &'a str) -> BoxFuture<'a, Result<Lists>> {
+    let list = |value: Value| match value {
+        Value::Text(text) => text
+            .split_whitespace()
+            .map(|it| it.parse().unwrap())
+            .collect(),
+        other => panic!("{other:?} is no list"),
+    };
+    Box::pin(async move {
+        let plan = session.plan(text, &[])?;
+        Ok(match session.execute(&plan, Vec::new()).await? {
+            Reply::Rows {
+                rows: RowStream::Ready(rows),
+                ..
+            } => rows.into_iter().flatten().map(list).collect(),
+            _ => Vec::new(),
+        })
+    })
+}
+
+async fn write(dispatch: Arc<Dispatch>, way: Way, key: usize, item: u64) -> Result<()> {
+    let session = &mut session(&dispatch);
+    if way == Way::Repeated {
+        sql(session, &format!("SET pyql.request_id = '{item}'")).await?;
+    }
+    let (begin, lock) = match way {
+        Way::Locked => ("BEGIN", "FOR UPDATE"),
+        Way::Snapshot => ("BEGIN ISOLATION LEVEL REPEATABLE READ", ""),
+        _ => {
+            let id = if way == Way::Evaluated {
+                "id + 0"
+            } else {
+                "id"
+            };
+            let update = format!("UPDATE lists SET items = items || ' {item}' WHERE {id} = {key}");
+            return sql(session, &update).await.map(drop);
+        }
+    };
+    sql(session, begin).await?;
+    let read = sql(
+        session,
+        &format!("SELECT items FROM lists WHERE id = {key} {lock}"),
+    )
+    .await?;
+    let items: Vec<_> = read[0].iter().chain([&item]).map(u64::to_string).collect();
+    dispatch
+        .runtime()
+        .sleep(std::time::Duration::from_millis(item % 50))
+        .await;
+    sql(
+        session,
+        &format!(
+            "UPDATE lists SET items = '{}' WHERE id = {key}",
+            items.join(" ")
+        ),
+    )
+    .await?;
+    sql(session, "COMMIT").await.map(drop)
+}
+
+impl World {
+    /// Appends a new number to a list, through a node that believes that it leads.
+    pub(super) async fn append(self: Arc<Self>, mut node: u64, way: Way, key: usize) -> Effect {
+        let item = self.items.fetch_add(1, Ordering::Relaxed);
+        let after = self.history.lock().len();
+        let effect = loop {
+            self.note(format!("append {item} to {key} at {node}: {way:?}"));
+            let written = self.try_append(node, way, key, item).await;
+            self.note(format!(
+                "append {item}: {:?}",
+                written.as_ref().map_err(Error::state)
+            ));
+            let Err(error) = written else {
+                break Effect::Appended(item);
+            };
+            tracing::info!(item, %error);
+            let is_refused = REFUSALS.contains(&error.state().as_str());
+            assert!(
+                is_refused || error.state() == SqlState::OUTCOME_UNKNOWN,
+                "{error:?}"
+            );
+            if way != Way::Repeated {
+                break if is_refused {
+                    Effect::Refused(item)
+                } else {
+                    Effect::Unknown(item)
+                };
+            }
+            self.sleep(100).await;
+            node = self.leader().await;
+        };
+        self.history.lock().push(Operation {
+            key,
+            after,
+            effect: effect.clone(),
+        });
+        effect
+    }
+
+    async fn try_append(&self, node: u64, way: Way, key: usize, item: u64) -> Result<()> {
+        let dispatch = self
+            .dispatch(node)
+            .ok_or_else(|| Error::unavailable("it does not lead"))?;
+        let process = self.process(node);
+        // Front ends end the sessions of a term that is over.
+        let over = dispatch.ended().cancelled().then(|()| self.sleep(500));
+        let written = tokio::select! {
+            biased;
+            written = process.run(write(dispatch.clone(), way, key, item)) => written,
+            () = over => None,
+        };
+        written.unwrap_or_else(|| {
+            Err(Error::new(
+                SqlState::OUTCOME_UNKNOWN,
+                "the connection is lost",
+            ))
+        })
+    }
+
+    /// Reads all lists at the level `strong`. `None` if the node cannot answer by itself.
+    pub(super) async fn read(&self, node: u64) -> Option<Lists> {
+        let after = self.history.lock().len();
+        let lists = self.read_at(node, false).await?;
+        self.note(format!(
+            "read at {node}: {:?}",
+            lists.iter().map(|it| it.last()).collect::<Vec<_>>()
+        ));
+        let reads = (0..KEYS).map(|key| Operation {
+            key,
+            after,
+            effect: Effect::Read(lists[key].clone()),
+        });
+        self.history.lock().extend(reads);
+        Some(lists)
+    }
+
+    /// Reads without a note in the history.
+    pub(super) async fn read_at(&self, node: u64, may_be_stale: bool) -> Option<Lists> {
+        let (process, state) = (self.process(node), self.session.get()?.clone());
+        let serving = process.node.get()?.clone();
+        let read = process.run(async move {
+            let mut session = match serving.dispatch() {
+                Some(dispatch) => session(&dispatch),
+                None => Session::following(serving.following(), &state)?,
+            };
+            if may_be_stale {
+                sql(&mut session, "SET pyql.consistency = 'any'")
+                    .await
+                    .unwrap();
+            }
+            sql(&mut session, READ)
+                .await
+                .inspect_err(|error| tracing::debug!(?error, "no read"))
+                .ok()
+        });
+        read.await?
+    }
+}

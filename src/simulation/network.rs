@@ -1,0 +1,129 @@
+//! The simulated network, which delays, loses and repeats calls and their answers.
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::sync::oneshot;
+
+use super::process::PROGRAM;
+use super::world::World;
+use crate::log::{PendingAnswer, Transport};
+use crate::runtime::scheduler::{Carrier, Pid};
+
+/// A call or an answer between two machines.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Message {
+    pub(super) from: u64,
+    pub(super) to: u64,
+    /// Whether it concerns the log; otherwise a replica.
+    pub(super) is_log: bool,
+    pub(super) is_answer: bool,
+}
+
+impl Message {
+    pub(super) fn touches(self, machine: u64) -> bool {
+        self.from == machine || self.to == machine
+    }
+}
+
+/// The current faults of the network.
+#[derive(Default)]
+pub(super) struct Network {
+    /// Each selects messages that are lost.
+    pub(super) cuts: Vec<Box<dyn Fn(Message) -> bool + Send>>,
+    pub(super) lost_percent: u64,
+    pub(super) delayed_percent: u64,
+    pub(super) repeated_percent: u64,
+    /// Whether callers get an error for a lost message. Otherwise they hear nothing.
+    pub(super) resets: bool,
+}
+
+/// Carries the calls of a log.
+pub(super) fn transport(world: &Arc<World>) -> Transport {
+    let world = Arc::downgrade(world);
+    Arc::new(move |it| call(&world, it.target.0, true, it.body))
+}
+
+/// Carries the calls to replicas.
+pub(super) fn carrier(world: &Arc<World>) -> Carrier {
+    let world = Arc::downgrade(world);
+    Arc::new(move |place, bytes| {
+        let to = place
+            .strip_prefix("node ")
+            .map_or(PROGRAM, |id| id.parse().unwrap());
+        call(&world, to, false, bytes)
+    })
+}
+
+/// Sends a call, which travels on whatever becomes of its sender.
+fn call(world: &Weak<World>, to: u64, is_log: bool, bytes: Vec<u8>) -> PendingAnswer {
+    let world = world.upgrade().expect("it outlives its processes");
+    let message = Message {
+        from: Pid::current().machine,
+        to,
+        is_log,
+        is_answer: false,
+    };
+    if world.chance(world.network.lock().repeated_percent) {
+        let again = exchange(world.clone(), message, bytes.clone());
+        world.spawn(world.sleep(world.below(1000)).then(|()| again).map(drop));
+    }
+    let (sender, receiver) = oneshot::channel();
+    world.spawn(exchange(world.clone(), message, bytes).map(|answer| drop(sender.send(answer))));
+    Box::pin(async move {
+        let answer = receiver.await.ok().flatten();
+        if answer.is_none() && !world.network.lock().resets {
+            std::future::pending::<()>().await;
+        }
+        answer.ok_or_else(|| io::ErrorKind::ConnectionReset.into())
+    })
+}
+
+async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Vec<u8>> {
+    travel(&world, call).await?;
+    let process = world.process(call.to);
+    let (node, program) = (process.node.get().cloned(), process.program.get().cloned());
+    let answer = process.run(async move {
+        match node {
+            Some(node) if call.is_log => node.parts().log.receive(&bytes).boxed().await,
+            Some(node) => node.parts().host.receive(&bytes).boxed().await,
+            None => program?.receive(&bytes).boxed().await,
+        }
+    });
+    let answer = answer.await??;
+    travel(
+        &world,
+        Message {
+            from: call.to,
+            to: call.from,
+            is_answer: true,
+            ..call
+        },
+    )
+    .await?;
+    Some(answer)
+}
+
+/// Waits until a message arrives. `None` if it is lost.
+async fn travel(world: &World, message: Message) -> Option<()> {
+    let (is_lost, is_delayed) = {
+        let network = world.network.lock();
+        let is_cut = network.cuts.iter().any(|cut| cut(message));
+        (
+            is_cut || world.chance(network.lost_percent),
+            world.chance(network.delayed_percent),
+        )
+    };
+    let most_micros = if is_delayed {
+        16_000 << world.below(8)
+    } else {
+        2000
+    };
+    world
+        .runtime
+        .sleep(Duration::from_micros(500 + world.below(most_micros)))
+        .await;
+    (!is_lost).then_some(())
+}

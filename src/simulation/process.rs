@@ -1,0 +1,135 @@
+//! The simulated programs: a node without its front ends, and the program beside a database.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::dispatch::NodeParts;
+use crate::dispatch::serving::Serving;
+use crate::endpoint::embedded::found;
+use crate::endpoint::program::Program;
+use crate::endpoint::user_database::SqliteFile;
+use crate::host::Host;
+use crate::leader::cluster::{Space, TRANSACTION_BYTES, TransactionIds};
+use crate::limits::NodeLimits;
+use crate::log::{Log, LogConfig, Transport};
+use crate::peer::Peers;
+use crate::runtime::scheduler::Pid;
+use crate::runtime::{Runtime, TaskSet};
+use crate::types::id::NodeId;
+
+/// The machine of the program beside a database. Nodes run on the machines from 1 on.
+pub(super) const PROGRAM: u64 = 9;
+
+/// The id of that database.
+pub(super) const DATABASE: Uuid = Uuid::from_u128(9);
+
+const GROUP: Uuid = Uuid::from_u128(1);
+
+/// One start of a program.
+pub(super) struct Process {
+    pub(super) pid: Pid,
+    pub(super) directory: PathBuf,
+    pub(super) crashed: CancellationToken,
+    /// One of these two is set once it has started.
+    pub(super) node: OnceLock<Arc<Serving>>,
+    pub(super) program: OnceLock<Arc<Program>>,
+    tasks: TaskSet,
+}
+
+impl Process {
+    pub(super) fn new(pid: Pid, directory: PathBuf) -> Arc<Process> {
+        std::fs::create_dir_all(directory.join("replicas")).unwrap();
+        Arc::new(Process {
+            pid,
+            directory,
+            crashed: CancellationToken::new(),
+            node: OnceLock::new(),
+            program: OnceLock::new(),
+            tasks: TaskSet::new(&Runtime::current()),
+        })
+    }
+
+    /// Runs a future in this process. `None` if the process crashes first.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let task = self
+            .pid
+            .enter(|| Runtime::current().spawn("request", future));
+        tokio::select! {
+            biased;
+            ended = task => ended.ok(),
+            () = self.crashed.cancelled() => None,
+        }
+    }
+
+    pub(super) async fn start_program(self: Arc<Self>) {
+        let path = self.directory.join("replicas/user.db");
+        if !path.exists() {
+            std::fs::write(&path, []).unwrap();
+        }
+        let file = Box::new(SqliteFile::new(&path).unwrap());
+        let program =
+            Program::start(&Runtime::current(), file, DATABASE, self.directory.clone()).await;
+        self.program
+            .get_or_init(|| program.expect("the program starts"));
+    }
+
+    /// Puts a node together as `Node::start` does. The first one founds the group.
+    pub(super) async fn start_node(self: Arc<Self>, transport: Transport) {
+        let (runtime, data) = (Runtime::current(), &self.directory);
+        let config = LogConfig {
+            node: NodeId(self.pid.machine),
+            at_least: found::applied_by_most(&data.join("replicas")),
+            single_voter_init: self.pid.machine == 1,
+            group: Some(GROUP),
+            transport,
+            ..LogConfig::alone(&data.join("log"))
+        };
+        let log = Log::open(config, runtime.clone())
+            .await
+            .expect("the log opens");
+        let serving = Serving::new(Arc::new(NodeParts {
+            host: Host::start(&runtime, log.clone(), data.join("replicas"), &self.tasks),
+            peers: Some(Peers::open(data, &runtime).expect("a certificate can be made")),
+            space: Arc::new(Space {
+                directory: data.join("scratch"),
+                transaction_bytes: TRANSACTION_BYTES,
+                limits: Arc::new(NodeLimits::new(None, data)),
+            }),
+            metrics: Arc::default(),
+            ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
+            shutdown: CancellationToken::new(),
+            stopped: CancellationToken::new(),
+            log: log.clone(),
+            runtime,
+        }));
+        self.node.get_or_init(|| serving.clone());
+        self.tasks.spawn("follow elections", async move {
+            serving.follow(|_| async { Ok(()) }).await
+        });
+        self.tasks.spawn(
+            "watch the log",
+            async move { panic!("{}", log.failed().await) },
+        );
+    }
+}
+
+/// Replaces a directory by what another one would hold after `kill -9`.
+pub(super) fn copy_files(from: &Path, to: &Path) {
+    Runtime::current().disk().remove_directory(to).unwrap();
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        if entry.path().is_dir() {
+            copy_files(&entry.path(), &to.join(name));
+        } else if name != "held" {
+            // That file only reserves space.
+            std::fs::copy(entry.path(), to.join(name)).unwrap();
+        }
+    }
+}

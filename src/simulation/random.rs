@@ -1,0 +1,255 @@
+//! Runs in which the seed chooses the group, the requests of clients, and the faults.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use super::client::{KEYS, Way};
+use super::network::Network;
+use super::world::{HEAL_MAX, World};
+use super::{Verdict, chosen_seeds, simulate};
+use crate::leader::replica::floor::Reach;
+
+/// The number of faults in a run.
+const FAULTS_PER_RUN: usize = 12;
+
+/// Tasks and workers that may hang for a while, as they do behind a slow disk or a busy processor.
+const TASKS: [&str; 8] = [
+    "pyql-log",
+    "replica-writer",
+    "deliver",
+    "sequence",
+    "log-presence",
+    "log-leadership",
+    "follow elections",
+    "prove leadership",
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    Restart,
+    RestartAll,
+    Pause,
+    Hang(&'static str),
+    Isolate,
+    /// The machine and this other one are cut off from the rest.
+    Split(u64),
+    /// Only the link to this other machine is cut.
+    Unlink(u64),
+    /// It can be called, but its own calls are lost; and the reverse.
+    CannotCall,
+    CannotBeCalled,
+    LoseAnswers,
+    LoseReplicaAnswers,
+    LoseLog,
+    BadNetwork,
+    FailReplica,
+    FailAllReplicas,
+    GoBack,
+    Compact,
+    HandOver,
+}
+
+/// A run either compacts the log or lets replicas go back: both together may lose data by design.
+fn choose(world: &World, compacts: bool) -> Fault {
+    use Fault::*;
+    let (other, hang) = (world.any(&world.machines()), Hang(world.any(&TASKS)));
+    let past = if compacts { Compact } else { GoBack };
+    world.any(&[
+        Crash,
+        Restart,
+        Restart,
+        RestartAll,
+        Pause,
+        hang,
+        hang,
+        Isolate,
+        Split(other),
+        Unlink(other),
+        CannotCall,
+        CannotBeCalled,
+        LoseAnswers,
+        LoseReplicaAnswers,
+        LoseLog,
+        BadNetwork,
+        BadNetwork,
+        FailReplica,
+        FailAllReplicas,
+        past,
+        past,
+        past,
+        HandOver,
+    ])
+}
+
+async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
+    let resets = world.chance(50);
+    world.note(format!("fault {fault:?} at {at}, resets: {resets}"));
+    world.network.lock().resets = resets;
+    let pid = world.process(at).pid;
+    match fault {
+        Fault::Crash => world.crash(at),
+        Fault::Restart => {
+            world.crash(at);
+            world.start(at).await;
+        }
+        Fault::RestartAll => {
+            world.machines().into_iter().for_each(|it| world.crash(it));
+            world.start(at).await;
+            world.sleep(world.below(300)).await;
+            world.calm().await;
+        }
+        Fault::Pause => pid.hold(None),
+        Fault::Hang(task) => pid.hold(Some(task)),
+        Fault::Isolate => world.cut(move |it| it.touches(at)),
+        Fault::Split(other) => {
+            world.cut(move |it| [at, other].contains(&it.from) != [at, other].contains(&it.to))
+        }
+        Fault::Unlink(other) => world.cut(move |it| it.touches(at) && it.touches(other)),
+        Fault::CannotCall => world.cut(move |it| it.from == at && !it.is_answer),
+        Fault::CannotBeCalled => world.cut(move |it| it.to == at && !it.is_answer),
+        Fault::LoseAnswers => world.cut(move |it| it.to == at && it.is_answer),
+        Fault::LoseReplicaAnswers => {
+            world.cut(move |it| it.touches(at) && it.is_answer && !it.is_log)
+        }
+        Fault::LoseLog => world.cut(move |it| it.touches(at) && it.is_log),
+        Fault::BadNetwork => {
+            let mut network = world.network.lock();
+            network.lost_percent = world.below(15);
+            network.delayed_percent = world.below(30);
+            network.repeated_percent = world.below(30);
+        }
+        Fault::FailReplica => pid.fail(),
+        Fault::FailAllReplicas => world
+            .machines()
+            .into_iter()
+            .for_each(|it| world.process(it).pid.fail()),
+        Fault::GoBack => {
+            world.go_back(at);
+            world.start(at).await;
+        }
+        Fault::Compact => world
+            .leaders()
+            .into_iter()
+            .for_each(|it| compact(world, it)),
+        Fault::HandOver => world
+            .dispatch(at)
+            .into_iter()
+            .for_each(|it| it.leaving(false).cancel()),
+    }
+}
+
+/// Compacts the log as if it were too long to keep anything for replicas that are away.
+fn compact(world: &World, leader: u64) {
+    let (process, replicas) = (world.process(leader), world.replicas(leader).unwrap());
+    let compacted = async move {
+        let end = replicas.log.state().applied;
+        let floor = replicas.floor(Reach {
+            end,
+            bytes_after: end,
+        })?;
+        replicas.log.compact(floor).await.ok()
+    };
+    world.spawn(async move {
+        process.run(compacted).await;
+    });
+}
+
+/// Writes and then reads on any node at once, which is when a stale read is most likely.
+async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
+    while !stop.is_cancelled() {
+        if writes {
+            let way = world.any(&[
+                Way::Point,
+                Way::Evaluated,
+                Way::Locked,
+                Way::Snapshot,
+                Way::Repeated,
+            ]);
+            let key = world.below(KEYS as u64) as usize;
+            world.clone().append(world.leader().await, way, key).await;
+        }
+        world.read(world.any(&world.nodes())).await;
+        world.sleep(1 + world.below(250)).await;
+    }
+}
+
+async fn faults_under_load(world: Arc<World>) -> Verdict {
+    world.found(if world.chance(20) { 5 } else { 3 }).await?;
+    if world.chance(25) {
+        world.add_program(world.chance(50)).await?;
+    }
+    let (stop, compacts) = (CancellationToken::new(), world.chance(50));
+    let clients = [true, true, true, false, false].map(|writes| {
+        world
+            .runtime
+            .spawn("client", client(world.clone(), writes, stop.clone()))
+    });
+    for _ in 0..FAULTS_PER_RUN {
+        world.back_up(world.any(&world.machines()));
+        world.sleep(world.below(400)).await;
+        let targets = [world.machines(), world.leaders(), world.leaders()].concat();
+        inject(&world, choose(&world, compacts), world.any(&targets)).await;
+        world.sleep(world.below(world.any(&[200, 800, 2000]))).await;
+        match world.below(6) {
+            0..3 => world.calm().await,
+            3 => {
+                world.note("the network works".to_owned());
+                *world.network.lock() = Network::default();
+            }
+            _ => {}
+        }
+    }
+    world.calm().await;
+    stop.cancel();
+    let answered = world.runtime.timeout(HEAL_MAX, join_all(clients)).await;
+    answered.map_err(|_| "a client is never answered")?;
+    world.judge().await
+}
+
+fn run_seeds(seeds: Range<u64>) {
+    let mut failures = Vec::new();
+    for seed in seeds {
+        let run = simulate(seed, None, faults_under_load);
+        let count = |what| run.trace.iter().filter(|it| it.contains(what)).count();
+        println!(
+            "seed {seed}: {} steps in the order {:016x}, {} writes, {} reads: {:?}",
+            run.summary.steps,
+            run.summary.order,
+            count("Ok(())"),
+            count("read at"),
+            run.verdict
+        );
+        failures.extend(run.verdict.err().map(|_| format!("PYQL_TEST_SEED={seed}")));
+    }
+    assert!(
+        failures.is_empty(),
+        "repeat with PYQL_TEST_LOG=pyql=info and one of {failures:?}"
+    );
+}
+
+#[test]
+fn random_faults_break_no_promise() {
+    run_seeds(chosen_seeds().unwrap_or(1..3));
+}
+
+#[test]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+fn many_more_seeds_break_no_promise() {
+    run_seeds(3..100);
+}
+
+#[test]
+fn a_seed_always_gives_the_same_run() {
+    for seed in chosen_seeds().unwrap_or(0..1) {
+        let [first, second] = [seed; 2].map(|seed| simulate(seed, None, faults_under_load));
+        for (first, second) in first.trace.iter().zip(&second.trace) {
+            assert_eq!(first, second);
+        }
+        assert_eq!(first.summary, second.summary);
+        assert_eq!((first.verdict, second.verdict), (Ok(()), Ok(())));
+    }
+}

@@ -1,0 +1,373 @@
+//! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::client::{Way, session, sql};
+use super::history::Effect;
+use super::process::PROGRAM;
+use super::world::World;
+use super::{Verdict, chosen_seeds, simulate};
+use crate::catalog::Place;
+use crate::dispatch::Dispatch;
+use crate::runtime::{Rule, Task};
+use crate::types::id::NodeId;
+
+const LOCK: &str = "SELECT items FROM lists WHERE id = 0 FOR UPDATE";
+
+/// The number of seeds among which one must show the flaw. Usually the first does.
+const SEEDS_MAX: u64 = 8;
+
+/// The time after which a write is taken to hang.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+fn needs<F>(rule: Rule, flaw: &str, scenario: fn(Arc<World>) -> F)
+where
+    F: Future<Output = Verdict> + Send + 'static,
+{
+    for seed in chosen_seeds().unwrap_or(0..SEEDS_MAX) {
+        assert_eq!(
+            simulate(seed, None, scenario).verdict,
+            Ok(()),
+            "PYQL_TEST_SEED={seed}"
+        );
+        if let Err(found) = simulate(seed, Some(rule), scenario).verdict {
+            println!("seed {seed} without {rule:?}: {found}");
+            return assert!(found.starts_with(flaw), "{found}");
+        }
+    }
+    panic!("nothing goes wrong without {rule:?}");
+}
+
+fn require(holds: bool, flaw: &str) -> Verdict {
+    holds.then_some(()).ok_or_else(|| flaw.to_owned())
+}
+
+fn begin_write(world: &Arc<World>, node: u64, way: Way) -> Task<Effect> {
+    world
+        .runtime
+        .spawn("client", world.clone().append(node, way, 0))
+}
+
+async fn acknowledged(world: &World, write: Task<Effect>) -> Verdict {
+    let answer = world.runtime.timeout(ANSWER_MAX, write).await;
+    require(
+        matches!(answer, Ok(Ok(Effect::Appended(_)))),
+        "not acknowledged",
+    )
+}
+
+async fn write(world: &Arc<World>, node: u64) -> Verdict {
+    world
+        .until("a leader", || world.dispatch(node).is_some())
+        .await?;
+    acknowledged(world, begin_write(world, node, Way::Point)).await
+}
+
+/// A transaction outlives its term, and the same node leads the next one.
+#[test]
+fn a_transaction_of_an_earlier_term_is_fenced() {
+    needs(Rule::Fence, "two holders of a lock", |world| async move {
+        world.found(3).await?;
+        let (serving, process) = (world.serving(1), world.process(1));
+        let committed = process.run(async move {
+            let old = &mut session(&serving.dispatch().unwrap());
+            for text in ["BEGIN", LOCK, "UPDATE lists SET items = '1' WHERE id = 0"] {
+                sql(old, text).await.unwrap();
+            }
+            let new = &mut session(&Dispatch::start(serving.parts()).await.unwrap());
+            sql(new, "BEGIN").await.unwrap();
+            sql(new, LOCK).await.unwrap();
+            sql(old, "COMMIT").await
+        });
+        require(
+            committed
+                .await
+                .unwrap()
+                .is_err_and(|it| it.state().as_str() == "40001"),
+            "two holders of a lock",
+        )
+    });
+}
+
+/// The leader waits for the answer to a delivery and renews the lease meanwhile.
+#[test]
+fn a_replica_that_went_back_gets_no_lease() {
+    needs(Rule::Incarnation, "stale read", |world| async move {
+        world.found(3).await?;
+        world.back_up(3);
+        write(&world, 1).await?;
+        world.sleep(20).await;
+        world.process(3).pid.hold(Some("replica-writer"));
+        world.sleep(120).await;
+        world.go_back(3);
+        world.start(3).await;
+        world.sleep(300).await;
+        // Sessions at the leader tell their nodes the stable index.
+        let cluster = world.process(3).pid.enter(|| {
+            world
+                .serving(3)
+                .following()
+                .followed(world.definition(1).id)
+        });
+        cluster.inspect(|it| {
+            it.replicas
+                .learn_stable(world.replicas(1).unwrap().stable())
+        });
+        world.read(3).await;
+        world.judge().await
+    });
+}
+
+/// A leader is cut off and does not notice it.
+#[test]
+fn a_stale_leader_grants_no_lease() {
+    needs(Rule::FreshProof, "stale read", |world| async move {
+        world.found(3).await?;
+        world.process(1).pid.hold(Some("log-presence"));
+        world.process(3).pid.hold(Some("log-elections"));
+        world.cut(|it| it.touches(1));
+        write(&world, 2).await?;
+        let _ = world
+            .runtime
+            .timeout(Duration::from_millis(20), world.read(1))
+            .await;
+        world.judge().await
+    });
+}
+
+/// The only replica applies a write, and its answers are lost until the leader gives the delivery up.
+async fn lose_the_only_answer(world: Arc<World>, restarts: bool) -> Verdict {
+    world.found(3).await?;
+    world.add_program(false).await?;
+    write(&world, 1).await?;
+    let before = world.definition(1).last_write;
+    world.process(1).pid.hold(Some("deliver"));
+    let write = begin_write(&world, 1, Way::Point);
+    world
+        .until("the entry", || world.definition(1).last_write > before)
+        .await?;
+    world.network.lock().resets = true;
+    world.cut(|it| it.from == PROGRAM);
+    world.recover(1).await;
+    world.sleep(500).await;
+    if restarts {
+        world.crash(PROGRAM);
+    }
+    world.calm().await;
+    acknowledged(&world, write).await?;
+    world.judge().await
+}
+
+#[test]
+fn a_delivery_without_an_answer_is_repeated() {
+    needs(Rule::Repeat, "not acknowledged", |world| {
+        lose_the_only_answer(world, false)
+    });
+}
+
+#[test]
+fn it_is_also_repeated_after_a_restart_of_the_only_endpoint() {
+    needs(Rule::RepeatAfterRestart, "not acknowledged", |world| {
+        lose_the_only_answer(world, true)
+    });
+}
+
+/// The replica of the leader fails, and the others restart between their commit and their answer.
+#[test]
+fn it_is_also_repeated_after_a_restart_of_the_other_nodes() {
+    needs(
+        Rule::RepeatAfterRestart,
+        "never answered",
+        |world| async move {
+            world.found(3).await?;
+            world.process(1).pid.hold(Some("deliver"));
+            let write = begin_write(&world, 1, Way::Point);
+            world.sleep(20).await;
+            world.network.lock().resets = true;
+            world.cut(|it| it.is_answer && !it.is_log);
+            world.recover(1).await;
+            world.process(1).pid.fail();
+            world.sleep(15).await;
+            for node in [2, 3] {
+                world.crash(node);
+                world.start(node).await;
+            }
+            world.network.lock().cuts.clear();
+            world.sleep(500).await;
+            world.calm().await;
+            require(
+                world.runtime.timeout(ANSWER_MAX, write).await.is_ok(),
+                "never answered",
+            )?;
+            world.judge().await
+        },
+    );
+}
+
+/// Node 1 logs a write and crashes before it delivers it. Node 2 will be elected.
+async fn crash_after_logging(world: &Arc<World>, way: Way) -> Verdict<Task<Effect>> {
+    world.found(3).await?;
+    world.process(1).pid.hold(Some("deliver"));
+    world.process(3).pid.hold(Some("log-elections"));
+    let write = begin_write(world, 1, way);
+    world.sleep(50).await;
+    world.crash(1);
+    Ok(write)
+}
+
+#[test]
+fn a_repeated_request_is_applied_once() {
+    needs(Rule::Receipt, "applied twice", |world| async move {
+        acknowledged(&world, crash_after_logging(&world, Way::Repeated).await?).await?;
+        world.judge().await
+    });
+}
+
+/// The replica of the new leader is late with the last write of the old one.
+#[test]
+fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
+    needs(Rule::Unclaimed, "lost", |world| async move {
+        let _logged = crash_after_logging(&world, Way::Point).await?;
+        world.process(2).pid.fail();
+        let (dispatch, clock) = (world.dispatch(world.leader().await).unwrap(), world.clone());
+        let (process, recovers) = (world.process(2), world.clone());
+        world.spawn(async move {
+            recovers.sleep(50).await;
+            recovers.recover(2).await;
+        });
+        let reads = process.run(async move {
+            let session = &mut session(&dispatch);
+            sql(session, "BEGIN").await.unwrap();
+            let first = sql(session, LOCK).await.unwrap();
+            clock.sleep(300).await;
+            (first, sql(session, LOCK).await.unwrap())
+        });
+        let (first, second) = reads.await.unwrap();
+        require(
+            first == second,
+            "lost update: a row has changed while it was locked",
+        )?;
+        world.judge().await
+    });
+}
+
+/// No replica can apply a write. They recover just when it is voided, of which node 3 hears late.
+#[test]
+fn a_node_does_not_apply_what_the_leader_has_voided() {
+    needs(Rule::Voids, "refused but applied", |world| async move {
+        world.found(3).await?;
+        (1..=3).for_each(|node| world.process(node).pid.fail());
+        let write = begin_write(&world, 1, Way::Point);
+        world.sleep(250).await;
+        world.cut(|it| it.is_log && it.to == 3);
+        require(matches!(write.await, Ok(Effect::Refused(_))), "not voided")?;
+        (1..=3).for_each(|node| world.process(node).pid.recover());
+        world.sleep(150).await;
+        require(
+            world.read_at(3, true).await.unwrap()[0].is_empty(),
+            "refused but applied",
+        )?;
+        world.judge().await
+    });
+}
+
+#[test]
+fn a_voided_write_conflicts_with_no_other() {
+    let run = simulate(0, None, |world| async move {
+        world.found(3).await?;
+        (1..=3).for_each(|node| world.process(node).pid.fail());
+        let voided = begin_write(&world, 1, Way::Point);
+        world.sleep(20).await;
+        let waiting = begin_write(&world, 1, Way::Snapshot);
+        require(matches!(voided.await, Ok(Effect::Refused(_))), "not voided")?;
+        world.calm().await;
+        acknowledged(&world, waiting).await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
+
+#[test]
+fn writes_are_voided_one_after_the_other() {
+    let run = simulate(0, None, |world| async move {
+        world.found(3).await?;
+        (1..=3).for_each(|node| world.process(node).pid.fail());
+        for write in [(); 3].map(|()| begin_write(&world, 1, Way::Point)) {
+            let answer = world.runtime.timeout(ANSWER_MAX, write).await;
+            require(matches!(answer, Ok(Ok(Effect::Refused(_)))), "not voided")?;
+        }
+        world.judge().await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
+
+/// Node 3 is cut off with a lease. The leader restarts at once and knows nothing of that lease.
+async fn forget_a_lease(world: Arc<World>, is_taken_out: bool) -> Verdict {
+    world.found(3).await?;
+    write(&world, 1).await?;
+    world.sleep(20).await;
+    world.network.lock().resets = true;
+    world.cut(|it| it.touches(3));
+    if is_taken_out {
+        let third = world
+            .definition(1)
+            .in_sync()
+            .find(|it| it.place == Place::Embedded(NodeId(3)))
+            .unwrap()
+            .id;
+        world.process(1).pid.enter(|| {
+            world
+                .replicas(1)
+                .unwrap()
+                .start_taking_out(third, "cut off", false)
+        });
+        world.sleep(20).await;
+    }
+    world.crash(1);
+    world.start(1).await;
+    write(&world, world.leader().await).await?;
+    world.read(3).await;
+    world.judge().await
+}
+
+#[test]
+fn a_new_leader_waits_for_the_lease_of_a_replica_that_is_out() {
+    needs(Rule::EarlierLease, "stale read", |world| {
+        forget_a_lease(world, true)
+    });
+}
+
+#[test]
+fn a_new_leader_waits_for_the_lease_of_a_replica_that_it_takes_out() {
+    needs(Rule::EarlierProofs, "stale read", |world| {
+        forget_a_lease(world, false)
+    });
+}
+
+/// Node 2 is elected long after it has last heard the leader, whom node 3 supported to the end.
+#[test]
+fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
+    needs(Rule::SupportInVotes, "a later proof", |world| async move {
+        world.found(3).await?;
+        world.process(3).pid.hold(Some("log-elections"));
+        world.cut(|it| it.is_log && it.touches(1) && it.touches(2));
+        world.sleep(400).await;
+        let proven = world
+            .serving(1)
+            .parts()
+            .log
+            .prove_leadership()
+            .await
+            .unwrap();
+        world.crash(1);
+        let end = world
+            .dispatch(world.leader().await)
+            .unwrap()
+            .log
+            .earlier_proofs_end();
+        require(
+            end >= Some(proven),
+            "a later proof than the new leader reckons with",
+        )
+    });
+}

@@ -1,0 +1,404 @@
+//! The machines of a simulation: how they form a group, crash, and must heal.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+
+use super::Verdict;
+use super::client::{KEYS, Way, session, sql};
+use super::history::{self, Effect, Operation};
+use super::network::{Message, Network, transport};
+use super::process::{DATABASE, PROGRAM, Process, copy_files};
+use crate::catalog::group::Version;
+use crate::catalog::{Cluster, EngineKind, Place, Program, ReplicaState, UserKind};
+use crate::dispatch::Dispatch;
+use crate::dispatch::members::NodeRecord;
+use crate::dispatch::serving::Serving;
+use crate::error::Result;
+use crate::leader::replica::Replicas;
+use crate::log::command::Command;
+use crate::runtime::scheduler::Pid;
+use crate::runtime::{Runtime, Sleep, TaskSet};
+use crate::session::SessionState;
+use crate::types::id::NodeId;
+
+/// The name of the user and of the data cluster.
+pub(super) const NAME: &str = "lists";
+
+/// The time that a group without faults has for anything. It gives up a lost call after 20 s.
+pub(super) const HEAL_MAX: Duration = Duration::from_secs(30);
+
+pub(super) struct World {
+    pub(super) runtime: Runtime,
+    pub(super) network: Mutex<Network>,
+    pub(super) history: Mutex<Vec<Operation>>,
+    pub(super) trace: Mutex<Vec<String>>,
+    /// The next number to append.
+    pub(super) items: AtomicU64,
+    /// A session at the leader, for which other nodes read.
+    pub(super) session: OnceLock<SessionState>,
+    directory: PathBuf,
+    /// The last process of each machine.
+    processes: Mutex<BTreeMap<u64, Arc<Process>>>,
+    tasks: TaskSet,
+}
+
+impl World {
+    pub(super) fn new(runtime: &Runtime, directory: &Path) -> Arc<World> {
+        Arc::new(World {
+            runtime: runtime.clone(),
+            network: Mutex::default(),
+            history: Mutex::default(),
+            trace: Mutex::default(),
+            items: AtomicU64::new(1),
+            session: OnceLock::new(),
+            directory: directory.to_owned(),
+            processes: Mutex::default(),
+            tasks: TaskSet::new(runtime),
+        })
+    }
+
+    pub(super) fn shut_down(&self) {
+        self.processes.lock().clear();
+    }
+
+    pub(super) fn note(&self, event: String) {
+        tracing::info!("{event}");
+        self.trace
+            .lock()
+            .push(format!("{:?} {event}", self.runtime.now()));
+    }
+
+    pub(super) fn below(&self, end: u64) -> u64 {
+        self.runtime.random_u64() % end
+    }
+
+    pub(super) fn chance(&self, percent: u64) -> bool {
+        percent > 0 && self.below(100) < percent
+    }
+
+    pub(super) fn any<T: Copy>(&self, of: &[T]) -> T {
+        of[self.below(of.len() as u64) as usize]
+    }
+
+    pub(super) fn sleep(&self, millis: u64) -> Sleep {
+        self.runtime.sleep(Duration::from_millis(millis))
+    }
+
+    /// Starts a task that no crash ends.
+    pub(super) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        Pid::default().enter(|| self.tasks.spawn("world", future));
+    }
+
+    pub(super) async fn until(&self, what: &str, holds: impl Fn() -> bool) -> Verdict {
+        let deadline = self.runtime.now() + HEAL_MAX;
+        while !holds() {
+            if self.runtime.now() > deadline {
+                return Err(format!(
+                    "waited in vain for {what}: leaders {:?}, {:?}",
+                    self.leaders(),
+                    self.definition(1).replicas
+                ));
+            }
+            self.sleep(5).await;
+        }
+        Ok(())
+    }
+
+    pub(super) fn machines(&self) -> Vec<u64> {
+        self.processes.lock().keys().copied().collect()
+    }
+
+    pub(super) fn nodes(&self) -> Vec<u64> {
+        self.machines()
+            .into_iter()
+            .filter(|it| *it != PROGRAM)
+            .collect()
+    }
+
+    pub(super) fn process(&self, machine: u64) -> Arc<Process> {
+        self.processes.lock()[&machine].clone()
+    }
+
+    pub(super) fn serving(&self, node: u64) -> Arc<Serving> {
+        self.process(node)
+            .node
+            .get()
+            .expect("it has started")
+            .clone()
+    }
+
+    /// The services of a node that runs and believes that it leads.
+    pub(super) fn dispatch(&self, node: u64) -> Option<Arc<Dispatch>> {
+        let process = self.process(node);
+        process
+            .node
+            .get()?
+            .dispatch()
+            .filter(|_| !process.crashed.is_cancelled())
+    }
+
+    pub(super) fn replicas(&self, leader: u64) -> Option<Arc<Replicas>> {
+        let cluster = self.dispatch(leader)?.cluster(self.session.get()?.cluster);
+        Some(cluster.ok()?.replicas.clone())
+    }
+
+    /// The data cluster, as a node knows it.
+    pub(super) fn definition(&self, node: u64) -> Arc<Cluster> {
+        let state = self.serving(node).parts().log.state();
+        state
+            .catalog
+            .clusters
+            .values()
+            .next()
+            .expect("it was created")
+            .clone()
+    }
+
+    pub(super) fn leaders(&self) -> Vec<u64> {
+        self.nodes()
+            .into_iter()
+            .filter(|it| self.dispatch(*it).is_some())
+            .collect()
+    }
+
+    /// Waits for any node that believes that it leads.
+    pub(super) async fn leader(&self) -> u64 {
+        while self.leaders().is_empty() {
+            self.sleep(5).await;
+        }
+        self.any(&self.leaders())
+    }
+
+    /// Loses the selected messages from now on.
+    pub(super) fn cut(&self, selects: impl Fn(Message) -> bool + Send + 'static) {
+        self.network.lock().cuts.push(Box::new(selects));
+    }
+
+    /// The directory for the next start of a machine.
+    fn next_directory(&self, machine: u64) -> (Pid, PathBuf) {
+        let start = self
+            .processes
+            .lock()
+            .get(&machine)
+            .map_or(0, |it| it.pid.start + 1);
+        (
+            Pid { machine, start },
+            self.directory.join(format!("{machine}.{start}")),
+        )
+    }
+
+    pub(super) async fn start(self: &Arc<Self>, machine: u64) {
+        self.note(format!("start {machine}"));
+        let (pid, directory) = self.next_directory(machine);
+        let process = Process::new(pid, directory);
+        self.processes.lock().insert(machine, process.clone());
+        let started = match machine {
+            PROGRAM => process.clone().start_program().boxed(),
+            _ => process.clone().start_node(transport(self)).boxed(),
+        };
+        process.run(started).await.expect("it starts");
+    }
+
+    /// Stops a process for ever. The next one gets a copy of its files, which no destructor has touched.
+    pub(super) fn crash(&self, machine: u64) {
+        let process = self.process(machine);
+        if !process.crashed.is_cancelled() {
+            self.note(format!("crash {machine}"));
+            process.pid.hold(None);
+            copy_files(&process.directory, &self.next_directory(machine).1);
+            process.crashed.cancel();
+        }
+    }
+
+    pub(super) fn back_up(&self, machine: u64) {
+        copy_files(
+            &self.process(machine).directory.join("replicas"),
+            &self.directory.join(format!("backup {machine}")),
+        );
+    }
+
+    /// Crashes a machine and puts back the backup of its replica, or nothing if there is none.
+    pub(super) fn go_back(&self, machine: u64) {
+        self.crash(machine);
+        copy_files(
+            &self.directory.join(format!("backup {machine}")),
+            &self.next_directory(machine).1.join("replicas"),
+        );
+    }
+
+    /// Ends the faults of a machine.
+    pub(super) async fn recover(self: &Arc<Self>, machine: u64) {
+        let process = self.process(machine);
+        match process.crashed.is_cancelled() {
+            true => self.start(machine).await,
+            false => process.pid.recover(),
+        }
+    }
+
+    /// Ends all faults.
+    pub(super) async fn calm(self: &Arc<Self>) {
+        self.note("calm".to_owned());
+        *self.network.lock() = Network::default();
+        for machine in self.machines() {
+            self.recover(machine).await;
+        }
+    }
+
+    /// Forms a group that node 1 leads, with a replica of empty lists on each node.
+    pub(super) async fn found(self: &Arc<Self>, nodes: u64) -> Verdict {
+        for node in 1..=nodes {
+            self.start(node).await;
+        }
+        let founder = self.process(self.leader().await);
+        founder
+            .run(self.clone().create().boxed())
+            .await
+            .unwrap()
+            .unwrap();
+        self.until("all voters", || {
+            self.serving(1).parts().log.voters().len() as u64 == nodes
+        })
+        .await?;
+        self.settled().await
+    }
+
+    async fn create(self: Arc<Self>) -> Result<()> {
+        let dispatch = self.dispatch(1).unwrap();
+        for node in self.nodes() {
+            let name = format!("node{node}:1");
+            let peer = self
+                .serving(node)
+                .parts()
+                .peers
+                .as_ref()
+                .map(|it| it.own(name.clone()));
+            let record = NodeRecord {
+                address: name.clone(),
+                name,
+                peer,
+                replicas: 1,
+                version: Some(Version::current()),
+            };
+            dispatch.register(NodeId(node), &record).await?;
+        }
+        let owner = dispatch
+            .create_user(NAME, None, UserKind::User, None)
+            .await?;
+        dispatch.create_cluster(NAME, owner).await?;
+        let session = &mut session(&dispatch);
+        self.session.get_or_init(|| session.state());
+        sql(
+            session,
+            "CREATE TABLE lists (id int PRIMARY KEY, items text NOT NULL)",
+        )
+        .await?;
+        let rows: Vec<_> = (0..KEYS).map(|key| format!("({key}, '')")).collect();
+        sql(
+            session,
+            &format!("INSERT INTO lists VALUES {}", rows.join(", ")),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Adds the replica of a program, beside those of the nodes or instead of them.
+    pub(super) async fn add_program(self: &Arc<Self>, embedded: bool) -> Verdict {
+        self.start(PROGRAM).await;
+        let (dispatch, cluster) = (self.dispatch(1).unwrap(), self.definition(1).id);
+        let place = Place::Remote(Program {
+            address: "program:1".to_owned(),
+            engine: EngineKind::Sqlite,
+            token: String::new(),
+        });
+        dispatch
+            .agree(Command::AddReplica {
+                cluster,
+                endpoint: DATABASE,
+                place,
+            })
+            .await
+            .unwrap();
+        dispatch
+            .agree(Command::SetEmbedded { cluster, embedded })
+            .await
+            .unwrap();
+        self.settled().await
+    }
+
+    /// Whether there is one leader, and all replicas are in sync and have all writes.
+    fn is_settled(&self) -> bool {
+        let [leader] = self.leaders()[..] else {
+            return false;
+        };
+        let (cluster, replicas) = (self.definition(leader), self.replicas(leader).unwrap());
+        let wanted = if cluster.no_embedded {
+            1
+        } else {
+            self.machines().len()
+        };
+        cluster.replicas.len() == wanted
+            && cluster
+                .replicas
+                .values()
+                .all(|it| it.state == ReplicaState::InSync && it.since <= replicas.stable())
+            && cluster.last_write <= replicas.stable()
+            && self
+                .dispatch(leader)
+                .is_some_and(|it| it.is_served(cluster.id))
+    }
+
+    async fn settled(&self) -> Verdict {
+        self.until("replicas in sync", || self.is_settled()).await?;
+        // Leases come with the next deliveries.
+        self.sleep(250).await;
+        Ok(())
+    }
+
+    /// Ends all faults. The history must be linearizable, and the group must heal: take writes, have
+    /// all replicas in sync, and answer strong reads on each node that has one, with the same rows.
+    pub(super) async fn judge(self: &Arc<Self>) -> Verdict {
+        self.calm().await;
+        let deadline = self.runtime.now() + HEAL_MAX;
+        while self.runtime.now() < deadline {
+            self.settled().await?;
+            let leader = self.leader().await;
+            let Effect::Appended(_) = self.clone().append(leader, Way::Point, 0).await else {
+                continue;
+            };
+            let Some(lists) = self.read(leader).await else {
+                continue;
+            };
+            (0..KEYS).try_for_each(|key| history::check(&self.history.lock(), key, &lists[key]))?;
+            let cluster = self.definition(leader);
+            // A repair would hide that replicas have differed.
+            if let Some(loser) = cluster
+                .replicas
+                .values()
+                .find(|it| !it.lost_votes_at.is_empty())
+            {
+                return Err(format!("replicas have differed: {loser:?}"));
+            }
+            let mut all_answer = true;
+            for node in self.nodes().into_iter().filter(|_| !cluster.no_embedded) {
+                match self.read(node).await {
+                    Some(own) if own != lists => {
+                        return Err(format!(
+                            "replicas differ: {own:?} at {node}, {lists:?} at {leader}"
+                        ));
+                    }
+                    own => all_answer &= own.is_some(),
+                }
+            }
+            if all_answer {
+                return Ok(());
+            }
+        }
+        Err("the group does not heal".to_owned())
+    }
+}
