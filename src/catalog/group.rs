@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Place};
 use crate::types::id::{Index, NodeId, Term};
 
 /// The format from which on the log can remove nodes and begin epochs.
@@ -50,33 +49,4 @@ pub struct Epoch {
     pub term: Term,
     /// New nodes get higher ids than this.
     pub last_node: NodeId,
-}
-
-impl Catalog {
-    /// The highest id that a node may ever have had.
-    pub fn last_node(&self) -> NodeId {
-        let ids = self
-            .nodes
-            .keys()
-            .copied()
-            .chain(self.removed.iter().map(|it| it.id));
-        ids.chain(self.epoch.map(|it| it.last_node))
-            .max()
-            .unwrap_or(NodeId(0))
-    }
-
-    pub fn was_removed(&self, node: NodeId) -> bool {
-        self.removed.iter().any(|it| it.id == node)
-    }
-
-    /// Whether a place is on a node that is being removed, or was removed.
-    pub fn is_leaving(&self, place: &Place) -> bool {
-        match place {
-            Place::Embedded(node) => self
-                .nodes
-                .get(node)
-                .map_or_else(|| self.was_removed(*node), |it| it.is_leaving),
-            Place::Remote(_) => false,
-        }
-    }
 }
