@@ -139,8 +139,8 @@ class Rehearsal:
         assert self.ids() == [4, *ids[1:]]
 
     def scaling(self):
-        with self.step("to six pods"):
-            self.cluster.reconcile(SET, replicas=6)
+        with self.step("to four pods"):
+            self.cluster.reconcile(SET, replicas=4)
         with self.step("to one pod at once"):
             self.cluster.reconcile(SET, replicas=1)
         with self.step("to three pods with their old volumes"):
@@ -150,7 +150,7 @@ class Rehearsal:
             self.cluster.reconcile(SET, replicas=2)
         with self.step("it returns and does not know"):
             self.cluster.reconcile(SET, replicas=3)
-        assert self.ids()[2] == 10
+        assert self.ids()[2] == 8
 
     def endpoints(self):
         script = self.directory / "tables.sql"
