@@ -17,7 +17,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "the file that owns a folder calls its parts, which use the types that it defines",
         &[
-            ("catalog/mod.rs", "catalog/group.rs"),
             ("endpoint/embedded.rs", "endpoint/embedded/writer_thread.rs"),
             (
                 "engine/sqlite/apply/mod.rs",
