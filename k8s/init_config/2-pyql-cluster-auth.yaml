@@ -1,8 +1,7 @@
-# The public password abcd1234. Replace it with create_admin_secret.sh before the first start.
+# No password is shipped. The pods do not start until create_admin_secret.sh has set one.
 apiVersion: v1
 kind: Secret
 metadata:
   name: pyql-cluster-init-auth
   labels: {app: pyql-cluster}
-data:
-  PYQL_CLUSTER_INIT_ADMIN_PW: YWJjZDEyMzQ=
+data: {}

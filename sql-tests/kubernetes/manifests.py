@@ -52,7 +52,8 @@ def fails(error, work, *arguments, **flags):
 def generated(program, directory):
     run = functools.partial(generate, program, directory)
     assert run("init_config/generate_pvs.py", "3") == load(K8S / "init_config/1-pyql-cluster-pv.yaml")
-    assert run("init_config/create_admin_secret.sh", "abcd1234") == load(K8S / "init_config/2-pyql-cluster-auth.yaml")
+    [empty] = load(K8S / "init_config/2-pyql-cluster-auth.yaml")
+    assert run("init_config/create_admin_secret.sh", "abc") == [{**empty, "data": {"PYQL_CLUSTER_INIT_ADMIN_PW": "YWJj"}}]
     seed = functools.partial(run, "pyql-rest/generate-pyql-rest.py", **SEED)
     for wrong in [{"tag": "../a"}, {"tag": "a" * 30}, {"databases": "a,b"}]:
         assert fails(ValueError, seed, **wrong) and not os.listdir(directory), wrong
