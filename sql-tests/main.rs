@@ -21,6 +21,7 @@ mod drivers;
 mod dump;
 mod endpoints;
 mod fairness;
+mod faults;
 mod full;
 mod heal;
 mod isolation;

@@ -1,0 +1,168 @@
+//! Faults of three real nodes under load, each in a network namespace of its own.
+//!
+//! A run starts the nodes (`stage`, `network`) and their clients (`load`, `clients`), causes
+//! one kind of fault several times (`nemesis`), and then checks what the clients saw
+//! (`register`, `lists`) and that all replicas are equal. See `docs/fault-tests.md`.
+
+mod clients;
+mod connection;
+mod history;
+mod lists;
+mod load;
+mod nemesis;
+mod network;
+mod proxy;
+mod register;
+mod stage;
+
+use std::cell::Cell;
+use std::io::Write;
+use std::path::PathBuf;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use load::Load;
+use nemesis::{Fault, Nemesis};
+use stage::Stage;
+
+/// The number of faults for which CI has time.
+const SELECTED: usize = 1;
+
+/// A fault is repeated while the members change, but no more often than this.
+const ROUNDS_MAX: usize = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Members {
+    Stay,
+    /// A fourth node joins and is removed during the fault.
+    Change,
+}
+
+macro_rules! faults {
+    ($($name:ident: $fault:ident,)*) => {
+        const FAULTS: &[Fault] = &[$(Fault::$fault),*];
+        $(mod $name {
+            use super::{Fault, Members, run};
+
+            #[test]
+            #[ignore = "long; runs with PYQL_TEST_ALL=1"]
+            fn alone() {
+                run(Fault::$fault, Members::Stay, 3);
+            }
+
+            #[test]
+            #[ignore = "long; runs with PYQL_TEST_ALL=1"]
+            fn while_members_change() {
+                run(Fault::$fault, Members::Change, 1);
+            }
+        })*
+    };
+}
+
+faults! {
+    kill: Kill,
+    pause: Pause,
+    partition: Partition,
+    one_way: OneWay,
+    ring: Ring,
+    bad_links: BadLinks,
+    clock_jumps: ClockJumps,
+    full_disk: FullDisk,
+    kill_all: KillAll,
+    hidden_endpoint: HiddenEndpoint,
+    rolling_restart: RollingRestart,
+}
+
+#[test]
+fn a_selection() {
+    for fault in FAULTS.choose_multiple(&mut StdRng::seed_from_u64(crate::seed()), SELECTED) {
+        run(*fault, Members::Stay, 1);
+    }
+}
+
+#[test]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+fn upgrade_from_the_previous_version() {
+    match previous_program() {
+        Some(_) => run(Fault::Upgrade, Members::Stay, 1),
+        None => say("LEFT OUT: the upgrade, because PYQL_PREVIOUS names no program"),
+    }
+}
+
+fn previous_program() -> Option<PathBuf> {
+    std::env::var_os("PYQL_PREVIOUS").map(PathBuf::from)
+}
+
+/// Prints a line even if the test passes.
+fn say(line: &str) {
+    writeln!(std::io::stderr(), "faults: {line}").expect("the output is open");
+}
+
+/// Runs a fault on a thread of its own, with which the namespaces end.
+fn run(fault: Fault, members: Members, rounds: usize) {
+    let name = std::thread::current().name().unwrap_or("faults").to_owned();
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        if let Err(error) = network::enter() {
+            return say(&format!(
+                "LEFT OUT: {fault:?}, because this process may not make namespaces: {error}"
+            ));
+        }
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build();
+        crate::report(
+            &runtime
+                .expect("threads can start")
+                .block_on(under_load(fault, members, rounds)),
+        );
+    });
+    assert!(
+        thread.expect("threads can start").join().is_ok(),
+        "{fault:?} with PYQL_TEST_SEED={}",
+        crate::seed()
+    );
+}
+
+async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String> {
+    let stage = Stage::new(previous_program().filter(|_| fault == Fault::Upgrade));
+    let load = Load::new(fault != Fault::Upgrade);
+    let mut nemesis = Nemesis::prepare(fault, &stage, &load)
+        .await
+        .expect("the group starts");
+    let clients = clients::start(&load);
+    let is_changing = Cell::new(members == Members::Change);
+    let faults = async {
+        for round in (0..ROUNDS_MAX).take_while(|it| *it < rounds || is_changing.get()) {
+            nemesis.strike(round).await?;
+        }
+        Ok(())
+    };
+    let change = async {
+        if is_changing.get() {
+            stage.add_and_remove_a_node().await?;
+            is_changing.set(false);
+        }
+        Ok(())
+    };
+    let ran = async {
+        load.is_served_by(&stage::NODES).await?;
+        tokio::try_join!(faults, change)
+    };
+    let mut wrong: Vec<String> = ran.await.err().into_iter().collect();
+    load.stop();
+    clients.join_all().await;
+    say(&format!(
+        "{fault:?}, members {members:?}: {}",
+        load.summary()
+    ));
+    wrong.extend(load.errors_other_than(fault.errors()));
+    wrong.extend(load.anomalies().await.unwrap_or_else(|error| vec![error]));
+    wrong.extend(stage.replicas_are_equal().await.err());
+    wrong.extend(
+        crate::cluster::has_logged("panicked").then(|| "a process has panicked".to_owned()),
+    );
+    wrong
+}

@@ -1,0 +1,354 @@
+//! The faults. Each lasts until the nodes that it spares have served all their clients.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, SystemTime};
+
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{Rng, SeedableRng};
+use tokio::time::sleep;
+
+use super::connection::{CLOSED, DATABASE, ask, column, connect, require, until};
+use super::load::{Load, numbers};
+use super::network::{calls, cut, from, to};
+use super::proxy::Proxy;
+use super::stage::{self, ENDPOINT, GUEST, NODES, Stage};
+
+/// The time after which every node has noticed a fault and all leases have ended.
+const NOTICED: Duration = Duration::from_millis(1500);
+
+/// Locks a row that the clients do not use.
+const LOCK: &str = "UPDATE register SET v = v + 1 WHERE k = 1";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Fault {
+    Kill,
+    Pause,
+    Partition,
+    OneWay,
+    Ring,
+    BadLinks,
+    ClockJumps,
+    FullDisk,
+    KillAll,
+    HiddenEndpoint,
+    RollingRestart,
+    Upgrade,
+}
+
+impl Fault {
+    /// The errors that clients may get.
+    pub(super) fn errors(self) -> &'static [&'static str] {
+        match self {
+            Fault::RollingRestart => &["40001", "40P01", "57P01", "57P03", CLOSED],
+            Fault::FullDisk => &["40001", "40P01", "57P01", "57P03", CLOSED, "08007", "53100"],
+            _ => &["40001", "40P01", "57P01", "57P03", CLOSED, "08007"],
+        }
+    }
+}
+
+pub(super) struct Nemesis<'a> {
+    fault: Fault,
+    stage: &'a Stage,
+    load: &'a Load,
+    proxy: Option<Arc<Proxy>>,
+    random: StdRng,
+}
+
+fn others(node: usize) -> [usize; 2] {
+    [1, 2].map(|step| (node + step) % NODES.len())
+}
+
+/// Locks the files of replicas, so that they are out of sync although their nodes have the log.
+async fn take_out_replicas(nodes: [usize; 2]) -> Result<Vec<rusqlite::Connection>, String> {
+    let lock = |node| {
+        let file =
+            rusqlite::Connection::open(crate::replicas::file(&stage::disk(node).join("data"), 0))?;
+        file.execute_batch("BEGIN IMMEDIATE").map(|()| file)
+    };
+    let locks: Result<_, _> = nodes.into_iter().map(lock).collect();
+    until("two replicas are out of sync", async || {
+        let out = ask(
+            nodes[0],
+            DATABASE,
+            "SELECT id FROM pyql.replicas WHERE state <> 'in_sync'",
+        )
+        .await?;
+        require(out.len() >= 2, out)
+    })
+    .await?;
+    locks.map_err(|error| error.to_string())
+}
+
+impl<'a> Nemesis<'a> {
+    /// Starts the group as the fault needs it.
+    pub(super) async fn prepare(
+        fault: Fault,
+        stage: &'a Stage,
+        load: &'a Load,
+    ) -> Result<Nemesis<'a>, String> {
+        let proxy = if fault == Fault::BadLinks {
+            Some(Proxy::start().await)
+        } else {
+            None
+        };
+        if fault == Fault::ClockJumps {
+            NODES.into_iter().for_each(|node| stage::set_clock(node, 0));
+        }
+        stage.found().await?;
+        stage.previous.take();
+        if fault == Fault::HiddenEndpoint {
+            stage.move_to_endpoint().await?;
+        }
+        Ok(Nemesis {
+            fault,
+            stage,
+            load,
+            proxy,
+            random: StdRng::seed_from_u64(crate::seed()),
+        })
+    }
+
+    /// Causes the fault, ends it, and waits until the group has healed.
+    pub(super) async fn strike(&mut self, round: usize) -> Result<(), String> {
+        self.wait_up_to(NOTICED / 2).await;
+        let leader = stage::leader().await?;
+        let what = format!(
+            "round {round} at {:.2?}, in which host {leader} leads",
+            self.load.now()
+        );
+        self.stage.note(&what);
+        let struck = async {
+            let caused = self.cause(round % 3, leader).await;
+            cut(&[]);
+            self.stage
+                .note(&format!("the fault ends at {:.2?}", self.load.now()));
+            caused?;
+            self.stage.is_whole().await?;
+            self.load.is_served_by(&NODES).await
+        };
+        struck.await.map_err(|error| format!("{what}: {error}"))
+    }
+
+    async fn cause(&mut self, variant: usize, leader: usize) -> Result<(), String> {
+        let (stage, [next, last]) = (self.stage, others(leader));
+        let victim = if variant == 1 { next } else { leader };
+        match (self.fault, variant) {
+            (Fault::Kill, _) => {
+                let locks = if variant == 2 {
+                    take_out_replicas([next, last]).await?
+                } else {
+                    Vec::new()
+                };
+                let served = self
+                    .without(victim, || {
+                        stage.kill(&[victim]);
+                        drop(locks);
+                    })
+                    .await;
+                stage.start(victim, &[]);
+                served
+            }
+            (Fault::Pause, _) => self.pause(victim).await,
+            (Fault::Partition, _) => self.isolate(victim, &[from(victim), to(victim)]).await,
+            (Fault::OneWay, 0) => self.isolate(leader, &[to(leader)]).await,
+            // The others can still call the leader.
+            (Fault::OneWay, 1) => self.isolate(leader, &[from(leader) + &calls()]).await,
+            (Fault::OneWay, _) => self.endure(&[to(next) + &calls()], &[leader, last]).await,
+            // Each node can call only one of its neighbours.
+            (Fault::Ring, 1) => {
+                self.endure(
+                    &NODES.map(|it| from(it) + &to(others(it)[0]) + &calls()),
+                    &[leader],
+                )
+                .await
+            }
+            // Each node reaches a majority, but another one.
+            (Fault::Ring, _) => {
+                let links = [(leader, next), (next, leader), (last, GUEST), (GUEST, last)];
+                self.endure(&links.map(|(one, other)| from(one) + &to(other)), &[last])
+                    .await
+            }
+            (Fault::BadLinks, _) => self.spoil_links(variant).await,
+            (Fault::ClockJumps, _) => self.jump(leader, if variant == 1 { 1 } else { -1 }).await,
+            (Fault::FullDisk, 2) => self.fill_most([next, last]).await,
+            (Fault::FullDisk, _) => self.fill(victim).await,
+            (Fault::KillAll, _) => self.kill_all().await,
+            (Fault::HiddenEndpoint, _) => {
+                let blind = [leader, GUEST, if variant == 1 { next } else { last }];
+                self.endure(&blind.map(|it| from(it) + &to(ENDPOINT)), &NODES)
+                    .await
+            }
+            (Fault::RollingRestart | Fault::Upgrade, _) => self.restart([next, leader, last]).await,
+        }
+    }
+
+    async fn wait_up_to(&mut self, time: Duration) {
+        sleep(time.mul_f64(self.random.random())).await;
+    }
+
+    /// Loses a node while its client has locked a row. The others must get that row.
+    async fn without(&self, victim: usize, lose: impl FnOnce()) -> Result<(), String> {
+        let _holder = until("a row is locked", async || {
+            let client = connect(victim, DATABASE).await?;
+            column(&client, &format!("BEGIN; {LOCK}")).await?;
+            Ok(client)
+        })
+        .await?;
+        lose();
+        until("the lost node's lock is released", async || {
+            ask(others(victim)[0], DATABASE, LOCK).await
+        })
+        .await?;
+        self.load.is_served_by(&others(victim)).await
+    }
+
+    async fn isolate(&self, victim: usize, packets: &[String]) -> Result<(), String> {
+        self.without(victim, || cut(packets)).await?;
+        until("the minority refuses", async || {
+            require(
+                stage::get(victim, "/cluster/pyql/ready").await.is_err(),
+                "it is ready",
+            )?;
+            let row = format!("/cluster/{DATABASE}/table/register/0");
+            let answers = [
+                stage::get(victim, &row).await.err(),
+                ask(victim, DATABASE, LOCK).await.err(),
+            ];
+            require(
+                answers
+                    .iter()
+                    .all(|it| it.as_ref().is_some_and(|it| it.starts_with("57P03"))),
+                answers,
+            )
+        })
+        .await
+    }
+
+    async fn endure(&self, packets: &[String], serving: &[usize]) -> Result<(), String> {
+        cut(packets);
+        sleep(NOTICED).await;
+        self.load.is_served_by(serving).await
+    }
+
+    /// One long pause, and then pauses of the leader that end before, in or after an election.
+    async fn pause(&mut self, victim: usize) -> Result<(), String> {
+        let served = self
+            .without(victim, || self.stage.signal(victim, "-STOP"))
+            .await;
+        self.stage.signal(victim, "-CONT");
+        for _ in 0..4 {
+            self.wait_up_to(NOTICED / 2).await;
+            let leader = stage::leader().await?;
+            self.stage.signal(leader, "-STOP");
+            self.wait_up_to(NOTICED).await;
+            self.stage.signal(leader, "-CONT");
+        }
+        served
+    }
+
+    async fn spoil_links(&self, variant: usize) -> Result<(), String> {
+        let proxy = self.proxy.as_ref().expect("it was prepared");
+        let (delay, rate) = [(10, 10), (40, 3), (0, 30)][variant];
+        proxy.delay.store(delay, SeqCst);
+        proxy.rate.store(rate, SeqCst);
+        sleep(NOTICED * 2).await;
+        let served = self.load.is_served_by(&NODES).await;
+        let reset = until("a connection is reset", async || {
+            require(proxy.resets.swap(0, SeqCst) > 0, "none was")
+        })
+        .await;
+        proxy.delay.store(0, SeqCst);
+        proxy.rate.store(0, SeqCst);
+        served.and(reset)
+    }
+
+    /// Moves all clocks by hours to years. The leader's goes back again when it is cut off, which
+    /// would prolong a lease that depends on it.
+    async fn jump(&mut self, leader: usize, direction: i64) -> Result<(), String> {
+        let signs = NODES.map(|it| if it == leader { direction } else { -direction });
+        let offsets = signs.map(|sign| sign * (3600 << self.random.random_range(0..15)));
+        NODES
+            .into_iter()
+            .for_each(|node| stage::set_clock(node, offsets[node]));
+        until("a clock has jumped", async || {
+            let told = numbers(
+                &ask(leader, DATABASE, "SELECT extract(epoch FROM now())::bigint")
+                    .await?
+                    .concat(),
+            )[0];
+            let offset = told
+                - SystemTime::UNIX_EPOCH
+                    .elapsed()
+                    .unwrap_or_default()
+                    .as_secs() as i64;
+            require(offsets.iter().any(|it| (it - offset).abs() < 60), offset)
+        })
+        .await?;
+        self.load.is_served_by(&NODES).await?;
+        stage::set_clock(leader, offsets[leader] - 3600);
+        self.isolate(leader, &[from(leader), to(leader)]).await
+    }
+
+    async fn fill(&self, victim: usize) -> Result<(), String> {
+        let filler = stage::disk(victim).join("filler");
+        crate::full::fill(&filler);
+        let served = self.endure(&[], &others(victim)).await;
+        std::fs::remove_file(filler).expect("it exists");
+        // A node ends when it has used up the reserve for its log.
+        if self.stage.exit(victim).is_some() {
+            self.stage.start(victim, &[]);
+        }
+        served
+    }
+
+    /// With most disks full, writes are refused and reads go on.
+    async fn fill_most(&self, victims: [usize; 2]) -> Result<(), String> {
+        let fillers = victims.map(|it| stage::disk(it).join("filler"));
+        fillers.iter().for_each(|it| crate::full::fill(it));
+        let refused = until("writes are refused", async || {
+            ask(victims[0], DATABASE, "TABLE register").await?;
+            let answer = ask(victims[0], DATABASE, LOCK).await;
+            require(
+                answer.as_ref().is_err_and(|it| it.starts_with("53100")),
+                answer,
+            )
+        })
+        .await;
+        fillers
+            .iter()
+            .for_each(|it| std::fs::remove_file(it).expect("it exists"));
+        refused
+    }
+
+    async fn kill_all(&mut self) -> Result<(), String> {
+        self.stage.kill(&[0, 1, 2, GUEST]);
+        let mut order = NODES;
+        order.shuffle(&mut self.random);
+        self.stage.start(order[0], &[]);
+        self.wait_up_to(NOTICED).await;
+        self.stage.start(order[1], &[]);
+        let served = self.load.is_served_by(&order[..2]).await;
+        self.stage.start(order[2], &[]);
+        served
+    }
+
+    /// Goes on to the next node as soon as one is ready, as Kubernetes does.
+    async fn restart(&self, order: [usize; 3]) -> Result<(), String> {
+        for node in order {
+            self.stage.signal(node, "-TERM");
+            let exit = until("the node has ended", async || {
+                self.stage.exit(node).ok_or("it runs".to_owned())
+            })
+            .await?;
+            require(exit.success(), exit)?;
+            self.stage.start(node, &[]);
+            stage::is_ready(node).await?;
+            if self.fault == Fault::Upgrade {
+                self.endure(&[], &NODES).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! A network of hosts, each in its own namespace. The test's namespace is their router, which
+//! drops packets without telling anybody. Clients run on the router and reach every host.
+
+use std::io;
+use std::process::Command;
+
+/// Four nodes and an endpoint.
+pub(super) const HOSTS: usize = 5;
+
+pub(super) const HTTP: u16 = 8080;
+pub(super) const PEER: u16 = 7433;
+
+pub(super) fn address(host: usize) -> String {
+    format!("10.7.{host}.2")
+}
+
+/// Moves this thread, and what it starts later, to a new router with mounts of its own. Fails
+/// without the rights for that.
+pub(super) fn enter() -> io::Result<()> {
+    // SAFETY: the call has no pointers and concerns only this thread.
+    if unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    shell("mount --make-rprivate /; mount -t tmpfs pyql-test /run")?;
+    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+    for host in 0..HOSTS {
+        let script = format!(
+            "ip netns add host{host}
+             ip link add name to{host} up type veth peer name eth0 netns host{host}
+             ip address add 10.7.{host}.1/24 dev to{host}
+             printf '%s\\n' 'link set lo up' 'link set eth0 up' 'address add {}/24 dev eth0' \
+                'route add default via 10.7.{host}.1' | ip -n host{host} -batch -",
+            address(host)
+        );
+        shell(&script).expect("a host can be made");
+    }
+    nft("add table ip pyql; add chain ip pyql passing { type filter hook forward priority 0; }");
+    Ok(())
+}
+
+/// A command that runs its arguments on a host, in the same process. Variables may come first.
+pub(super) fn on(host: usize) -> Command {
+    let mut command = Command::new("nsenter");
+    command.args([&format!("--net=/run/netns/host{host}"), "env"]);
+    command
+}
+
+/// Selects the packets that a host sends.
+pub(super) fn from(host: usize) -> String {
+    format!("ip saddr {} ", address(host))
+}
+
+/// Selects the packets for a host.
+pub(super) fn to(host: usize) -> String {
+    format!("ip daddr {} ", address(host))
+}
+
+/// Selects the packets towards a node in the connections that others open.
+pub(super) fn calls() -> String {
+    format!("tcp dport {PEER} ")
+}
+
+/// Drops exactly the selected packets from now on.
+pub(super) fn cut(selections: &[String]) {
+    let rules: Vec<_> = selections
+        .iter()
+        .map(|it| format!("add rule ip pyql passing {it} drop"))
+        .collect();
+    nft(&format!(
+        "flush chain ip pyql passing; {}",
+        rules.join("; ")
+    ));
+}
+
+/// Leads new connections of other nodes for a node to a port of the router.
+pub(super) fn divert(node: usize, port: u16) {
+    nft("add chain ip pyql arriving { type nat hook prerouting priority -100; }");
+    nft(&format!(
+        "add rule ip pyql arriving {} {} redirect to :{port}",
+        to(node),
+        calls()
+    ));
+}
+
+fn nft(commands: &str) {
+    shell(&format!("nft '{commands}'")).expect("the rules are accepted");
+}
+
+fn shell(script: &str) -> io::Result<()> {
+    let output = Command::new("sh").args(["-ec", script]).output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr))),
+    }
+}
