@@ -73,6 +73,14 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
             expected,
         );
     }
+    // A follower passes these on over the connections of nodes.
+    for path in ["log", "replica", "node", "detour"] {
+        let sent = http()
+            .post(format!("{}/{path}", group.nodes[1].url()))
+            .send()
+            .await;
+        wrong.check(path, sent.expect("it answers").status().as_str(), "404");
+    }
     wrong.check(
         "after REST",
         &values(&clients[1], "SELECT amount FROM paid ORDER BY 1").await,

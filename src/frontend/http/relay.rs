@@ -113,9 +113,11 @@ pub(super) async fn pass_on(serving: &Serving, request: Request<Incoming>) -> Re
     };
     let answer = send_until_answered(serving, &parts, &body.to_bytes(), &mut attempt).await;
     match answer {
-        // The failure of this attempt says nothing about the earlier one.
+        // Only an error of the statement itself shows that the earlier attempt has failed, too.
         Ok(answer)
-            if attempt.lost.is_some() && answer.status() == StatusCode::SERVICE_UNAVAILABLE =>
+            if attempt.lost.is_some()
+                && !answer.status().is_success()
+                && ![StatusCode::BAD_REQUEST, StatusCode::CONFLICT].contains(&answer.status()) =>
         {
             Err(lost())
         }
