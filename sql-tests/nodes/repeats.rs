@@ -24,6 +24,7 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
     )
     .await;
     let insert = "INSERT INTO paid (amount) VALUES (10) RETURNING id";
+    let missing = "SET LOCAL pyql.request_id = 'm'; DELETE FROM paid WHERE id = 7 RETURNING id";
     let block = "BEGIN; SET LOCAL pyql.request_id = 'b'; UPDATE paid SET amount = amount + 1 RETURNING amount; INSERT INTO paid VALUES (7, 70); COMMIT";
     for (sql, expected) in [
         ("SET pyql.request_id = 'a'", ""),
@@ -34,7 +35,10 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
             "42710",
         ),
         ("RESET pyql.request_id", ""),
+        // The repetition of a write without rows changes none either.
+        (missing, ""),
         (block, "11"),
+        (missing, ""),
         // Neither a rollback nor an error uses up an id.
         ("SET pyql.request_id = 'c'", ""),
         ("BEGIN; DELETE FROM paid; ROLLBACK", ""),

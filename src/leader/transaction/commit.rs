@@ -26,10 +26,10 @@ impl OpenTransaction {
         };
         let writes = written.into_writes();
         let logged = !writes.is_empty() || !self.changes.is_empty() || bulk.is_some();
-        let receipt = self
-            .receipt
-            .take()
-            .filter(|it| logged || it.signal.is_some());
+        // A write that found no rows uses up its request id, since a repetition might find some.
+        let receipt = self.receipt.take().filter(|it| {
+            logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
+        });
         if !logged && receipt.is_none() && !self.used_sequence && self.sequences.is_empty() {
             self.rollback();
             return Ok(None);
