@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::progress::Phase;
 use super::{Member, Replicas, RowCheck};
-use crate::catalog::{Replica, ReplicaState};
+use crate::catalog::{Place, Replica, ReplicaState};
 use crate::endpoint::{Fault, Position};
 use crate::types::id::Index;
 
@@ -244,14 +244,15 @@ impl Replicas {
         if more || behind > NEAR_ENTRIES {
             return Ok(true);
         }
-        match self.chain_agrees(member, &now) {
+        let succeeds = behind == 0 && self.may_succeed_the_others(member, replica);
+        match self.chain_agrees(member, &now).or(succeeds.then_some(true)) {
             Some(false) => Err(Fault::Tampered(
                 "its chain differs from the others'".to_owned(),
             )),
             // No other replica was seen at the same index. That may change with
             // the next entry or delivery.
             None => Ok(false),
-            Some(true) if !self.rows_agree(member)? => Ok(false),
+            Some(true) if !succeeds && !self.rows_agree(member)? => Ok(false),
             Some(true) => {
                 let back = self.log_in_sync(member, &now).await;
                 if back {
@@ -265,6 +266,22 @@ impl Replicas {
                 Ok(back)
             }
         }
+    }
+
+    /// Whether a replica that has replayed the whole log becomes in sync without a comparison:
+    /// all replicas in sync are on missing nodes, and nothing suggests that this one is wrong.
+    /// Otherwise the loss of one node could stop the data cluster.
+    fn may_succeed_the_others(&self, member: &Member, replica: &Replica) -> bool {
+        let (missing, status) = (self.log.missing(), member.status());
+        let is_missing =
+            |it: &Replica| matches!(it.place, Place::Embedded(node) if missing.contains_key(&node));
+        let is_suspect = status.must_copy
+            || matches!(status.row_check, RowCheck::Different(_))
+            || replica.lost_votes(self.runtime.unix_micros()) > 0;
+        !is_suspect
+            && self
+                .definition()
+                .is_some_and(|it| it.in_sync().all(is_missing))
     }
 
     /// Whether the rows of a replica that has caught up are right, if they have to
