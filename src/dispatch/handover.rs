@@ -2,7 +2,8 @@
 //!
 //! Queries run on the leader's own replicas. While one of them is repaired, or
 //! cannot be opened, a node with all replicas in sync leads better. It also leads
-//! better than a node that is to keep no replicas.
+//! better than a node that is to keep no replicas. A node whose disk is full gives up the lead at
+//! once, if the others can write without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,10 @@ impl Dispatch {
         self.repeat("hand over", LOOK_EVERY, move |dispatch| {
             let since = since.clone();
             async move {
+                if dispatch.log.is_kept_from_writing() && !dispatch.leaving.is_cancelled() {
+                    tracing::warn!(node = %dispatch.node, "other nodes have free disk space");
+                    return dispatch.leaving.cancel();
+                }
                 let now = dispatch.runtime.now();
                 let worse = dispatch.is_worse_than_another();
                 let long = {

@@ -15,6 +15,7 @@ struct Contact {
     answered: Option<Instant>,
     /// Whether the last call was not answered.
     silent: bool,
+    has_full_disk: bool,
 }
 
 impl Contacts {
@@ -24,6 +25,20 @@ impl Contacts {
         let contact = contacts.entry(node).or_default();
         contact.answered = Some(Instant::current());
         std::mem::take(&mut contact.silent)
+    }
+
+    pub(super) fn note_disk(&self, node: u64, is_full: bool) {
+        self.0.lock().entry(node).or_default().has_full_disk = is_full;
+    }
+
+    /// The nodes whose disks were full at their last answer.
+    pub(super) fn full_disks(&self) -> Vec<u64> {
+        self.0
+            .lock()
+            .iter()
+            .filter(|(_, it)| it.has_full_disk)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Notes that a call was not answered. Returns whether the one before was.

@@ -55,6 +55,7 @@ pub(super) struct Hearing {
     is_cut_off: AtomicBool,
     /// Whether this node is about to stop, and so starts no election.
     is_retired: AtomicBool,
+    has_full_disk: AtomicBool,
     /// The last time at which a leader may have had the support of this node, or of one that
     /// has voted for it since.
     supported: Mutex<Instant>,
@@ -69,6 +70,7 @@ impl Hearing {
             resigned: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
+            has_full_disk: AtomicBool::new(false),
             supported: Mutex::new(runtime.now()),
         })
     }
@@ -95,6 +97,14 @@ impl Hearing {
 
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {
         self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_full_disk(&self, is_full: bool) {
+        self.has_full_disk.store(is_full, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_full_disk(&self) -> bool {
+        self.has_full_disk.load(Ordering::Relaxed)
     }
 
     pub(super) fn wants_to_lead(&self) -> bool {
@@ -148,7 +158,8 @@ pub(super) fn watch(
         loop {
             let random = runtime.random_u64() % SPREAD.as_millis() as u64;
             let random = Duration::from_millis(random);
-            let patience = HEARD_MAX + random;
+            // A node that would refuse writes lets the others go first.
+            let patience = HEARD_MAX * (1 + u32::from(hearing.has_full_disk())) + random;
             let wait = patience.saturating_sub(hearing.silence());
             let wait = if wait.is_zero() {
                 SPREAD / 3 + random

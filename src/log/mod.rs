@@ -228,6 +228,7 @@ impl Log {
             ));
         }
         if proposal.command.brings_data() {
+            self.check_other_disks()?;
             self.machine.store().room().take(proposal.size())?;
         }
         let appended = proposal.appended.clone();
@@ -540,8 +541,10 @@ impl Log {
     fn watch_room(&self) {
         let (runtime, room) = (self.runtime.clone(), self.machine.store().room().clone());
         let token = self.tasks.token().clone();
+        let hearing = self.hearing.clone();
         self.tasks.spawn("log-room", async move {
             loop {
+                hearing.set_full_disk(room.check().is_err());
                 tokio::select! {
                     biased;
                     () = token.cancelled() => return,

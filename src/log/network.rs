@@ -102,6 +102,8 @@ struct Reply {
     /// With a vote: the time since the node last supported a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since_support: Option<Duration>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_full_disk: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -147,6 +149,7 @@ pub(super) async fn receive(
         boot,
         response,
         since_support,
+        has_full_disk: hearing.has_full_disk(),
     })
     .ok()
 }
@@ -308,6 +311,7 @@ impl Connection {
         let reply = codec::decode(&answer);
         let reply: Reply = reply.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
         network.boots.lock().insert(self.target, reply.boot);
+        network.contacts.note_disk(self.target, reply.has_full_disk);
         if matches!(&reply.response, Response::Vote(Ok(vote)) if vote.vote_granted) {
             network
                 .hearing

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::Log;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SqlState};
 use crate::runtime::Instant;
 use crate::types::id::{Index, Term};
 
@@ -129,6 +129,37 @@ impl Log {
             .keys()
             .filter(|it| **it != self.node() && !self.is_quiet(**it));
         others.count() > voters.len() / 2
+    }
+
+    /// Whether the disk of this node is full, and the others could accept writes without it.
+    pub fn is_kept_from_writing(&self) -> bool {
+        self.hearing.has_full_disk() && self.has_majority_with_space(&self.contacts.full_disks())
+    }
+
+    /// Fails with 53100 if a majority needs nodes with full disks. Writes would use up their
+    /// reserves, after which they end, and reads with them.
+    pub(super) fn check_other_disks(&self) -> Result<()> {
+        let full = self.contacts.full_disks();
+        if full.is_empty()
+            || self.has_majority_with_space(&full)
+            || !self.has_majority_with_space(&[])
+        {
+            return Ok(());
+        }
+        Err(Error::new(
+            SqlState::DISK_FULL,
+            format!("the disks of the nodes {full:?} are full"),
+        )
+        .hint("Nothing was written. Writes are accepted again when there is free space."))
+    }
+
+    fn has_majority_with_space(&self, full: &[u64]) -> bool {
+        let (voters, missing) = (self.voters(), self.missing());
+        let able = voters.keys().filter(|it| match **it == self.node() {
+            true => !self.hearing.has_full_disk(),
+            false => !full.contains(&it.0) && !missing.contains_key(it),
+        });
+        able.count() > voters.len() / 2
     }
 
     /// Lets another node be elected, if there are others. Until then, or until
