@@ -9,7 +9,7 @@ use super::Dispatch;
 use super::seed::{Seed, cannot_join};
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::Endpoint;
-use crate::endpoint::line::{Line, ProgramLine, is_address};
+use crate::endpoint::line::{Detour, Line, ProgramLine, is_address};
 use crate::endpoint::message::Description;
 use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
@@ -216,9 +216,9 @@ impl Dispatch {
                     && cluster.is_some_and(|it| it.replicas.values().any(has_it))
             })
         });
-        let line =
-            ProgramLine::new(program, database, self.limits(), all_use_tls).map(Line::Program);
+        let line = ProgramLine::new(program, database, self.limits(), all_use_tls);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
+        let line = Line::Program(line, Detour::new(self.peers.clone(), id));
         Ok(self.remote(line, engine, id))
     }
 

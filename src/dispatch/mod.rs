@@ -13,6 +13,7 @@
 
 pub mod admin;
 mod compact;
+pub mod detour;
 pub mod evaluate;
 mod explain;
 mod following;
@@ -111,6 +112,8 @@ pub struct Dispatch {
     admitting: tokio::sync::Mutex<()>,
     /// The databases that are bringing tables, by their uuids.
     seeds: DashMap<uuid::Uuid, Weak<seed::Seed>>,
+    /// The programs that this node calls for the leader.
+    detoured: DashMap<(ClusterId, ReplicaId), Arc<Remote>>,
     system: Arc<System>,
     compaction: Recurring,
     presences: Arc<presence::Presences>,
@@ -169,6 +172,7 @@ impl Dispatch {
             }
         });
         dispatch.open_clusters().await?;
+        dispatch.start_choosing_routes();
         dispatch.start_compaction();
         dispatch.start_tending();
         dispatch.start_comparing_nodes();
@@ -193,6 +197,7 @@ impl Dispatch {
             system: Arc::new(System::new()),
             compaction: Recurring::default(),
             seeds: DashMap::new(),
+            detoured: DashMap::new(),
             presences: Arc::default(),
             ids: parts.ids.clone(),
             space: parts.space.clone(),

@@ -96,7 +96,7 @@ impl Calls {
         }
     }
 
-    fn encode(&self, request: Request, id: Option<CallId>) -> Result<Vec<u8>, Fault> {
+    pub(super) fn encode(&self, request: Request, id: Option<CallId>) -> Result<Vec<u8>, Fault> {
         message::encode(&Call {
             cluster: self.cluster,
             replica: self.replica,

@@ -1,5 +1,6 @@
 //! The connection to the process that serves a replica.
 
+mod detour;
 mod program;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::message::{self, Answer, Call, Outcome, PATH, Request};
 use super::reads::Reads;
 use crate::peer::Peers;
 use crate::types::id::NodeId;
+pub use detour::{DETOUR, Detour, Detoured};
 pub use program::{ProgramLine, is_address};
 
 /// The connection to the process that serves a replica.
@@ -18,7 +20,7 @@ pub enum Line {
     /// A node of the group. It has the log.
     Node { peers: Arc<Peers>, node: NodeId },
     /// The program beside a database. It has no log.
-    Program(ProgramLine),
+    Program(ProgramLine, Detour),
     /// This process itself, which only fetches rows.
     Own(Arc<Reads>),
 }
@@ -33,7 +35,7 @@ impl Line {
     pub(super) fn database(&self) -> Option<Uuid> {
         match self {
             Line::Node { .. } | Line::Own(_) => None,
-            Line::Program(line) => line.database,
+            Line::Program(line, _) => line.database,
         }
     }
 
@@ -52,7 +54,7 @@ impl Line {
                 let answer = peers.call(*node, PATH, bytes).await;
                 answer.map_err(|error| Fault::Unreachable(error.to_string()))
             }
-            Line::Program(line) => line.post(bytes).await,
+            Line::Program(line, detour) => detour.call(line, bytes).await,
             Line::Own(reads) => {
                 let outcome: Outcome = match message::decode::<Call>(&bytes)?.request {
                     // No call is lost within a process.
@@ -67,8 +69,8 @@ impl Line {
     /// Like [`Line::call`], but faster for a short call that changes nothing.
     pub(super) async fn exchange(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
         match self {
-            Line::Node { .. } | Line::Own(_) => Box::pin(self.call(bytes)).await,
-            Line::Program(line) => line.exchange(bytes).await,
+            Line::Program(line, detour) if !detour.is_taken() => line.exchange(bytes).await,
+            _ => Box::pin(self.call(bytes)).await,
         }
     }
 
@@ -76,7 +78,7 @@ impl Line {
     pub fn place(&self) -> String {
         match self {
             Line::Node { node, .. } => format!("node {node}"),
-            Line::Program(line) => line.address(),
+            Line::Program(line, _) => line.address(),
             Line::Own(_) => "the database".to_owned(),
         }
     }

@@ -41,7 +41,7 @@ use crate::plan::context::Context;
 use crate::plan::query::Query;
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{
-    ClusterId, Incarnation, Index, SchemaVersion, TableId, Term, TransactionId, UserId,
+    ClusterId, Incarnation, Index, NodeId, SchemaVersion, TableId, Term, TransactionId, UserId,
 };
 pub use crate::types::overlay::{Overlay, OverlayRow, OverlayTable};
 use crate::types::piece::Pieces;
@@ -136,6 +136,9 @@ pub trait Endpoint: Send + Sync {
 
     /// Uses another address of the process that serves it.
     fn moved_to(&self, _: &Program) {}
+
+    /// Looks whether that process must be called through one of these nodes.
+    async fn choose_route(&self, _: &[NodeId]) {}
 
     /// The location of its database, for messages to operators.
     fn place(&self) -> String {

@@ -32,7 +32,7 @@ use crate::limits::NodeLimits;
 use crate::plan::query::Query;
 use crate::runtime::Runtime;
 use crate::types::difference::{Difference, Written};
-use crate::types::id::{ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, UserId};
+use crate::types::id::{ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, UserId};
 use crate::types::piece::{self, Pieces};
 
 /// The time limit for calls that the replica answers from memory.
@@ -102,6 +102,11 @@ impl Remote {
 
     async fn ask_within(&self, limit: Duration, request: Request) -> Outcome {
         self.calls.ask_within(limit, request).await
+    }
+
+    /// Sends a call that another node has encoded.
+    pub async fn pass_on(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        self.calls.line.call(call).await
     }
 
     /// Asks what the database is and has.
@@ -401,8 +406,16 @@ impl Endpoint for Remote {
         self.engine
     }
 
+    async fn choose_route(&self, nodes: &[NodeId]) {
+        if let Line::Program(line, detour) = &self.calls.line
+            && let Ok(probe) = self.calls.encode(Request::Alive, None)
+        {
+            detour.choose(line, nodes, probe).await;
+        }
+    }
+
     fn moved_to(&self, to: &Program) {
-        if let Line::Program(line) = &self.calls.line {
+        if let Line::Program(line, _) = &self.calls.line {
             line.move_to(to);
         }
     }

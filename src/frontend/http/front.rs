@@ -18,6 +18,7 @@ use super::relay::{self, ATTEMPT, Attempt};
 use super::server::{Answer, route};
 use super::{Http, router, system};
 use crate::dispatch::Dispatch;
+use crate::dispatch::detour::DETOUR;
 use crate::dispatch::serving::{Role, Serving};
 use crate::error::{Error, Result};
 use crate::peer::keys::Key;
@@ -52,12 +53,25 @@ impl Front {
 
     /// Whether a path is for calls between nodes.
     pub fn is_call(path: &str) -> bool {
-        [peer::LOG, peer::NODE, peer::ROSTER, peer::LEAVE, host::PATH].contains(&path)
+        [
+            peer::LOG,
+            peer::NODE,
+            peer::ROSTER,
+            peer::LEAVE,
+            host::PATH,
+            DETOUR,
+        ]
+        .contains(&path)
     }
 
     /// The services of this node if it leads.
     pub fn dispatch(&self) -> Option<Arc<Dispatch>> {
         self.serving.dispatch()
+    }
+
+    /// The services that this node has whoever leads.
+    pub fn following(&self) -> &Arc<Dispatch> {
+        self.serving.following()
     }
 
     /// Answers a request that another node has passed on.

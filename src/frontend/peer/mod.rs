@@ -28,6 +28,7 @@ use super::http::server::until_shutdown;
 use super::waiting::Place;
 use super::{Limits, http, pg};
 use crate::dispatch::NodeParts;
+use crate::dispatch::detour::DETOUR;
 use crate::dispatch::members::NodeRecord;
 use crate::error::Error;
 use crate::host::PATH;
@@ -161,6 +162,7 @@ impl Server {
         };
         let bytes = body.to_bytes();
         let answer = match path.as_str() {
+            DETOUR => self.http.following().pass_to_program(&bytes).await,
             LOG => self.parts.log.receive(&bytes).await,
             PATH => self.parts.host.receive(&bytes).await,
             LEAVE => self.dismiss(caller).await,

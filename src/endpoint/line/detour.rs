@@ -1,0 +1,116 @@
+//! Reaches a program through another node while the leader cannot reach it itself.
+//!
+//! That node finds the program in its own catalog, so only joined databases are reached this way.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::program::ProgramLine;
+use crate::endpoint::{Fault, message};
+use crate::peer::Peers;
+use crate::runtime::Runtime;
+use crate::types::id::{ClusterId, NodeId, ReplicaId};
+
+/// The path at which a node takes a [`Detoured`] call.
+pub const DETOUR: &str = "/detour";
+
+/// The time limit for the program to answer while routes are tried.
+const PROBE_MAX: Duration = Duration::from_secs(1);
+
+/// A call for the program of a replica.
+#[derive(Serialize, Deserialize)]
+pub struct Detoured {
+    pub replica: (ClusterId, ReplicaId),
+    #[serde(with = "serde_bytes")]
+    pub call: Vec<u8>,
+}
+
+/// The route to a program.
+pub struct Detour {
+    peers: Option<Arc<Peers>>,
+    replica: (ClusterId, ReplicaId),
+    /// `None` for the direct route.
+    through: watch::Sender<Option<NodeId>>,
+    /// Whether the program has answered since the route was last checked.
+    has_answered: AtomicBool,
+}
+
+impl Detour {
+    pub fn new(peers: Option<Arc<Peers>>, replica: (ClusterId, ReplicaId)) -> Detour {
+        Detour {
+            peers,
+            replica,
+            through: watch::Sender::new(None),
+            has_answered: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn is_taken(&self) -> bool {
+        self.through.borrow().is_some()
+    }
+
+    /// Sends a call over the present route, and gives it up if a detour replaces that.
+    pub(super) async fn call(&self, line: &ProgramLine, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        let mut through = self.through.subscribe();
+        let route = *through.borrow();
+        tokio::select! {
+            biased;
+            answer = self.send(line, route, call) => answer.inspect(|_| self.has_answered.store(true, Ordering::Relaxed)),
+            _ = through.wait_for(|now| now.is_some() && *now != route) => Err(Fault::Unreachable(format!("{} is silent", line.address()))),
+        }
+    }
+
+    /// Chooses the route by sending `probe`: the direct one if it works, else the present one,
+    /// else one through any of `nodes`.
+    pub async fn choose(&self, line: &ProgramLine, nodes: &[NodeId], probe: Vec<u8>) {
+        let present = *self.through.borrow();
+        if present.is_none()
+            && (nodes.is_empty() || self.has_answered.swap(false, Ordering::Relaxed))
+        {
+            return;
+        }
+        let routes = [None].into_iter().chain(nodes.iter().copied().map(Some));
+        let tried = routes.map(|route| {
+            let answer =
+                Runtime::current().timeout(PROBE_MAX, self.send(line, route, probe.clone()));
+            async move { matches!(answer.await, Ok(Ok(_))).then_some(route) }
+        });
+        let working = join_all(tried).await.into_iter().flatten();
+        let chosen = working
+            .min_by_key(|it| (it.is_some(), *it != present))
+            .unwrap_or(present.filter(|it| nodes.contains(it)));
+        if self.through.send_replace(chosen) != chosen {
+            match chosen {
+                Some(node) => {
+                    tracing::warn!(program = line.address(), %node, "a database is reached only through another node")
+                }
+                None => tracing::warn!(
+                    program = line.address(),
+                    "a database is called directly again"
+                ),
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        line: &ProgramLine,
+        route: Option<NodeId>,
+        call: Vec<u8>,
+    ) -> Result<Vec<u8>, Fault> {
+        let Some((peers, node)) = self.peers.as_ref().zip(route) else {
+            return line.post(call).await;
+        };
+        let bytes = message::encode(&Detoured {
+            replica: self.replica,
+            call,
+        })?;
+        let answer = Box::pin(peers.call(node, DETOUR, bytes)).await;
+        answer.map_err(|error| Fault::Unreachable(format!("{}: {error}", line.address())))
+    }
+}
