@@ -249,6 +249,9 @@ impl Dispatch {
             Ok(ran) => ran,
             Err(refused) => {
                 transaction.rollback();
+                if matches!(&refused, Refused::Error(it) if it.state().as_str().starts_with("23")) {
+                    cluster.replicas.confirm_evaluation().await?;
+                }
                 return Err(refused);
             }
         };
@@ -284,6 +287,7 @@ impl Dispatch {
         let done = match &call.plan.statement {
             Statement::Query(query) => {
                 let rows = evaluator.rows_locked(Arc::new(Query::clone(query))).await?;
+                Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
                 return Ok(RunResult::Rows(RowStream::Ready(rows)));
             }
             Statement::Insert(_)
@@ -343,7 +347,13 @@ impl Dispatch {
             transaction.temporary.take(),
             transaction.sequences.take_temporary(),
         );
+        // The snapshots of the other levels are strong reads.
+        let unconfirmed = (transaction.isolation == Isolation::ReadCommitted)
+            .then(|| transaction.cluster.replicas.clone());
         let index = transaction.commit(&wait_limits.cancel).await?;
+        if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {
+            Box::pin(replicas.confirm_evaluation()).await?;
+        }
         if let Some(temporary) = temporary {
             temporary.commit(&counters);
         }

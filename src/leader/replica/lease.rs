@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::{Member, Replicas};
 use crate::catalog::ReplicaState;
 use crate::endpoint::{Grant, Queries};
+use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::runtime::{Instant, Runtime};
 use crate::types::id::{Index, ReplicaId};
@@ -35,6 +36,9 @@ const AFTER_PROOF_MAX: Duration = LEASE_MAX
 
 /// The interval at which leadership is proven.
 const PROOF_EVERY: Duration = Duration::from_millis(60);
+
+/// The time limit for a proof on which the answer to a client depends.
+const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
 /// The time that a replica has to confirm that it has given up its lease.
 const REVOKE_WAIT: Duration = Duration::from_millis(50);
@@ -98,6 +102,40 @@ impl Leadership {
 }
 
 impl Replicas {
+    /// Fails with 57P03 unless it is certain that no other leader has acknowledged a write.
+    pub async fn confirm_lead(&self) -> Result<()> {
+        let deadline = self.runtime.now() + CONFIRM_MAX;
+        while self.leads()
+            && self.leadership.may_grant().is_none()
+            && let Err(error) = self.log.prove_leadership().await
+        {
+            self.log.check_tenure()?;
+            if self.runtime.now() >= deadline {
+                return Err(error);
+            }
+            self.runtime.sleep(PROOF_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Makes a strong read of an evaluation that logs nothing. Evaluations need no lease, and see
+    /// entries that other replicas still lack. This waits no longer than a write would.
+    pub async fn confirm_evaluation(&self) -> Result<()> {
+        if !self.leads() {
+            return Ok(());
+        }
+        let written = self.definition().map_or(Index(0), |it| it.last_write);
+        let (mut stable, mut stalled) = (self.stable_watch(), self.stalled_watch());
+        tokio::select! {
+        biased;
+        _ = stable.wait_for(|stable| *stable >= written) => {}
+        // There is no other replica in sync.
+        _ = stalled.wait_for(|stalled| *stalled) => {}
+        () = self.stopped().cancelled() => return Err(Error::unavailable("this node no longer leads")),
+        }
+        self.confirm_lead().await
+    }
+
     /// The lease to send with the next delivery, if the replica may have one. `log` is
     /// how far this node has applied the log.
     pub(super) fn grant(&self, member: &Member, log: Index) -> Option<Grant> {
