@@ -24,6 +24,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::chosen::Chosen;
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::{Refused, cancelled};
+use crate::leader::replica::lease::LEASE;
 use crate::leader::replica::{Member, Replicas};
 use crate::leader::transaction::{HeldSnapshot, OpenTransaction};
 use crate::limits::Limits;
@@ -92,7 +93,17 @@ async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows,
         };
     }
     let mut search = Search::of(cluster, question.schema);
+    let mut by_quorum = None;
     'rounds: loop {
+        if by_quorum.is_none()
+            && let Some(level) = search.without_lease(question.level).await
+        {
+            by_quorum = Some(Box::new(Question {
+                level,
+                ..question.clone()
+            }));
+        }
+        let question = by_quorum.as_deref().unwrap_or(question);
         for member in candidates(cluster, question.replica)? {
             match ask(&member, question, search.schema).await {
                 Ok(rows) => return Ok(rows),
@@ -170,6 +181,26 @@ impl<'a> Search<'a> {
         tracing::debug!(replica = %member.id, %error, "passed over");
         self.reason = Some(format!("Replica {}: {error}.", member.id));
         Ok(())
+    }
+
+    /// The level for a strong read in a group that has waited for a lease in vain. On a slow
+    /// network, leases may end before they arrive; a majority of the voters is then asked instead.
+    async fn without_lease(&self, level: Level) -> Option<Level> {
+        let (log, replicas) = (&self.cluster.log, &self.cluster.replicas);
+        let has_waited = self.reason.is_some()
+            && self.cluster.runtime.now() + READ_WAIT_MAX >= self.deadline + LEASE;
+        let is_sound = || {
+            !replicas.is_stalled()
+                && !replicas
+                    .members()
+                    .iter()
+                    .any(|it| it.damaged.load(Ordering::Relaxed))
+        };
+        if !(has_waited && matches!(level, Level::Strong) && log.voters().len() > 1 && is_sound()) {
+            return None;
+        }
+        Box::pin(log.prove_leadership()).await.ok()?;
+        Some(Level::Quorum(replicas.unclaimed()))
     }
 
     /// Waits for the next round. Fails if another round would not help.
@@ -398,7 +429,7 @@ pub async fn hold_snapshot(
     schema: SchemaVersion,
     user: Option<UserId>,
 ) -> Result<HeldSnapshot, Refused> {
-    let level = level_on(cluster, chosen, level).await?;
+    let mut level = level_on(cluster, chosen, level).await?;
     let mut search = Search::of(cluster, schema);
     loop {
         for member in candidates(cluster, chosen)? {
@@ -408,6 +439,7 @@ pub async fn hold_snapshot(
             }
         }
         search.rest("no replica may open a snapshot now").await?;
+        level = search.without_lease(level).await.unwrap_or(level);
     }
 }
 
