@@ -54,10 +54,6 @@ pub(super) fn start(load: &Arc<Load>) -> JoinSet<()> {
     clients
 }
 
-fn told<T>(answer: &Result<T, Failure>) -> Told {
-    answer.as_ref().map_or_else(Failure::told, |_| Told::Done)
-}
-
 impl Client {
     async fn run(mut self, work: Work) {
         while !self.load.is_stopped() {
@@ -66,7 +62,7 @@ impl Client {
                 match work {
                     Work::Reads | Work::Writes | Work::Rest => self.register(work).await,
                     Work::Transactions => self.transaction().await,
-                    Work::Repeats if self.load.has_request_ids => self.insert_repeatedly().await,
+                    Work::Repeats if self.load.is_one_version => self.insert_repeatedly().await,
                     Work::Inserts | Work::Repeats => self.insert_once().await,
                 }
             };
@@ -122,7 +118,7 @@ impl Client {
         let mut seen = self.load.seen.lock();
         seen.register.push(self.load.call(
             *answer.as_ref().unwrap_or(&asked),
-            told(&answer),
+            self.load.told(&answer),
             began,
         ));
         if let Access::Read(value) | Access::Write(value) | Access::Swap(_, value) = answer? {
@@ -186,7 +182,11 @@ impl Client {
         let ran = statements.await;
         let commits = ran.is_ok() && self.random.random_ratio(9, 10);
         let ended = column(&session.sql, if commits { "COMMIT" } else { "ROLLBACK" }).await;
-        let told = if commits { told(&ended) } else { Told::Refused };
+        let told = if commits {
+            self.load.told(&ended)
+        } else {
+            Told::Refused
+        };
         self.load.seen.lock().lists[level].push(self.load.call(steps, told, began));
         ran.and(ended).map(drop)
     }
@@ -196,7 +196,7 @@ impl Client {
         let answer = self.insert(self.node, value, false).await;
         self.load.seen.lock().inserts.push(self.load.call(
             vec![Step::Append(0, value)],
-            told(&answer),
+            self.load.told(&answer),
             began,
         ));
         answer

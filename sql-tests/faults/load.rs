@@ -48,7 +48,8 @@ pub(super) const WORKS: [Work; 6] = [
 ];
 
 pub(super) struct Load {
-    pub(super) has_request_ids: bool,
+    /// Earlier versions may lack request ids, and say 57P01 while a write is under way.
+    pub(super) is_one_version: bool,
     pub(super) seen: Mutex<Seen>,
     values: AtomicI64,
     started: Instant,
@@ -90,9 +91,9 @@ pub(super) fn numbers(text: &str) -> Vec<i64> {
 }
 
 impl Load {
-    pub(super) fn new(has_request_ids: bool) -> Arc<Load> {
+    pub(super) fn new(is_one_version: bool) -> Arc<Load> {
         Arc::new(Load {
-            has_request_ids,
+            is_one_version,
             seen: Mutex::default(),
             values: 1.into(),
             started: Instant::now(),
@@ -114,6 +115,14 @@ impl Load {
 
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped.get().is_some()
+    }
+
+    pub(super) fn told<T>(&self, answer: &Result<T, Failure>) -> Told {
+        match answer {
+            Ok(_) => Told::Done,
+            Err(failure) if failure.code == "57P01" && !self.is_one_version => Told::Unknown,
+            Err(failure) => failure.told(),
+        }
     }
 
     /// A call that has just ended.
