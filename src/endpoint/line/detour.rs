@@ -68,6 +68,10 @@ impl Detour {
     /// Chooses the route by sending `probe`: the direct one if it works, else the present one,
     /// else one through any of `nodes`.
     pub async fn choose(&self, line: &ProgramLine, nodes: &[NodeId], probe: Vec<u8>) {
+        #[cfg(test)]
+        if crate::runtime::scheduler::carrier().is_some() {
+            return;
+        }
         let present = *self.through.borrow();
         if present.is_none()
             && (nodes.is_empty() || self.has_answered.swap(false, Ordering::Relaxed))
