@@ -196,6 +196,10 @@ impl WaitLimits {
             biased;
             claimed = claim => claimed,
             () = self.cancel.cancelled() => Err(cancelled()),
+            // The claims of aborted tasks are never released.
+            () = cluster.replicas.stopped().cancelled() => {
+                Err(Error::unavailable("this node no longer leads"))
+            }
             () = lock_timeout(cluster, self.lock_timeout) => {
                 let message = "canceling statement due to lock timeout";
                 Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message))
