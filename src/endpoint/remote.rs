@@ -425,7 +425,11 @@ impl Endpoint for Remote {
     }
 
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
-        match self.ask_within(HASH_MAX, Request::Hash(request)).await? {
+        match self
+            .calls
+            .ask_for_rows(HASH_MAX, Request::Hash(request))
+            .await?
+        {
             Answer::Hash(hash) => Ok(hash),
             _ => unexpected(),
         }

@@ -333,14 +333,17 @@ impl Replicas {
             let unknown = || "its rows cannot be compared with the others'".to_owned();
             let check = self.check_copy(member).await;
             let check = check.or(late.then(|| RowCheck::Different(unknown())));
-            if let Some(check) = check {
-                if is_same() {
-                    member.update(|status| status.row_check = check);
-                }
-                return;
+            if let Some(check) = check.filter(|_| is_same()) {
+                return member.update(|status| status.row_check = check);
             }
             self.runtime.sleep(REPAIR_RETRY).await;
         }
+        // The repair broke off. If it continues, it needs another comparison.
+        member.update(|status| {
+            if status.row_check == RowCheck::UnderWay {
+                status.row_check = RowCheck::Due;
+            }
+        });
     }
 
     /// An upper limit for the number of this data cluster's entries that a
