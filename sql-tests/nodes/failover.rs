@@ -70,14 +70,7 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
     let (written, heard, ()) = tokio::join!(writing, listening, async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         group.nodes[lost].signal(signal);
-        let deadline = Instant::now() + REACH_MAX;
-        let leads = format!(
-            "SELECT count(*) FROM pyql.nodes WHERE state = 'leader' AND id <> {}",
-            lost + 1
-        );
-        while values(&first, &leads).await != "1" && Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        is_replaced(&first, lost).await;
         is_done.store(true, Ordering::Relaxed);
     });
     wrong.0.extend(heard);
@@ -97,18 +90,7 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
             &expected,
         );
     }
-    for (client, (before, after, expected)) in sessions.iter().zip(SESSIONS) {
-        let found = answer(client, after).await;
-        wrong.check(
-            &format!("{signal}: {before}"),
-            if found == "57P01" || client.is_closed() {
-                "ended"
-            } else {
-                &found
-            },
-            expected,
-        );
-    }
+    check_sessions(&sessions, signal, &mut wrong).await;
     wrong.check("a request id", &values(&first, &once).await, &named);
     if signal == "-STOP" {
         group.nodes[lost].signal("-CONT");
@@ -124,6 +106,33 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
         group.is_whole().await;
     }
     wrong.0
+}
+
+async fn check_sessions(sessions: &[Client], signal: &str, wrong: &mut Differences) {
+    for (client, (before, after, expected)) in sessions.iter().zip(SESSIONS) {
+        let found = answer(client, after).await;
+        wrong.check(
+            &format!("{signal}: {before}"),
+            if found == "57P01" || client.is_closed() {
+                "ended"
+            } else {
+                &found
+            },
+            expected,
+        );
+    }
+}
+
+/// Waits until another node leads.
+async fn is_replaced(client: &Client, lost: usize) {
+    let deadline = Instant::now() + REACH_MAX;
+    let leads = format!(
+        "SELECT count(*) FROM pyql.nodes WHERE state = 'leader' AND id <> {}",
+        lost + 1
+    );
+    while values(client, &leads).await != "1" && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Inserts numbers, and returns how many. Only a transaction of several requests may fail.

@@ -59,6 +59,11 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
             &format!("{:?}", (expected, expected)),
         );
     }
+    over_rest(group, &clients[1], &mut wrong).await;
+    wrong.0
+}
+
+async fn over_rest(group: &Group, client: &Client, wrong: &mut Differences) {
     for (node, amount, expected) in [(0, 30, "200"), (1, 30, "200"), (1, 31, "400")] {
         let request = http()
             .post(format!(
@@ -87,8 +92,7 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
     }
     wrong.check(
         "after REST",
-        &values(&clients[1], "SELECT amount FROM paid ORDER BY 1").await,
+        &values(client, "SELECT amount FROM paid ORDER BY 1").await,
         "11 30",
     );
-    wrong.0
 }
