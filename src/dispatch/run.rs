@@ -282,6 +282,7 @@ impl Dispatch {
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
         }
         transaction.note_reads(call.plan.tables_read());
+        transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
         let mut evaluator = evaluator(call, transaction);
         evaluator.load_converted_tables(&call.plan.tables).await?;
         let done = match &call.plan.statement {
@@ -348,7 +349,8 @@ impl Dispatch {
             transaction.sequences.take_temporary(),
         );
         // The snapshots of the other levels are strong reads.
-        let unconfirmed = (transaction.isolation == Isolation::ReadCommitted)
+        let unconfirmed = (transaction.has_evaluated
+            && transaction.isolation == Isolation::ReadCommitted)
             .then(|| transaction.cluster.replicas.clone());
         let index = transaction.commit(&wait_limits.cancel).await?;
         if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {

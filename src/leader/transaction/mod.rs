@@ -75,6 +75,8 @@ pub struct OpenTransaction {
     tables_searched: BTreeSet<TableId>,
     /// Whether the transaction has used a sequence.
     pub used_sequence: bool,
+    /// Whether it has evaluated a write on other than temporary tables.
+    pub has_evaluated: bool,
     /// The sequences that the transaction has created or restarted.
     pub sequences: Arc<OwnSequences>,
     pub whole: TableClaims,
@@ -237,6 +239,7 @@ impl OpenTransaction {
             tables_read: BTreeSet::new(),
             tables_searched: BTreeSet::new(),
             used_sequence: false,
+            has_evaluated: false,
             sequences: Arc::default(),
             whole: TableClaims::default(),
             snapshot: None,
