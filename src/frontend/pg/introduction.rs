@@ -30,7 +30,7 @@ const ACCEPT_MAX: Duration = Duration::from_secs(2);
 /// What the leader answers to an introduction.
 pub(super) const LEADS: u8 = b'L';
 pub(super) const DOES_NOT_LEAD: u8 = b'N';
-/// It has accepted a [`Resumption`]. Older versions answer that they lead.
+/// It has accepted a [`Resumption`]. One that cannot resume the session answers that it leads.
 pub(super) const RESUMES: u8 = b'R';
 
 /// What the client's node must know to answer the next read itself.

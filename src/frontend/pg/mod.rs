@@ -52,7 +52,7 @@ use attachment::Attachments;
 use cancel::Cancels;
 use client_socket::ClientSocket;
 use error::Stop;
-use introduction::{DOES_NOT_LEAD, Introduction, LEADS, RESUMES};
+use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
 use relay::Relay;
 use startup::{Protection, Started};
 use wire::Wire;
@@ -181,9 +181,11 @@ impl Server {
             let introduction = Introduction::decode(&packet)?;
             let dispatch = self.serving.dispatch().filter(|it| it.check_term().is_ok());
             let leads = dispatch.is_some() || introduction.cancels_read;
-            let accepted = if introduction.resumes { RESUMES } else { LEADS };
-            wire.out.push(if leads { accepted } else { DOES_NOT_LEAD });
-            wire.flush().await?;
+            // A resumption is answered when it has succeeded.
+            if !(introduction.resumes && dispatch.is_some()) {
+                wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
+                wire.flush().await?;
+            }
             Ok(leads.then_some((introduction, dispatch)))
         };
         match introduced.await {

@@ -1,13 +1,16 @@
 //! Continues the session of a client whose node has lost its connection to the leader.
 
+use tokio::sync::OwnedSemaphorePermit;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Server;
+use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
-use super::introduction::{Introduction, Resumption};
+use super::introduction::{Introduction, LEADS, RESUMES, Resumption};
 use super::startup::session_permit;
 use super::wire::Wire;
 use crate::dispatch::Dispatch;
@@ -25,19 +28,44 @@ const TAKE_OVER_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn serve(
     server: &Server,
     dispatch: &Arc<Dispatch>,
-    wire: Wire,
+    mut wire: Wire,
     client: ClientSocket,
     introduction: &Introduction,
 ) {
-    let opened =
-        tokio::time::timeout(TAKE_OVER_MAX, open(server, dispatch, wire, introduction)).await;
-    let (mut connection, resumption) = match opened {
+    let opened = tokio::time::timeout(
+        TAKE_OVER_MAX,
+        open(server, dispatch, &mut wire, introduction),
+    )
+    .await;
+    let (resumption, session, permit, registration) = match opened {
         Ok(Ok(opened)) => opened,
         Ok(Err(Stop::Fatal(error) | Stop::Statement(error))) => {
-            return tracing::info!(%error, "a session was not resumed");
+            return refuse(&mut wire, &error).await;
         }
         Ok(Err(Stop::Gone(_))) | Err(_) => return,
     };
+    let mut connection = Box::new(Connection::new(
+        dispatch,
+        wire,
+        session,
+        permit,
+        registration,
+    ));
+    for (name, statement) in resumption.statements {
+        if let Err(error) = connection.restore(&name, statement) {
+            return refuse(&mut connection.wire, &error).await;
+        }
+    }
+    connection.statements.take_changed();
+    connection.is_ready = resumption.unanswered.is_empty();
+    connection
+        .attach(server, introduction, resumption.unanswered.clone())
+        .await;
+    // The node sends requests only now, so a connection that it has given up before has none.
+    connection.wire.out.push(RESUMES);
+    if connection.wire.flush().await.is_err() {
+        return;
+    }
     if !resumption.unanswered.is_empty()
         && let Err(error) = connection.session.recall(resumption.since).await
     {
@@ -55,11 +83,19 @@ pub(super) async fn serve(
 async fn open(
     server: &Server,
     dispatch: &Arc<Dispatch>,
-    mut wire: Wire,
+    wire: &mut Wire,
     introduction: &Introduction,
-) -> Result<(Box<Connection>, Resumption), Stop> {
+) -> Result<
+    (
+        Resumption,
+        Session,
+        Option<OwnedSemaphorePermit>,
+        Registration,
+    ),
+    Stop,
+> {
     let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
-    let mut resumption: Resumption =
+    let resumption: Resumption =
         rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
     let number = introduction.session.unwrap_or_default();
     server.attachments.detach(number).await;
@@ -88,20 +124,12 @@ async fn open(
     let registration = registration
         .ok_or_else(|| Error::new(SqlState::OBJECT_IN_USE, "its process id is in use"))?;
     session.register_activity(*process);
-    let mut connection = Box::new(Connection::new(
-        dispatch,
-        wire,
-        session,
-        permit,
-        registration,
-    ));
-    for (name, statement) in std::mem::take(&mut resumption.statements) {
-        connection.restore(&name, statement)?;
-    }
-    connection.statements.take_changed();
-    connection.is_ready = resumption.unanswered.is_empty();
-    connection
-        .attach(server, introduction, resumption.unanswered.clone())
-        .await;
-    Ok((connection, resumption))
+    Ok((resumption, session, permit, registration))
+}
+
+async fn refuse(wire: &mut Wire, error: &Error) {
+    tracing::info!(%error, "a session was not resumed");
+    wire.out.push(LEADS);
+    // The node may have left.
+    let _ = wire.close().await;
 }
