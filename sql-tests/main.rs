@@ -572,6 +572,7 @@ async fn sessions_outlive_their_leader() {
     for signal in ["-KILL", "-STOP", "-TERM"] {
         wrong.extend(nodes::failover::sessions_continue(&mut group, signal).await);
     }
+    wrong.extend(nodes::failover::waits_end(&group).await);
     for is_leader in [true, false] {
         wrong.extend(nodes::failover::a_minority_refuses(&group, is_leader).await);
     }

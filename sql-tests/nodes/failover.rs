@@ -17,7 +17,18 @@ use crate::cluster::http;
 const WAYS: i64 = 6;
 
 /// What a session does before the loss of the leader, what after it, and the answer to that.
-const SESSIONS: [(&str, &str, &str); 6] = [
+const SESSIONS: [(&str, &str, &str); 9] = [
+    ("BEGIN; SAVEPOINT a", "ROLLBACK TO a", "40001"),
+    (
+        "BEGIN ISOLATION LEVEL SERIALIZABLE",
+        "ROLLBACK AND CHAIN; SHOW transaction_isolation",
+        "serializable",
+    ),
+    (
+        "SELECT pg_advisory_lock(2); BEGIN",
+        "ROLLBACK; SELECT pg_advisory_unlock(2)",
+        "t",
+    ),
     (
         "SET TimeZone = 'Asia/Tokyo'",
         "SHOW TimeZone; RESET ALL; SHOW TimeZone",
@@ -109,6 +120,8 @@ pub(crate) async fn sessions_continue(group: &mut Group, signal: &str) -> Vec<St
 }
 
 async fn check_sessions(sessions: &[Client], signal: &str, wrong: &mut Differences) {
+    // Idle sessions with locks are looked at once in a second.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
     for (client, (before, after, expected)) in sessions.iter().zip(SESSIONS) {
         let found = answer(client, after).await;
         wrong.check(
@@ -275,5 +288,55 @@ pub(crate) async fn a_minority_refuses(group: &Group, is_leader: bool) -> Vec<St
         &answer(&clients[3], write).await,
         "",
     );
+    wrong.0
+}
+
+/// A statement that waits ends if its client cancels it while there is no leader, and if its node
+/// is paused.
+pub(crate) async fn waits_end(group: &Group) -> Vec<String> {
+    let mut wrong = Differences::default();
+    for pauses_leader in [true, false] {
+        let leader = leader(group).await;
+        let own = &group.nodes[(leader + 1) % 3];
+        let paused = if pauses_leader {
+            &group.nodes[leader]
+        } else {
+            own
+        };
+        let (client, other) = (
+            own.client().await,
+            group.nodes[(leader + 2) % 3].client().await,
+        );
+        values(&client, "SELECT pg_advisory_lock(3)").await;
+        let (slept, ()) = tokio::join!(answer(&client, "SELECT pg_sleep(30)"), async {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            paused.signal("-STOP");
+            if pauses_leader {
+                client
+                    .cancel_token()
+                    .cancel_query(tokio_postgres::NoTls)
+                    .await
+                    .expect("it is sent");
+                is_replaced(&other, leader).await;
+            } else {
+                wrong.check(
+                    "the lock of a paused node",
+                    &answer(
+                        &other,
+                        "SET lock_timeout = '15s'; SELECT pg_advisory_lock(3)",
+                    )
+                    .await,
+                    "",
+                );
+            }
+            paused.signal("-CONT");
+        });
+        wrong.check(
+            "a sleep",
+            &slept,
+            if pauses_leader { "57014" } else { "08007" },
+        );
+        group.is_whole().await;
+    }
     wrong.0
 }

@@ -49,6 +49,10 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
             "DELETE FROM paid; SET pyql.request_id = 'd'; DELETE FROM paid",
             "25001",
         ),
+        (
+            "BEGIN; DELETE FROM paid; SET LOCAL pyql.request_id = 'd'; COMMIT",
+            "25001",
+        ),
         ("SELECT * FROM paid", "1 11"),
     ] {
         // Both send it at the same time.

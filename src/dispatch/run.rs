@@ -92,7 +92,7 @@ pub fn is_answerable_again(plan: &Plan) -> bool {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
     );
-    writes_rows && !plan.uses_temporary()
+    writes_rows && !plan.uses_temporary() && !plan.has_effects()
 }
 
 impl Dispatch {

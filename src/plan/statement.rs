@@ -392,14 +392,14 @@ pub enum TransactionStatement {
     },
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TransactionModes {
     pub isolation: Option<Isolation>,
     pub read_only: Option<bool>,
     pub deferrable: Option<bool>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Isolation {
     /// READ UNCOMMITTED is treated as READ COMMITTED.
     ReadCommitted,

@@ -54,6 +54,8 @@ pub(super) struct Recorded {
     pub(super) earlier: Option<VecDeque<WriteResult>>,
     /// Whether the client's node has sent it again, so that the client does not know.
     pub(super) is_recalled: bool,
+    /// Whether the client has cancelled the request while there was no leader.
+    pub(super) is_cancelled: bool,
 }
 
 /// The state of the session to which ROLLBACK TO SAVEPOINT returns. The open

@@ -17,6 +17,7 @@ use crate::dispatch::Dispatch;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::{dropped, no_access};
 use crate::plan::Plan;
+use crate::plan::statement::TransactionModes;
 use crate::types::id::{ClusterId, Index, UserId};
 use crate::types::signal::{HeldLock, Turn};
 
@@ -106,13 +107,18 @@ impl Session {
             || self.in_block() && self.effects.state.lock().pending.iter().any(listens)
     }
 
+    /// The modes of the open transaction, which AND CHAIN gives to the next.
+    pub fn modes(&self) -> Option<TransactionModes> {
+        self.in_block().then_some(self.block.modes)
+    }
+
     /// Continues a session of an earlier leader. A transaction that was open fails with 40001.
     pub async fn resume(
         dispatch: &Arc<Dispatch>,
         number: u64,
         heard: Option<Turn>,
         state: &SessionState,
-        status: TransactionStatus,
+        (status, modes): (TransactionStatus, Option<TransactionModes>),
     ) -> Result<Session> {
         let catalog = dispatch.catalog();
         let user = catalog
@@ -142,6 +148,7 @@ impl Session {
                 "could not complete the transaction because the leader has changed",
             );
             session.block.kind = Kind::Explicit;
+            session.block.modes = modes.unwrap_or_default();
             session.block.failed = status == TransactionStatus::Failed;
             session.block.revoked = Some(error.hint("The transaction might succeed if retried."));
         }

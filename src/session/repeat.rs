@@ -15,7 +15,7 @@ use super::reply::{Reply, reply_of};
 use crate::dispatch::{RunResult, is_answerable_again};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::refused::Refused;
+use crate::leader::refused::{Refused, cancelled};
 use crate::leader::replica::Effect;
 use crate::leader::transaction::ReadState;
 use crate::plan::Plan;
@@ -38,6 +38,7 @@ impl Session {
             is_first: true,
         });
         self.is_resent = is_resent;
+        self.block.recorded.is_cancelled = false;
         self.block.recorded.spans_requests = self.in_block();
     }
 
@@ -93,14 +94,33 @@ impl Session {
         Ok(())
     }
 
-    /// The error for the client instead of any other, while the session answers a request that
-    /// an earlier leader has committed.
-    pub fn take_lost_answer(&mut self) -> Option<Error> {
-        let is_recalled = self.block.recorded.is_recalled;
-        if is_recalled {
+    /// Returns the error for the client if the real cause of this one is the change of the leader.
+    pub fn explain_by_failover(&mut self, error: &Error) -> Option<Error> {
+        if self.block.recorded.is_recalled {
             self.block.recorded = Recorded::default();
+            return Some(lost_answer());
         }
-        is_recalled.then(lost_answer)
+        // Savepoints and portals were lost with their transaction.
+        let is_missing = matches!(
+            error.state(),
+            SqlState::INVALID_SAVEPOINT_SPECIFICATION | SqlState::INVALID_CURSOR_NAME
+        );
+        self.block.revoked.clone().filter(|_| is_missing)
+    }
+
+    /// Cancels the request that is sent again, unless it was committed.
+    pub fn cancel_resent(&mut self) {
+        self.block.recorded.is_cancelled = self.is_resent && !self.block.recorded.is_recalled;
+    }
+
+    /// Fails if a request id was set after the writes that it should name.
+    pub(super) fn check_request_id(&self) -> Result<()> {
+        let recorded = &self.block.recorded;
+        match recorded.has_written && recorded.client.is_none() && self.parsed.request_id.is_some()
+        {
+            true => Err(late_request_id()),
+            false => Ok(()),
+        }
     }
 
     /// Runs a statement of a request that may have been sent before.
@@ -123,6 +143,7 @@ impl Session {
                 | SessionStatement::Reset { .. }
                 | SessionStatement::Channel(_),
             ) => {}
+            _ if self.block.recorded.is_cancelled => return Err(cancelled()),
             _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
             statement if writes(statement) => {
                 let is_alone = self.begin_if_alone();
@@ -158,6 +179,8 @@ impl Session {
             Some(WriteResult {
                 rows, returning, ..
             }) => {
+                // `lastval` would otherwise name the row of an earlier statement.
+                self.drawn.clear();
                 let returning = (!plan.columns.is_empty()).then_some(returning);
                 Ok(reply_of(
                     plan,
@@ -191,10 +214,7 @@ impl Session {
             return Ok(());
         };
         if recorded.client.map_or(recorded.has_written, |it| it != key) {
-            return Err(Error::new(
-                SqlState::ACTIVE_SQL_TRANSACTION,
-                "pyql.request_id must be set before the first write of a transaction",
-            ));
+            return Err(late_request_id());
         }
         recorded.client = Some(key);
         if recorded.earlier.is_some() {
@@ -239,7 +259,7 @@ impl Session {
         let recorded = &mut self.block.recorded;
         let is_wanted =
             recorded.client.is_some() || self.relayed.is_some() && !recorded.spans_requests;
-        recorded.has_written = true;
+        recorded.has_written |= !plan.writes_only_temporary();
         let (rows, returning) = ran.written();
         let is_kept = is_wanted && !recorded.lacks_results && is_answerable_again(plan);
         match is_kept
@@ -305,5 +325,12 @@ fn lost_answer() -> Error {
     Error::new(
         SqlState::OUTCOME_UNKNOWN,
         "the transaction was committed, but its answer was lost with the leader",
+    )
+}
+
+fn late_request_id() -> Error {
+    Error::new(
+        SqlState::ACTIVE_SQL_TRANSACTION,
+        "pyql.request_id must be set before the first write of a transaction",
     )
 }

@@ -180,7 +180,12 @@ impl Session {
     /// Ends the block and commits its transaction. The block has also ended if
     /// this fails.
     pub(super) async fn commit_block(&mut self) -> Result<()> {
-        if let Some(error) = self.block.revoked.take() {
+        if let Some(error) = self
+            .block
+            .revoked
+            .take()
+            .or_else(|| self.check_request_id().err())
+        {
             self.end_rolled_back();
             return Err(error);
         }

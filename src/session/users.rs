@@ -51,7 +51,11 @@ impl Session {
     /// the client is idle, so that others do not wait for its locks. Fails if the
     /// session must end, because it may have advisory locks.
     pub fn release_if_revoked(&mut self) -> Result<()> {
-        let Err(error) = self.check_access() else {
+        // A transaction that was lost with its leader says nothing about the user's rights.
+        let lost = self.block.revoked.take();
+        let access = self.check_access();
+        self.block.revoked = lost;
+        let Err(error) = access else {
             return Ok(());
         };
         if self.effects.has_locked() {

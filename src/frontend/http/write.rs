@@ -57,7 +57,7 @@ pub(super) async fn start(
         }
     }
     let plan = plan(http, &mut session, &statement)
-        .map_err(|error| session.take_lost_answer().unwrap_or(error))?;
+        .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
     let reply = match session.read_now(&plan, &statement.parameters) {
         Some(reply) => reply,
         None => session.execute(&plan, statement.parameters).await?,

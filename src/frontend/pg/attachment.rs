@@ -1,11 +1,17 @@
 //! Ensures that a session of another node's client has only one connection at a time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dashmap::DashMap;
 use tokio_util::sync::CancellationToken;
 
+use crate::log::Log;
 use crate::session::Canceller;
+use crate::types::id::NodeId;
+
+/// A session that may hold locks ends when the node of its client is silent for this time.
+pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The relayed sessions at this node, by the numbers that their nodes gave them.
 #[derive(Default)]
@@ -14,6 +20,7 @@ pub(super) struct Attachments(DashMap<u64, Holder>);
 /// The connection that has a session.
 #[derive(Clone)]
 pub(super) struct Holder {
+    pub(super) node: Option<NodeId>,
     /// These end it.
     pub(super) stops: [CancellationToken; 2],
     pub(super) canceller: Canceller,
@@ -27,14 +34,37 @@ pub(super) struct Attachment {
     pub(super) session: u64,
 }
 
+impl Holder {
+    fn stop(&self) {
+        self.stops.iter().for_each(CancellationToken::cancel);
+        self.canceller.cancel();
+    }
+}
+
 impl Attachments {
+    /// Ends the busy sessions of silent nodes; idle ones look for themselves. Never returns.
+    pub(super) async fn watch_nodes(&self, log: &Log) {
+        loop {
+            tokio::time::sleep(NODE_SILENCE_MAX / 2).await;
+            for (node, _) in log
+                .missing()
+                .into_iter()
+                .filter(|(_, silence)| *silence >= NODE_SILENCE_MAX)
+            {
+                self.0
+                    .iter()
+                    .filter(|it| it.node == Some(node) && !it.canceller.is_idle())
+                    .for_each(|it| it.stop());
+            }
+        }
+    }
+
     /// Ends the connection that has a session. Afterwards, what it has committed is in the log.
     pub(super) async fn detach(&self, session: u64) {
         let Some(holder) = self.0.get(&session).map(|it| it.clone()) else {
             return;
         };
-        holder.stops.iter().for_each(CancellationToken::cancel);
-        holder.canceller.cancel();
+        holder.stop();
         holder.gone.cancelled().await;
     }
 

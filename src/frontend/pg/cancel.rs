@@ -2,11 +2,13 @@
 //! session by a secret key. The sessions are on the node that leads; the others
 //! pass these requests on.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use parking_lot::Mutex;
 use rand::RngCore;
 
 use super::message::Reader;
@@ -24,6 +26,39 @@ const LONG_SECRET: usize = 32;
 /// session has begun a statement.
 const LOOKS: u32 = 10;
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The number of requests that are remembered for sessions that have lost their leader.
+const RECENT_MAX: usize = 1024;
+
+/// The last cancel requests that this node has received, with their numbers.
+#[derive(Default)]
+pub(super) struct RecentCancels {
+    count: AtomicU64,
+    bodies: Mutex<VecDeque<(u64, Vec<u8>)>>,
+}
+
+impl RecentCancels {
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note(&self, body: &[u8]) {
+        if body.len() <= size_of::<i32>() + LONG_SECRET {
+            let mut bodies = self.bodies.lock();
+            bodies.truncate(RECENT_MAX - 1);
+            bodies.push_front((self.count.fetch_add(1, Ordering::AcqRel), body.to_vec()));
+        }
+    }
+
+    /// Whether one for a session has come after the first `count`.
+    pub(super) fn has_after(&self, count: u64, (process, secret): &(i32, Vec<u8>)) -> bool {
+        let key = [&process.to_be_bytes()[..], secret].concat();
+        self.bodies
+            .lock()
+            .iter()
+            .any(|(number, body)| *number >= count && same_secret(body, &key))
+    }
+}
 
 /// The sessions that can be cancelled, by process id.
 pub(super) struct Cancels {

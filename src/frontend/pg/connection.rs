@@ -17,7 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Server;
-use super::attachment::{Attachment, Holder};
+use super::attachment::{Attachment, Holder, NODE_SILENCE_MAX};
 use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_error, put_notice};
@@ -36,9 +36,6 @@ use crate::types::signal::Turn;
 /// How often an idle client with an open transaction is checked for lost access
 /// rights.
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A session that may hold locks ends when the node of its client is silent for this time.
-const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) wire: Wire,
@@ -125,6 +122,7 @@ impl Connection {
             return;
         };
         let holder = Holder {
+            node: introduction.reader,
             stops: [self.leaving.clone(), self.closing[1].clone()],
             canceller: self.session.canceller(),
             gone: CancellationToken::new(),
@@ -382,7 +380,7 @@ impl Connection {
     /// failed.
     pub(super) fn fail(&mut self, error: &Error) {
         self.abandon_if_deposed();
-        let lost = self.session.take_lost_answer();
+        let lost = self.session.explain_by_failover(error);
         let error = lost.as_ref().unwrap_or(error);
         self.session.fail();
         self.session.forget_cancel();
@@ -393,7 +391,9 @@ impl Connection {
 
     /// Withholds the answer if the client's node can get a better one from the next leader.
     fn abandon_if_deposed(&mut self) {
-        if self.is_resumable() && self.dispatch.check_term().is_err() {
+        if self.is_resumable()
+            && (self.dispatch.check_term().is_err() || self.closing[1].is_cancelled())
+        {
             self.wire.abandon();
         }
     }
@@ -440,6 +440,7 @@ impl Connection {
         });
         let mut progress = Progress {
             answered: 0,
+            modes: self.session.modes(),
             is_bound: self.session.is_bound(),
             statements: changed.collect(),
         };

@@ -15,6 +15,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::error::{Error, Result};
 use crate::peer::Peers;
+use crate::plan::statement::TransactionModes;
 use crate::session::SessionState;
 use crate::types::Type;
 use crate::types::id::{Index, NodeId};
@@ -56,6 +57,8 @@ pub(super) struct Progress {
     pub(super) answered: u64,
     /// Whether the session has something that cannot be resumed.
     pub(super) is_bound: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) modes: Option<TransactionModes>,
     /// The prepared statements that have changed; `None` for those that were closed.
     pub(super) statements: Vec<(String, Option<Described>)>,
 }
@@ -75,6 +78,9 @@ pub(super) struct Resumption {
     pub(super) state: SessionState,
     /// The transaction status in the last ReadyForQuery.
     pub(super) status: u8,
+    pub(super) modes: Option<TransactionModes>,
+    /// Whether the client has cancelled the unanswered request.
+    pub(super) is_cancelled: bool,
     pub(super) cancel_key: (i32, Vec<u8>),
     pub(super) statements: BTreeMap<String, Described>,
     /// The bytes of the session's requests that were sent but not answered. They follow.

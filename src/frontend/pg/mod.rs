@@ -49,7 +49,7 @@ use super::waiting::Place;
 use crate::dispatch::serving::Serving;
 use crate::tls::ServerTls;
 use attachment::Attachments;
-use cancel::Cancels;
+use cancel::{Cancels, RecentCancels};
 use client_socket::ClientSocket;
 use error::Stop;
 use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
@@ -96,6 +96,7 @@ pub struct Server {
     cancels: Arc<Cancels>,
     /// The same for the reads that this node answers for sessions at the leader.
     read_cancels: Arc<Cancels>,
+    recent_cancels: RecentCancels,
     attachments: Arc<Attachments>,
     /// Has one permit for each session.
     sessions: Arc<Semaphore>,
@@ -135,6 +136,7 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
             server.clone().connection(stream, peer, place)
         }) => {}
         () = cut_short => {}
+        () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
     }
 }
 
@@ -152,6 +154,7 @@ impl Server {
             tls,
             cancels: Arc::default(),
             read_cancels: Arc::default(),
+            recent_cancels: RecentCancels::default(),
             attachments: Arc::default(),
             closing: CancellationToken::new(),
             sessions: Arc::new(Semaphore::new(limits.sessions)),

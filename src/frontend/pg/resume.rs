@@ -77,6 +77,9 @@ pub(super) async fn serve(
         }
         return;
     }
+    if resumption.is_cancelled {
+        connection.session.cancel_resent();
+    }
     connection.run(server, client).await;
 }
 
@@ -109,7 +112,7 @@ async fn open(
         number,
         resumption.heard,
         &resumption.state,
-        status,
+        (status, resumption.modes),
     )
     .await?;
     // A client of this node is counted already.

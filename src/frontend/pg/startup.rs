@@ -165,6 +165,7 @@ async fn start_in_time(
 
 /// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
 async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
+    server.recent_cancels.note(&packet[4..]);
     let here = server.read_cancels.request(&packet[4..]);
     if matches!(protection, Protection::Told(told) if told.cancels_read) {
         here.await;

@@ -131,6 +131,8 @@ impl Conversation {
             statements: journal.statements.clone(),
             unanswered: journal.answered..journal.sent,
             since: journal.since,
+            modes: journal.modes,
+            is_cancelled: false,
             heard: self.heard,
         };
         Some((resumption, requests))
@@ -315,7 +317,10 @@ impl Conversation {
             () if self.may_have_run() => Some(
                 Error::new(
                     SqlState::OUTCOME_UNKNOWN,
-                    "the leader was lost while it ran the statement",
+                    match ended {
+                        Ended::Leader => "the leader was lost while it ran the statement",
+                        Ended::Here => "the node has stopped while the statement ran",
+                    },
                 )
                 .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
             ),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BytesMut};
 
 use crate::frontend::pg::introduction::{Described, Progress};
+use crate::plan::statement::TransactionModes;
 use crate::types::id::Index;
 
 /// Unanswered requests of more bytes are not kept, nor the beginning of their answer.
@@ -26,6 +27,9 @@ pub(super) struct Journal {
     requests: BytesMut,
     /// How far this node had applied the log before it sent those.
     pub(super) since: Index,
+    /// The number of cancel requests that it had received then.
+    pub(super) cancels: u64,
+    pub(super) modes: Option<TransactionModes>,
     pub(super) statements: BTreeMap<String, Described>,
     statement_bytes: usize,
     /// Whether the leader's last news allow to resume the session.
@@ -84,6 +88,7 @@ impl Journal {
             return self.statements.clear();
         };
         self.is_free = !progress.is_bound;
+        self.modes = progress.modes;
         for (name, statement) in progress.statements {
             let bytes = |it: &Described| name.len() + it.sql.len();
             self.statement_bytes -= self.statements.remove(&name).as_ref().map_or(0, bytes);
@@ -120,6 +125,7 @@ mod tests {
         Some(Progress {
             answered,
             is_bound: false,
+            modes: None,
             statements: Vec::new(),
         })
     }

@@ -35,7 +35,6 @@ use super::error::{Stop, put_error};
 use super::introduction::{self, Introduction, Resumption};
 use super::wire::{Stream, Wire};
 use crate::error::{Error, Result, SqlState};
-use crate::log::Log;
 use crate::types::id::NodeId;
 use conversation::{Conversation, Ended};
 use reads::Reads;
@@ -143,8 +142,10 @@ impl Relay {
         if let Some(error) = ended.and_then(|ended| self.conversation.get_mut().error(ended)) {
             put_error(&mut self.client.out, "FATAL", &error);
         }
-        // If the client has already disconnected, this error can be ignored.
-        let _ = self.client.close().await;
+        let is_told = !self.client.out.is_empty();
+        if self.client.close().await.is_ok() && is_told {
+            self.client.linger().await;
+        }
     }
 
     async fn serve(&mut self) -> End {
@@ -195,7 +196,12 @@ impl Relay {
         }
         let found = tokio::time::timeout(
             RESUME_MAX,
-            Leader::find(&self.server, self.session, &resumption),
+            Leader::find(
+                &self.server,
+                self.session,
+                resumption,
+                self.conversation.get_mut().journal.cancels,
+            ),
         )
         .await;
         let error = match found
@@ -272,7 +278,7 @@ impl Relay {
             (to, unsent),
             conversation,
             &mut self.reads,
-            &self.server.serving.parts().log,
+            &self.server,
         );
         let down = async {
             loop {
@@ -320,7 +326,8 @@ impl Leader {
     async fn find(
         server: &Server,
         session: Option<u64>,
-        resumption: &Resumption,
+        mut resumption: Resumption,
+        cancels: u64,
     ) -> Result<Leader> {
         let (serving, parts) = (&server.serving, server.serving.parts());
         let ended = || {
@@ -336,10 +343,13 @@ impl Leader {
             resumes: true,
             ..Introduction::default()
         };
-        let packet = rmp_serde::to_vec_named(resumption)
-            .map_err(|error| Error::internal(error.to_string()))?;
         loop {
             let node = serving.known_leader().await?;
+            resumption.is_cancelled = server
+                .recent_cancels
+                .has_after(cancels, &resumption.cancel_key);
+            let packet = rmp_serde::to_vec_named(&resumption)
+                .map_err(|error| Error::internal(error.to_string()))?;
             let opened = tokio::select! {
                 opened = introduction::open(peers, node, &introduction, &packet) => opened,
                 () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
@@ -360,13 +370,14 @@ async fn pass_up(
     (leader, unsent): (&mut WriteHalf<TlsStream<TcpStream>>, &mut BytesMut),
     conversation: &Mutex<Conversation>,
     reads: &mut Reads,
-    log: &Log,
+    server: &Server,
 ) -> io::Result<()> {
     loop {
         if !received.is_empty() {
             let mut conversation = conversation.lock();
             if conversation.journal.is_answered() {
-                conversation.journal.since = log.with_state(|it| it.applied);
+                conversation.journal.since = server.serving.parts().log.with_state(|it| it.applied);
+                conversation.journal.cancels = server.recent_cancels.count();
             }
             if let Some(parse) = reads.missing_parse(received) {
                 conversation.hide_parse(&parse);
