@@ -496,12 +496,14 @@ async fn a_kill_at_the_first_start_leaves_a_sandbox() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
 async fn damage_does_not_spread_by_copies() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&verify::damage_does_not_spread_by_copies(data.path()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
 async fn two_damaged_replicas_are_told_apart() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&verify::two_damaged_replicas_are_told_apart(data.path()).await);
