@@ -12,7 +12,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::Volatility;
 use crate::plan::statement::{ColumnFill, SchemaCheck};
-use crate::plan::{coerce, evaluate, point, visit};
+use crate::plan::{coerce, evaluate, visit};
 use crate::types::id::{ColumnId, TableId};
 use crate::types::settings::Settings;
 use crate::types::{Type, Value};
@@ -233,14 +233,6 @@ impl Definer<'_> {
             let parent = self.current(key.parent)?;
             for (own, other) in key.columns.iter().zip(&key.parent_columns) {
                 comparable(child, *own, &parent, *other, &key.name)?;
-                if let Some((own, other)) = child.column(*own).zip(parent.column(*other))
-                    && !point::comparable(&own.ty, &other.ty)
-                {
-                    return Err(Error::unsupported(format!(
-                        "a foreign key from {} to {}",
-                        own.ty, other.ty
-                    )));
-                }
             }
             if kept.contains(&false) && !key.not_valid {
                 self.check_parents_later(child, key)?;
