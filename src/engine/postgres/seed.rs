@@ -154,8 +154,13 @@ fn selected(column: &Column) -> String {
 
 fn received(row: &tokio_postgres::Row, table: &Table) -> Result<Row, StorageError> {
     let columns = table.columns.iter().enumerate();
-    let values = columns
-        .map(|(place, column)| receive(row, place, column.ty.as_ref().unwrap_or(&Type::Text)));
+    let values = columns.map(|(place, column)| {
+        receive(
+            row,
+            place,
+            column.ty.as_ref().map_or(&Type::Text, Type::keeping_blanks),
+        )
+    });
     values.collect()
 }
 

@@ -1,18 +1,21 @@
-//! Computes generated columns.
+//! Computes generated columns, and brings keys into the form in which they are stored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::schema::Table;
+use crate::catalog::schema::{IndexKey, Table};
 use crate::error::Result;
 use crate::plan::bind::{self, Binding};
 use crate::plan::coerce::{Strength, coerce};
 use crate::plan::context::Context;
 use crate::plan::evaluate::{RowScope, evaluate};
-use crate::plan::expression::Expression;
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
 use crate::plan::visit;
-use crate::types::Row;
+use crate::types::id::ColumnId;
+use crate::types::{Row, Type};
+
+const OWN_ROW: RelationId = RelationId(0);
 
 /// The generated columns of a table.
 #[derive(Default)]
@@ -27,6 +30,12 @@ impl Generated {
     pub(super) fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Generated> {
         let mut all = Generated::default();
         for (place, column) in table.visible() {
+            if column.ty == Type::Char(None)
+                && column.generated.is_none()
+                && is_in_key(table, column.id)
+            {
+                all.values.push((place, trimmed(place), OWN_ROW));
+            }
             let Some(text) = &column.generated else {
                 continue;
             };
@@ -60,5 +69,29 @@ impl Generated {
             row[*place] = evaluate(value, &scope, context)?;
         }
         Ok(())
+    }
+}
+
+fn is_in_key(table: &Table, column: ColumnId) -> bool {
+    let uniques = table.indexes.iter().filter(|it| it.unique);
+    table.primary_key().is_some_and(|it| it.contains(&column))
+        || table
+            .foreign_keys
+            .iter()
+            .any(|it| it.columns.contains(&column))
+        || uniques
+            .flat_map(|it| &it.columns)
+            .any(|it| it.key == IndexKey::Column(column))
+}
+
+/// A column of plain bpchar without its trailing blanks, since engines compare keys by their bytes.
+fn trimmed(place: usize) -> Expression {
+    let operand = Box::new(Expression::column(OWN_ROW, place, Type::Char(None)));
+    Expression {
+        kind: ExpressionKind::Cast {
+            operand,
+            explicit: false,
+        },
+        ty: Type::Text,
     }
 }

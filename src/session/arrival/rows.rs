@@ -49,7 +49,8 @@ impl Session {
         let read = self.copy_pages(hidden, seed, page).await?;
         if self.digest(hidden).await? != read {
             let message = format!("the copy of table {table} differs from the database's rows");
-            let hint = "If it has a generated column, the data cluster may compute other values.";
+            let hint = "If it has a generated column, the data cluster may compute other values. \
+                        Keys of the type bpchar without a length must not end with blanks.";
             return Err(Error::new(SqlState::DATA_CORRUPTED, message).hint(hint));
         }
         Ok(read)

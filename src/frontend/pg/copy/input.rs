@@ -192,7 +192,7 @@ impl Input {
         let Some(bytes) = field else {
             return Ok(Value::Null);
         };
-        text_value(bytes, &column.ty, io).map_err(|error| {
+        text_value(bytes, column.ty.keeping_blanks(), io).map_err(|error| {
             let text = String::from_utf8_lossy(bytes);
             let text = shortened(&text);
             error.context(format!(
@@ -291,9 +291,9 @@ fn tuple(reader: &mut Reader<'_>, columns: &[Column]) -> Result<Option<Row>> {
         .zip(columns)
         .map(|(value, column)| match value {
             None => Ok(Value::Null),
-            Some(bytes) => binary::receive(bytes, &column.ty)
+            Some(bytes) => binary::receive(bytes, column.ty.keeping_blanks())
                 .map_err(not_a_short_read)
-                .and_then(|value| fit(value, &column.ty, false)),
+                .and_then(|value| fit(value, column.ty.keeping_blanks(), false)),
         })
         .collect::<Result<_>>()?;
     Ok(Some(row))
