@@ -119,7 +119,9 @@ impl Parser<'_> {
         matches!(
             self.word(0),
             Some("constraint" | "check" | "unique" | "primary" | "foreign" | "exclude")
-        ) && (!self.is_keyword("exclude") || self.word(1) == Some("using"))
+        ) && (!self.is_keyword("exclude")
+            || self.word(1) == Some("using")
+            || matches!(self.token(1), Token::Punctuation("(")))
     }
 
     fn like(&mut self) -> Result<TableElement> {

@@ -50,7 +50,7 @@ impl Parser<'_> {
             Token::Punctuation("(") => return self.parenthesis(),
             Token::Operator(symbol) if symbol == "*" => return self.unexpected(),
             Token::Word { class: Some(_), .. } => return self.keyword_primary(),
-            Token::Word { class: None, .. } => return self.named(),
+            Token::Word { class: None, .. } => return self.typed_literal_or_name(),
             _ => return self.unexpected(),
         };
         self.advance();
