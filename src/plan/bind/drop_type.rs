@@ -176,7 +176,7 @@ impl Definer<'_> {
             ));
             let outer = self.namespace;
             self.enter(table.namespace);
-            self.drop_column(
+            self.drop_used_column(
                 &self.current(id)?,
                 &Name {
                     text: column.name.clone(),
