@@ -149,7 +149,11 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         return strength >= needed;
     }
     match (from, to) {
-        (Type::Array(from), Type::Array(to)) if can_coerce(from, to, strength) => return true,
+        (Type::Array(from), Type::Array(to))
+            if can_coerce(from.by_itself(), to.by_itself(), strength) =>
+        {
+            return true;
+        }
         (Type::Defined(_), Type::Record) if from.is_composite() => return true,
         (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,
         (Type::Defined(_), Type::Text | Type::Varchar(_)) if from.is_citext() => return true,

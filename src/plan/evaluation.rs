@@ -179,6 +179,7 @@ pub fn of_select(select: Select) -> Query {
             name: format!("c{place}"),
             ty: expression.ty.clone(),
             origin: None,
+            domain: None,
         });
     Query {
         with: Vec::new(),
@@ -254,6 +255,7 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
             name,
             ty: expression.ty.clone(),
             origin: None,
+            domain: None,
         });
     }
     select.projection.extend(added);

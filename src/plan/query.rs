@@ -76,6 +76,8 @@ pub struct OutputColumn {
     pub ty: Type,
     /// The table oid and attnum, if the column is an unchanged stored column.
     pub origin: Option<(u32, u16)>,
+    /// The domain, or array of one, whose base `ty` is.
+    pub domain: Option<Type>,
 }
 
 /// WITH name AS \[NOT\] \[MATERIALIZED\] (query).

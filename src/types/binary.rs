@@ -121,6 +121,9 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
 }
 
 fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
+    if let Shape::Domain(over) = &defined.shape {
+        return super::cast::fit(receive_from(input, over)?, over, false);
+    }
     if defined.shape == Shape::Hstore {
         let count = u32::from_be_bytes(take(input)?);
         let pairs = (0..count).map(|_| {
@@ -296,6 +299,9 @@ fn send_array(array: &Array, element: &Type, out: &mut Vec<u8>) {
     }
 }
 
+/// The oids of built-in types are below this.
+const BUILT_IN_OIDS_END: u32 = 10_000;
+
 fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
     let count = take_i32(input)?;
     let count = usize::try_from(count)
@@ -306,7 +312,8 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
         return Err(invalid("invalid array flags"));
     }
     let oid = u32::from_be_bytes(take(input)?);
-    if oid != element.oid() {
+    // As in PostgreSQL, since the oids of users' types differ between databases.
+    if oid != element.oid() && oid.max(element.oid()) < BUILT_IN_OIDS_END {
         return Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
             format!(

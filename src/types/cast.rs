@@ -408,7 +408,15 @@ fn array_to(
     let values = array
         .values
         .iter()
-        .map(|value| cast(value, array.element_in(from), element, explicit, io))
+        .map(|value| {
+            cast(
+                value,
+                array.element_in(from).by_itself(),
+                element.by_itself(),
+                explicit,
+                io,
+            )
+        })
         .collect::<Result<Vec<_>>>()?;
     Ok(Some(Value::Array(
         Array {

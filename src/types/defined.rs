@@ -53,10 +53,29 @@ impl Type {
         }
     }
 
-    /// The type of the values: this one without domains.
+    /// The type that an element of this type has by itself. A domain over an array remains
+    /// only as the element of an array, where it tells elements from dimensions.
+    pub fn by_itself(&self) -> &Type {
+        match self.shape() {
+            Some(Shape::Domain(over)) => over.by_itself(),
+            _ => self,
+        }
+    }
+
+    /// The type of the values: this one without domains, but see [`Type::by_itself`].
     pub fn base(&self) -> Type {
         match (self, self.shape()) {
-            (Type::Array(element), _) => Type::Array(Box::new(element.base())),
+            (Type::Array(element), _) => {
+                Type::Array(Box::new(match (&**element, element.base()) {
+                    (Type::Defined(domain), over @ Type::Array(_)) => {
+                        Type::Defined(Arc::new(Defined {
+                            shape: Shape::Domain(over),
+                            ..Defined::clone(domain)
+                        }))
+                    }
+                    (_, base) => base,
+                }))
+            }
             (_, Some(Shape::Domain(over))) => over.base(),
             _ => self.clone(),
         }
@@ -186,7 +205,7 @@ impl Value {
     /// Converts a value to a later definition of its type, in which labels may have other
     /// texts and attributes may be added or dropped.
     pub(super) fn redefined(&self, from: &Type, to: &Type) -> Value {
-        match (self, from, to) {
+        match (self, from.by_itself(), to.by_itself()) {
             (Value::Array(array), Type::Array(from), Type::Array(to)) => {
                 Value::Array(Arc::new(Array {
                     element: Type::clone(to),

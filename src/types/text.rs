@@ -85,6 +85,9 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
 }
 
 fn input_defined(text: &str, defined: &Defined, io: Io<'_>) -> Result<Value> {
+    if let Shape::Domain(over) = &defined.shape {
+        return input(text, over, io);
+    }
     let Shape::Composite { fields, .. } = &defined.shape else {
         return defined.word(checked(text)?);
     };

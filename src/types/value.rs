@@ -139,7 +139,7 @@ impl Array {
 
     /// The exact type of the elements, if the array is a value of type `ty`.
     pub fn element_in<'a>(&'a self, ty: &'a Type) -> &'a Type {
-        match ty {
+        match ty.by_itself() {
             Type::Array(element) if !matches!(**element, Type::Record | Type::Char(None)) => {
                 element
             }

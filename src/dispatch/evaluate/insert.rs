@@ -145,6 +145,7 @@ impl Evaluator<'_> {
                 name: column.name.clone(),
                 ty,
                 origin: None,
+                domain: None,
             }
         });
         let query = Query {

@@ -201,6 +201,7 @@ fn select(position: &Position, level: Level) -> Read {
             name: "id".to_owned(),
             ty: Type::Int8,
             origin: None,
+            domain: None,
         }],
         locks: Vec::new(),
     };

@@ -147,6 +147,7 @@ pub(in crate::engine::sqlite) fn query(select: Select) -> Query {
         name: "?column?".to_owned(),
         ty: expression.ty.clone(),
         origin: None,
+        domain: None,
     };
     Query {
         with: Vec::new(),

@@ -74,11 +74,13 @@ mod tests {
                 name: "a".to_owned(),
                 ty: Type::Varchar(Some(20)),
                 origin: Some((16384, 2)),
+                domain: None,
             },
             OutputColumn {
                 name: "?column?".to_owned(),
                 ty: Type::Int8,
                 origin: None,
+                domain: None,
             },
         ];
         let mut out = Vec::new();

@@ -209,6 +209,7 @@ mod tests {
             name: "c".to_owned(),
             ty,
             origin: None,
+            domain: None,
         }
     }
 

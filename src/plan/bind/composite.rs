@@ -268,6 +268,7 @@ impl Binder<'_> {
             name: column.name.clone(),
             ty: column.expression.ty.clone(),
             origin: None,
+            domain: None,
         });
         scope.marked.insert(relation, columns.collect());
         let mark = Expression::column(relation, item.columns.len(), Type::Bool);
@@ -398,6 +399,7 @@ impl Binder<'_> {
                 name: name.text.clone(),
                 expression,
                 origin: None,
+                domain: None,
                 hidden: false,
             }));
         }
@@ -423,6 +425,7 @@ impl Binder<'_> {
                 ty: Type::Oid,
             },
             origin: None,
+            domain: None,
             hidden: false,
         }))
     }
@@ -460,6 +463,7 @@ fn marked(item: From, relation: RelationId, mut columns: Vec<OutputColumn>) -> Q
         name: "mark".to_owned(),
         ty: Type::Bool,
         origin: None,
+        domain: None,
     });
     Query {
         body: Body::Select(Box::new(Select {

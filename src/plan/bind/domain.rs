@@ -13,7 +13,6 @@ use crate::catalog::schema::{Column, CommentTarget, Table};
 use crate::catalog::user_type::{DomainCheck, UserType};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind, Guard};
-use crate::plan::query::{Body, Query};
 use crate::plan::statement::SchemaCheck;
 use crate::plan::syntax::{
     ColumnConstraint, ColumnConstraintKind, Expr, Name, Path, TypeAction, TypeName,
@@ -189,21 +188,6 @@ impl Definer<'_> {
             );
         }
         Ok(())
-    }
-
-    /// The domain of a column of a query that is a cast, or comes from a column.
-    pub(super) fn domain_at(&self, query: &Query, at: usize) -> Option<Type> {
-        if let Body::Select(select) = &query.body
-            && let ExpressionKind::Checked { guard, .. } = &select.projection.get(at)?.kind
-        {
-            return guard.declared.as_domain();
-        }
-        let (table, column) = query.columns.get(at)?.origin?;
-        self.schema
-            .heading(TableId(table))?
-            .column(ColumnId(column))?
-            .domain
-            .clone()
     }
 
     fn guard(&self, declared: &Type) -> Result<Guard> {

@@ -2,6 +2,7 @@
 
 use super::Binder;
 use super::output::start;
+use super::typed_value::as_element;
 use crate::error::{Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -454,9 +455,14 @@ impl Binder<'_> {
         } else {
             self.expressions(elements)?
         };
-        let (items, ty) = match element {
+        let (items, ty) = match element.or_else(|| as_element(self.common_domain(&bound))) {
             Some(element) => {
-                let has_arrays = bound.iter().any(|it| matches!(it.ty, Type::Array(_)));
+                let has_arrays = bound.iter().any(|it| match &it.ty {
+                    Type::Array(_) if as_element(self.domain_of(it)).is_some() => false,
+                    Type::Array(_) if it.ty.same_base(element.by_itself()) => false,
+                    Type::Array(inner) => inner.is_domain() || !element.is_domain(),
+                    _ => false,
+                });
                 let element = if has_arrays {
                     Type::Array(Box::new(element))
                 } else {
@@ -464,7 +470,9 @@ impl Binder<'_> {
                 };
                 let pairs = bound.into_iter().zip(&places);
                 let items = pairs
-                    .map(|(item, at)| self.coerce(item, &element, Strength::Explicit, *at))
+                    .map(|(item, at)| {
+                        self.coerce(item, element.by_itself(), Strength::Explicit, *at)
+                    })
                     .collect::<Result<Vec<_>>>()?;
                 (items, element)
             }
@@ -598,7 +606,7 @@ impl Binder<'_> {
 /// Builds a single subscript with several indexes, such as `a[i][j]`.
 pub(super) fn subscripted(array: Expression, indexes: Vec<Expression>) -> Expression {
     let ty = match &array.ty {
-        Type::Array(element) => element.as_ref().clone(),
+        Type::Array(element) => element.by_itself().clone(),
         Type::Int2Vector => Type::Int2,
         _ => Type::Oid,
     };

@@ -249,6 +249,7 @@ impl Binder<'_> {
                 name: "ordinality".to_owned(),
                 ty: Type::Int8,
                 origin: None,
+                domain: None,
             });
         }
         let mut item = Item::derived(&shown, relation, &columns);
@@ -308,6 +309,7 @@ impl Binder<'_> {
                 name: column.text.clone(),
                 ty: self.type_name(ty)?,
                 origin: None,
+                domain: None,
             });
         }
         let before = self.set_lateral(true);
@@ -521,6 +523,7 @@ impl Binder<'_> {
                 name: name.text.clone(),
                 expression,
                 origin,
+                domain: left.domain.filter(|it| right.domain.as_ref() == Some(it)),
                 hidden: false,
             });
         }
@@ -622,6 +625,7 @@ fn row_columns(call: &Expression, name: &str, alias: Option<&Alias>) -> Vec<Outp
             name: name.clone(),
             ty: ty.clone(),
             origin: None,
+            domain: None,
         };
         return columns.iter().map(column).collect();
     }
@@ -630,7 +634,19 @@ fn row_columns(call: &Expression, name: &str, alias: Option<&Alias>) -> Vec<Outp
         name: alias.map_or(name, |alias| &alias.name.text).to_owned(),
         ty: call.ty.clone(),
         origin: None,
+        domain: unnested_domain(call),
     }]
+}
+
+/// The domain over an array, if the call returns the elements of an array of it.
+fn unnested_domain(call: &Expression) -> Option<Type> {
+    match &call.kind {
+        ExpressionKind::Call {
+            function,
+            arguments,
+        } if function.name == "unnest" => arguments.first()?.ty.element().as_domain(),
+        _ => None,
+    }
 }
 
 /// Returns the arguments of `pyql_to_records`: the name of the original

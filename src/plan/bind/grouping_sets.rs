@@ -499,6 +499,7 @@ fn named(types: impl Iterator<Item = Type>) -> Vec<OutputColumn> {
         name: format!("column{}", at + 1),
         ty,
         origin: None,
+        domain: None,
     };
     types.enumerate().map(column).collect()
 }

@@ -450,7 +450,7 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let element = match &array.ty {
             Type::Unknown => Type::Unknown,
-            Type::Array(element) => element.as_ref().clone(),
+            Type::Array(element) => element.by_itself().clone(),
             Type::Int2Vector => Type::Int2,
             Type::OidVector => Type::Oid,
             _ => {
@@ -474,7 +474,10 @@ impl Binder<'_> {
         let [left, right] = resolved.arguments.as_slice() else {
             return self.unsupported("ANY or ALL here", place);
         };
-        let wanted = Type::Array(Box::new(right.clone()));
+        let wanted = match array.ty.element().is_domain() {
+            true => array.ty.clone(),
+            false => Type::Array(Box::new(right.clone())),
+        };
         let operand = self.coerce(operand, left, Strength::Implicit, place)?;
         let array = self.coerce(array, &wanted, Strength::Implicit, array_place)?;
         let negated = match (symbol, all) {

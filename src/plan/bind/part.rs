@@ -172,7 +172,7 @@ impl Binder<'_> {
             let (function, to) = if is_slice {
                 ("pyql_set_slice", &ty)
             } else {
-                ("pyql_set_element", ty.element())
+                ("pyql_set_element", ty.element().by_itself())
             };
             let new = match rest {
                 [] => self.part_value(
@@ -338,7 +338,7 @@ pub(super) fn part_type(ty: &Type, steps: &[Step]) -> Type {
         [] => ty,
         _ if ty.is_hstore() => &Type::Text,
         _ if subscripts.iter().any(|it| matches!(it, Step::Slice(..))) => ty,
-        _ => ty.element(),
+        _ => ty.element().by_itself(),
     };
     let [Step::Field(name), rest @ ..] = rest else {
         return ty.clone();

@@ -274,7 +274,12 @@ impl Binder<'_> {
         pad_columns(&mut left, &types);
         pad_columns(&mut right, &types);
         let mut columns = left.columns.clone();
-        columns.iter_mut().for_each(|column| column.origin = None);
+        for (column, other) in columns.iter_mut().zip(&right.columns) {
+            column.origin = None;
+            column
+                .domain
+                .take_if(|it| other.domain.as_ref() != Some(it));
+        }
         self.scopes.push(Scope::default());
         let order_by = self.order_by_columns(&query.order_by, &columns);
         let limits = self.limits(query);
@@ -397,6 +402,7 @@ impl Binder<'_> {
                 name: format!("column{}", at + 1),
                 ty,
                 origin: None,
+                domain: self.common_domain(bound.iter().map(|row| &row[at])),
             });
         }
         let order_by = self.order_by_columns(&query.order_by, &columns)?;
@@ -476,7 +482,7 @@ impl Binder<'_> {
         for (column, ty) in query.columns.iter_mut().zip(types) {
             if column.ty != *ty {
                 column.ty = ty.clone();
-                column.origin = None;
+                (column.origin, column.domain) = (None, None);
             }
         }
         Ok(())
@@ -505,6 +511,7 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 ty: ty.clone(),
                 origin: None,
+                domain: None,
             })
             .collect();
         let with = std::mem::take(&mut query.with);

@@ -218,9 +218,13 @@ impl Definer<'_> {
     /// Fails if a stored expression computes with values of a composite type. It might not be
     /// valid for other attributes.
     pub(super) fn expect_no_expressions(&self, user: &UserType) -> Result<()> {
-        let check = |text: &String, table: &Arc<Table>| {
+        let check = |text: &String, table: &Arc<Table>, assigned_to: &Type| {
             let uses = &mut |part: &Expression| {
-                part.ty.contains(user.defined.oid)
+                let ty = match part.kind {
+                    ExpressionKind::Record(_) => assigned_to,
+                    _ => &part.ty,
+                };
+                ty.contains(user.defined.oid)
                     && !matches!(
                         part.kind,
                         ExpressionKind::Constant(_) | ExpressionKind::Checked { .. }
@@ -234,21 +238,25 @@ impl Definer<'_> {
             }
         };
         for table in self.schema.tables.values() {
-            let defaults = table
-                .columns
-                .iter()
-                .flat_map(|it| it.default.iter().chain(&it.generated));
+            for column in &table.columns {
+                let mut values = column.default.iter().chain(&column.generated);
+                values.try_for_each(|text| check(text, table, column.declared()))?;
+            }
             let checks = table.checks.iter().map(|it| &it.expression);
-            defaults
-                .chain(checks)
+            checks
                 .chain(table.indexes.iter().flat_map(index_texts))
-                .try_for_each(|text| check(text, table))?;
+                .try_for_each(|text| check(text, table, &Type::Unknown))?;
         }
         for domain in self.schema.types.values() {
-            let checks = domain.checks.iter().map(|it| &it.expression);
-            checks
-                .chain(&domain.default)
-                .try_for_each(|text| check(text, &domain.value_table()))?;
+            let table = domain.value_table();
+            domain
+                .checks
+                .iter()
+                .try_for_each(|it| check(&it.expression, &table, &Type::Unknown))?;
+            domain
+                .default
+                .iter()
+                .try_for_each(|text| check(text, &table, &domain.ty()))?;
         }
         Ok(())
     }
@@ -279,7 +287,7 @@ impl Redefinition<'_> {
             stored.replace_range(found.range, &named.with_definition(self.new).to_string());
             if let Some((constant, range)) = found.literal {
                 let old = if found.is_array {
-                    Type::Array(Box::new(named.base()))
+                    Type::Array(Box::new(named.clone())).base()
                 } else {
                     named.base()
                 };

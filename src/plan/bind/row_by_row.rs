@@ -49,6 +49,7 @@ pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usiz
             name: format!("k{}", query.columns.len()),
             ty: column.ty.clone(),
             origin: None,
+            domain: None,
         });
     }
     for key in &mut query.order_by {

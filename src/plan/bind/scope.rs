@@ -8,6 +8,7 @@ use crate::error::{Error, SqlState};
 use crate::plan::expression::Expression;
 use crate::plan::query::{CommonTableId, OutputColumn, RelationId};
 use crate::plan::syntax::{Name, Place, WindowSpec};
+use crate::types::Type;
 
 /// The scope of one query.
 #[derive(Default)]
@@ -162,6 +163,7 @@ pub(super) struct ItemColumn {
     pub(super) expression: Expression,
     /// The table oid and attnum, if it is a stored column.
     pub(super) origin: Option<(u32, u16)>,
+    pub(super) domain: Option<Type>,
     pub(super) hidden: bool,
 }
 
@@ -195,6 +197,7 @@ impl Item {
             name: column.name.clone(),
             expression: Expression::column(relation, place, column.ty.clone()),
             origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
+            domain: column.domain.clone(),
             hidden: column.hidden,
         };
         Item {
@@ -218,6 +221,7 @@ impl Item {
             name: column.name.clone(),
             expression: Expression::column(relation, place, column.ty.clone()),
             origin: column.origin,
+            domain: column.domain.clone(),
             hidden: false,
         };
         Item {

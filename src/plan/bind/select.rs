@@ -158,7 +158,12 @@ impl Binder<'_> {
             let place = output::start(&target.expr);
             if let Node::Star(path) = &target.expr.node {
                 for column in self.star(path, place)? {
-                    targets.push(column.expression, column.name, column.origin, place);
+                    targets.push(
+                        column.expression,
+                        column.name,
+                        (column.origin, column.domain),
+                        place,
+                    );
                 }
                 continue;
             }
@@ -168,7 +173,7 @@ impl Binder<'_> {
             } = &target.expr.node
             {
                 for (name, expression) in self.all_fields(operand)? {
-                    targets.push(expression, name, None, place);
+                    targets.push(expression, name, (None, None), place);
                 }
                 continue;
             }
@@ -183,8 +188,8 @@ impl Binder<'_> {
                     .map_or_else(String::new, |column| column.name.clone()),
                 _ => output::name_of(&target.expr),
             };
-            let origin = self.origin(&expression);
-            targets.push(expression, name, origin, place);
+            let source = (self.origin(&expression), self.domain_of(&expression));
+            targets.push(expression, name, source, place);
         }
         if targets.expressions.len() > MAX_COLUMNS {
             return Err(crate::error::Error::new(
@@ -197,14 +202,20 @@ impl Binder<'_> {
 
     /// Returns the stored column if the expression is a plain reference to it.
     fn origin(&self, expression: &Expression) -> Option<(u32, u16)> {
+        self.visible_column(expression)?.origin
+    }
+
+    /// Returns the column of FROM if the expression is a plain reference to it.
+    pub(super) fn visible_column(
+        &self,
+        expression: &Expression,
+    ) -> Option<&super::scope::ItemColumn> {
         let ExpressionKind::Column { .. } = expression.kind else {
             return None;
         };
         let items = self.scopes.iter().rev().flat_map(|scope| &scope.items);
         let mut columns = items.flat_map(|item| &item.columns);
-        columns
-            .find(|column| column.expression == *expression)
-            .and_then(|column| column.origin)
+        columns.find(|column| column.expression == *expression)
     }
 
     /// Converts literals and parameters that are still of unknown type to text.
@@ -486,13 +497,14 @@ impl Targets {
         &mut self,
         expression: Expression,
         name: String,
-        origin: Option<(u32, u16)>,
+        (origin, domain): (Option<(u32, u16)>, Option<Type>),
         place: Place,
     ) {
         self.columns.push(OutputColumn {
             name,
             ty: expression.ty.clone(),
             origin,
+            domain,
         });
         self.expressions.push(expression);
         self.places.push(place);

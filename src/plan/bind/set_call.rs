@@ -156,6 +156,7 @@ impl Binder<'_> {
             name: "row".to_owned(),
             ty: call.ty.clone(),
             origin: None,
+            domain: None,
         });
         let columns = columns.collect();
         let more = calls.split_off(1);

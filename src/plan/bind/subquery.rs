@@ -43,8 +43,9 @@ impl Binder<'_> {
     pub(super) fn array_query(&mut self, query: &Query, place: Place) -> Result<Expression> {
         let query = self.subquery(query, place)?;
         let element = self.single_column(&query, place)?;
-        let ty = match element {
-            Type::Array(_) => element,
+        let domain = super::typed_value::as_element(query.columns[0].domain.clone());
+        let ty = match domain.unwrap_or(element) {
+            array @ Type::Array(_) => array,
             element => Type::Array(Box::new(element)),
         };
         Ok(Expression {

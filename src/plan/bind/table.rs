@@ -535,7 +535,7 @@ impl Definer<'_> {
             self.not_system_column(&column)?;
             let table = draft.edit();
             table.columns.push(Column {
-                domain: self.domain_at(&query, at),
+                domain: output.domain.clone(),
                 ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
             });
             self.inherit_properties(

@@ -13,7 +13,6 @@ use crate::plan::evaluate::walk;
 use crate::plan::expression::{Expression, ExpressionKind, Guard, GuardPart};
 use crate::plan::syntax::{Expr, Name, Node, Place};
 use crate::types::Type;
-use crate::types::id::{ColumnId, TableId};
 
 impl Binding<'_> {
     /// Binds the constraints of the domains in a type.
@@ -70,7 +69,10 @@ impl Binding<'_> {
             .element()
             .shape()
             .and_then(|_| self.schema.type_with(ty.oid()));
-        current.unwrap_or_else(|| ty.clone())
+        match current {
+            Some(current) if *ty == ty.base() => current.base(),
+            current => current.unwrap_or_else(|| ty.clone()),
+        }
     }
 }
 
@@ -182,27 +184,52 @@ impl Binder<'_> {
         })
     }
 
-    /// The domain that `pg_typeof` reports for a cast or a column of a table.
+    /// The domain that all values have.
+    pub(super) fn common_domain<'e>(
+        &self,
+        values: impl IntoIterator<Item = &'e Expression>,
+    ) -> Option<Type> {
+        let mut values = values.into_iter();
+        let domain = self.domain_of(values.next()?)?;
+        values
+            .all(|it| self.domain_of(it).is_some_and(|it| it.same_base(&domain)))
+            .then_some(domain)
+    }
+
+    /// The domain, or array of one, that PostgreSQL takes for the type of a value.
     pub(super) fn domain_of(&self, value: &Expression) -> Option<Type> {
         match &value.kind {
             ExpressionKind::Checked { guard, .. } => guard.declared.as_domain(),
-            ExpressionKind::Column { relation, column } => {
-                let mut items = self.scopes.iter().flat_map(|scope| &scope.items);
-                let (table, column) = items
-                    .find(|it| it.relation == Some(*relation))?
-                    .columns
-                    .get(*column)?
-                    .origin?;
-                self.binding
-                    .schema
-                    .heading(TableId(table))?
-                    .column(ColumnId(column))?
-                    .domain
-                    .clone()
+            ExpressionKind::Subscript { array, .. } => {
+                let declared = self.domain_of(array).filter(|it| !it.is_domain());
+                declared.as_ref().unwrap_or(&array.ty).element().as_domain()
             }
+            ExpressionKind::Column { .. } => self.visible_column(value)?.domain.clone(),
+            ExpressionKind::Scalar(query) => query.columns.first()?.domain.clone(),
+            ExpressionKind::Coalesce(values)
+            | ExpressionKind::Extreme {
+                arguments: values, ..
+            } => self.common_domain(values),
+            ExpressionKind::Case {
+                branches,
+                otherwise,
+                ..
+            } => self.common_domain(
+                branches
+                    .iter()
+                    .map(|it| &it.1)
+                    .chain([otherwise.as_deref()?]),
+            ),
             _ => None,
         }
     }
+}
+
+/// If this is a domain over an array: the type of the elements in an array of it. Arrays without
+/// a domain would become its dimensions.
+pub(super) fn as_element(domain: Option<Type>) -> Option<Type> {
+    let array = Type::Array(Box::new(domain.filter(Type::is_domain)?)).base();
+    array.element().as_domain()
 }
 
 fn has_domain(ty: &Type) -> bool {

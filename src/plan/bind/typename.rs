@@ -104,7 +104,7 @@ impl Binder<'_> {
             },
         };
         if name.dimensions > 0 {
-            if matches!(ty.base(), Type::Array(_)) || ty.array_oid() == 0 {
+            if ty.array_oid() == 0 {
                 return self.unsupported(&format!("an array of {ty}"), name.place);
             }
             ty = Type::Array(Box::new(ty));

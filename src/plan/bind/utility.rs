@@ -335,6 +335,7 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 ty: column.expression.ty.clone(),
                 origin: column.origin,
+                domain: column.domain.clone(),
             });
             projection.push(Expression::column(
                 relation,
@@ -446,6 +447,7 @@ fn column(name: &str, ty: Type) -> OutputColumn {
         name: name.to_owned(),
         ty,
         origin: None,
+        domain: None,
     }
 }
 

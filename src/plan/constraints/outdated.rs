@@ -22,7 +22,10 @@ pub fn check(value: &Value, ty: &Type) -> Result<()> {
 
 fn is_current(value: &Value, ty: &Type) -> bool {
     match (value, ty) {
-        (Value::Array(array), _) => array.values.iter().all(|it| is_current(it, ty.element())),
+        (Value::Array(array), _) => array
+            .values
+            .iter()
+            .all(|it| is_current(it, ty.element().by_itself())),
         (Value::Enum(value), Type::Defined(defined)) => defined
             .labels()
             .binary_search_by(|it| it.value.cmp(value))

@@ -558,7 +558,9 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
             Type::Array(element) => (**element).clone(),
             _ => return Err(Error::internal("an array's type is no array")),
         };
-        let nested = matches!(elements.first().map(|e| &e.ty), Some(Type::Array(_)));
+        let nested = elements.first().is_some_and(|it| {
+            matches!(it.ty, Type::Array(_)) && !it.ty.same_base(element.by_itself())
+        });
         if nested {
             return subscript::stack(element, values);
         }

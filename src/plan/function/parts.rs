@@ -8,8 +8,8 @@ use super::arguments::{array, int, int4};
 use super::definition::{Definition, scalar};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::check_allocation;
+use crate::types::Value;
 use crate::types::array::{check_size, checked, slice};
-use crate::types::{Type, Value};
 
 /// Stands for a bound of a slice that is left out.
 pub const OMITTED: i64 = i64::MIN;
@@ -87,7 +87,7 @@ fn assign(call: &Call<'_>, old: &Value, ranges: &[Bounds], source: &[Value]) -> 
         .iter()
         .map(|(length, lower)| i64::from(*lower)..i64::from(*lower) + i64::from(*length))
         .collect();
-    let is_slice = matches!(call.argument_type(1), Type::Array(_));
+    let is_slice = call.argument_type(1).same_base(call.result_type);
     if !before.is_empty()
         && (ranges.len() > before.len() || (ranges.len() < before.len() && !is_slice))
     {

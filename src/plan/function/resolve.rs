@@ -341,7 +341,7 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
         .collect::<Result<Vec<Type>>>()?;
     let result = match &candidate.function.result {
         Returns::Of(ty) => ty.clone(),
-        Returns::Element => bound.known(&bound.element)?,
+        Returns::Element => bound.known(&bound.element)?.by_itself().clone(),
         Returns::Array => array_over(bound.known(&bound.element)?),
         Returns::Compatible => bound.known(&bound.compatible)?,
         Returns::CompatibleArray => array_over(bound.known(&bound.compatible)?),
@@ -387,13 +387,20 @@ impl Bound {
                 Parameter::Of(_) | Parameter::Any => continue,
             };
             match &element {
-                Some(known) if !known.same_base(&found) => return None,
+                Some(known) if !known.by_itself().same_base(found.by_itself()) => return None,
+                Some(known) if known.is_domain() => {}
                 _ => element = Some(found),
             }
         }
-        let compatible = match compatible.is_empty() {
-            true => None,
-            false => Some(coerce::common_type(&compatible, "").ok()?),
+        let fit = |to: &Type| {
+            compatible
+                .iter()
+                .all(|it| coerce::can_coerce(it.by_itself(), to.by_itself(), Strength::Implicit))
+        };
+        let compatible = match compatible.iter().find(|it| it.is_domain()) {
+            Some(domain) => Some(fit(domain).then(|| domain.clone())?),
+            None if compatible.is_empty() => None,
+            None => Some(coerce::common_type(&compatible, "").ok()?),
         };
         Some(Bound {
             element,
@@ -417,7 +424,7 @@ impl Bound {
             | Parameter::AnyNonArray
             | Parameter::AnyEnum
             | Parameter::Citext => match &self.element {
-                Some(element) => element.clone(),
+                Some(element) => element.by_itself().clone(),
                 None if *parameter == Parameter::AnyNonArray => Type::Text,
                 None => self.known(&None)?,
             },
@@ -425,7 +432,10 @@ impl Bound {
             // an array.
             Parameter::AnyArray if *argument != Type::Unknown => argument.clone(),
             Parameter::AnyArray => array_over(self.known(&self.element)?),
-            Parameter::Compatible => self.compatible.clone().unwrap_or(Type::Text),
+            Parameter::Compatible => self
+                .compatible
+                .as_ref()
+                .map_or(Type::Text, |it| it.by_itself().clone()),
             Parameter::CompatibleArray => array_over(self.compatible.clone().unwrap_or(Type::Text)),
             Parameter::Any if *argument == Type::Unknown => Type::Text,
             Parameter::Any => argument.clone(),

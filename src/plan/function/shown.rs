@@ -385,7 +385,9 @@ impl Printer<'_> {
                     .1
                     .clone(),
             ),
-            Node::Subscript { operand, .. } => Some(self.type_of(operand)?.element().clone()),
+            Node::Subscript { operand, .. } => {
+                Some(self.type_of(operand)?.element().by_itself().clone())
+            }
             Node::Cast { ty, .. } => type_named(ty),
             Node::Decimal(_) => Some(Type::NUMERIC),
             _ => None,

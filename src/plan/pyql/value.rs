@@ -76,14 +76,17 @@ fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
     }
 }
 
-/// Converts a list to an array. Lists in it are further dimensions, except for JSON elements.
+/// Converts a list to an array. Lists in it are further dimensions, unless elements can be lists.
 fn array(items: &[Json], element: &Type, io: Io<'_>) -> Result<Value> {
     let is_nested = matches!(items.first(), Some(Json::List(_)))
-        && !matches!(element, Type::Json | Type::Jsonb);
+        && !matches!(
+            element.by_itself(),
+            Type::Json | Type::Jsonb | Type::Array(_)
+        );
     let ty = if is_nested {
         &Type::Array(Box::new(element.clone()))
     } else {
-        element
+        element.by_itself()
     };
     let values = items
         .iter()

@@ -63,7 +63,8 @@ impl Renderer<'_> {
         let element = ty.element().clone();
         // Arrays become the rows of an array with one more dimension.
         let stacking = registry::named("array_agg").find(|it| {
-            matches!(argument, Some(Type::Array(_))) && it.arguments == [Parameter::AnyArray]
+            argument.as_ref().is_some_and(|it| it.same_base(ty))
+                && it.arguments == [Parameter::AnyArray]
         });
         let number = self.out.folds.len();
         self.out.folds.push(Fold {

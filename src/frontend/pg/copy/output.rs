@@ -155,6 +155,7 @@ mod tests {
                 name: (*name).to_owned(),
                 ty: Type::Text,
                 origin: None,
+                domain: None,
             })
             .collect();
         let query = Query {

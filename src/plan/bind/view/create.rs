@@ -124,9 +124,9 @@ impl Definer<'_> {
         if let ViewKind::Plain(heading) = &mut kind {
             let id = heading.id;
             let columns = Arc::make_mut(heading).columns.iter_mut();
-            for (at, (column, output)) in columns.zip(&query.bound.columns).enumerate() {
+            for (column, output) in columns.zip(&query.bound.columns) {
                 column.ty = output.ty.clone();
-                column.domain = self.domain_at(&query.bound, at);
+                column.domain = output.domain.clone();
                 self.inherit_properties(CommentTarget::Column(id, column.id), output.origin);
             }
         }
