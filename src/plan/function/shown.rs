@@ -6,6 +6,7 @@
 //! a form without redundant parentheses.
 
 mod clause;
+mod operator;
 mod query;
 
 pub use query::{stored_expression, stored_query, view_query};
@@ -56,6 +57,7 @@ pub fn expression(stored: &str, table: Option<&Table>, context: &Context, pretty
         failed: false,
         form: Form::Expression,
         commons: Vec::new(),
+        sources: Vec::new(),
         width: 0,
     };
     let casts = (stored.len() - stored.trim_start_matches(CONVERTED).len()) / CONVERTED.len();
@@ -112,6 +114,8 @@ struct Printer<'a> {
     form: Form,
     /// The names of the visible common tables.
     commons: Vec<String>,
+    /// The tables and views of the current query and of those around it, with their aliases.
+    sources: Vec<(String, &'a Table)>,
     /// The length of a line up to which it gets more items of a list.
     width: usize,
 }
@@ -279,7 +283,12 @@ impl Printer<'_> {
     }
 
     fn operator(&mut self, symbol: &str, left: Option<&Expr>, right: &Expr) {
-        let name = self.operator_name(symbol, left, right);
+        let name = self.operator_name(
+            symbol,
+            left.into_iter()
+                .chain([right])
+                .map(|it| self.operand_type(it)),
+        );
         self.mark("(");
         match left {
             Some(left) => {
@@ -298,31 +307,6 @@ impl Printer<'_> {
             }
         }
         self.mark(")");
-    }
-
-    /// Qualifies the operator of an extension that is not on the search path, if the known
-    /// types of the operands leave no other.
-    fn operator_name(&self, symbol: &str, left: Option<&Expr>, right: &Expr) -> String {
-        let types = left.into_iter().chain([right]).map(|it| match &it.node {
-            Node::Cast { ty, .. } if ty.dimensions == 0 => {
-                type_named(ty).or_else(|| self.context.schema.stored_type(&ty.path))
-            }
-            _ => self.type_of(it),
-        });
-        let types: Vec<_> = types.collect();
-        let takes = |(parameter, ty): (&Parameter, &Option<Type>)| match (parameter, ty) {
-            (_, None) | (Parameter::Of(Type::Text), Some(Type::Varchar(_))) => true,
-            (Parameter::Of(wanted), Some(ty)) => wanted.same_base(ty),
-            (Parameter::Citext, Some(ty)) => ty.is_citext(),
-            (_, Some(ty)) => !ty.is_of_extension(),
-        };
-        let fitting =
-            registry::operators(symbol).filter(|it| it.arguments.iter().zip(&types).all(takes));
-        match names::extension_prefix(fitting.map(|it| it.extension).min().flatten(), self.context)
-        {
-            prefix if prefix.is_empty() => symbol.to_owned(),
-            prefix => format!("OPERATOR({prefix}{symbol})"),
-        }
     }
 
     /// Prints an operand with the implicit cast that stored text omits.
@@ -399,7 +383,9 @@ impl Printer<'_> {
         let is_varchar = matches!(self.type_of(left), Some(Type::Varchar(_)));
         self.mark("(");
         self.converted(left, is_varchar.then_some("text"), Around::Other);
-        self.push(&format!(" {symbol} {quantifier} ("));
+        let element = self.operand_type(right).map(|it| it.element().clone());
+        let name = self.operator_name(symbol, [self.operand_type(left), element]);
+        self.push(&format!(" {name} {quantifier} ("));
         match (&right.node, is_varchar) {
             // The elements have the type of the left operand.
             (Node::Array(items), true) => {

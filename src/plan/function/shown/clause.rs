@@ -154,10 +154,14 @@ impl Printer<'_> {
                 symbol,
                 all,
                 right: Quantified::Query(query),
-            } => match (symbol.as_str(), all) {
+            } => match (
+                self.operator_name(symbol, [self.operand_type(left)])
+                    .as_str(),
+                all,
+            ) {
                 ("=", false) => self.compared(left, " IN ", query),
-                (_, false) => self.compared(left, &format!(" {symbol} ANY "), query),
-                (_, true) => self.compared(left, &format!(" {symbol} ALL "), query),
+                (symbol, false) => self.compared(left, &format!(" {symbol} ANY "), query),
+                (symbol, true) => self.compared(left, &format!(" {symbol} ALL "), query),
             },
             _ => self.failed = true,
         }

@@ -1,6 +1,6 @@
 //! Prints the query of a view in the layout of PostgreSQL's `pg_get_viewdef`.
 
-use super::{Form, INDENT, Printer};
+use super::{Form, INDENT, Printer, quote_identifier};
 use crate::catalog::schema::View;
 use crate::error::{Error, Result};
 use crate::plan::context::Context;
@@ -11,6 +11,7 @@ use crate::plan::syntax::{
     Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node, Query,
     QueryBody, Select, TypeName, With,
 };
+use crate::types::id::TableId;
 
 /// The indentation of a query inside another one.
 const LEVEL: usize = 8;
@@ -49,6 +50,7 @@ impl<'a> Printer<'a> {
             failed: false,
             form,
             commons: Vec::new(),
+            sources: Vec::new(),
             width: 0,
         }
     }
@@ -82,7 +84,7 @@ impl<'a> Printer<'a> {
     }
 
     fn query(&mut self, query: &Query) {
-        let (indent, commons) = (self.indent, self.commons.len());
+        let (indent, commons, sources) = (self.indent, self.commons.len(), self.sources.len());
         query.with.iter().for_each(|with| self.with(with));
         match &query.body {
             QueryBody::Select(select) => self.select(select),
@@ -123,6 +125,33 @@ impl<'a> Printer<'a> {
         }
         self.indent = indent;
         self.commons.truncate(commons);
+        self.sources.truncate(sources);
+    }
+
+    fn note_sources(&mut self, item: &FromItem) {
+        match item {
+            FromItem::Join { left, right, .. } => {
+                [left, right].iter().for_each(|it| self.note_sources(it))
+            }
+            FromItem::Table { path, alias } => {
+                let (schema, parts) = (
+                    &self.context.schema,
+                    path.iter().map(|it| quote_identifier(&it.text)),
+                );
+                let oid =
+                    names::stored_relation_oid(&parts.collect::<Vec<_>>().join("."), self.context);
+                let heading = oid
+                    .ok()
+                    .flatten()
+                    .and_then(|oid| schema.heading(TableId(oid)));
+                let name = alias.as_ref().map(|it| &it.name).or(path.last());
+                self.sources.extend(
+                    name.zip(heading)
+                        .map(|(name, it)| (name.text.clone(), &**it)),
+                );
+            }
+            FromItem::Subquery { .. } | FromItem::Function { .. } => {}
+        }
     }
 
     fn with(&mut self, with: &With) {
@@ -184,6 +213,7 @@ impl<'a> Printer<'a> {
     }
 
     fn select(&mut self, select: &Select) {
+        select.from.iter().for_each(|it| self.note_sources(it));
         self.indent += LEVEL;
         self.push(" SELECT ");
         match &select.distinct {
