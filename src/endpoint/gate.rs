@@ -14,13 +14,13 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 
 use crate::endpoint::shared_index::SharedIndex;
-use crate::endpoint::{Grant, Level, ReadNow, Stamp};
+use crate::endpoint::{Apply, Attempt, Fault, Grant, Level, ReadNow, Stamp};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::connections::Snapshot;
 use crate::engine::sqlite::read::{Admit, ReadFailure};
 use crate::engine::sqlite::writer::Change;
 use crate::runtime::Runtime;
-use crate::types::id::{Incarnation, Index, SchemaVersion, TableId};
+use crate::types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
@@ -50,6 +50,8 @@ pub(super) struct Gate {
     /// does not increase `work`.
     moving_log: AtomicBool,
     changes: RwLock<Changes>,
+    /// The latest delivery that has reached this incarnation.
+    latest: Mutex<Option<(Term, Attempt)>>,
 }
 
 /// The index of the last change of each table, stored before the change becomes
@@ -76,6 +78,7 @@ impl Gate {
             work: Arc::default(),
             moving_log: AtomicBool::new(false),
             changes: RwLock::default(),
+            latest: Mutex::default(),
         }
     }
 
@@ -116,6 +119,19 @@ impl Gate {
         done
     }
 
+    /// Notes a delivery that is about to be applied. Fails if a later one came first.
+    pub(super) fn check_attempt(&self, request: &Apply) -> Result<(), Fault> {
+        let Some(own) = request.attempt.map(|it| (request.term, it)) else {
+            return Ok(());
+        };
+        let mut latest = self.latest.lock();
+        if Some(own) <= *latest {
+            return Err(Fault::Failed("a later delivery came first".to_owned()));
+        }
+        *latest = Some(own);
+        Ok(())
+    }
+
     /// Begins a new incarnation, in which the lease and the indexes of the
     /// previous one are no longer valid.
     pub(super) fn begin_incarnation(&self, applied: Index) {
@@ -126,6 +142,7 @@ impl Gate {
         let random = self.runtime.random_u64();
         self.incarnation.store(random, Ordering::Release);
         self.durable.store(0, Ordering::Release);
+        *self.latest.lock() = None;
         self.applied.set(applied);
         self.stable.set(Index(0));
         *self.changes.write() = Changes {

@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Applied, Apply, Delivery, Fault, Grant, HashRequest, Level, Position, SnapshotId, Stamp,
-    TableHash,
+    Applied, Apply, Attempt, Delivery, Fault, Grant, HashRequest, Level, Position, SnapshotId,
+    Stamp, TableHash,
 };
 use crate::catalog::Counters;
 use crate::catalog::EngineKind;
@@ -141,6 +141,8 @@ pub struct Order {
     pub entries: Vec<OrderedEntry>,
     pub grant: Option<Grant>,
     pub stable: Index,
+    #[serde(default)]
+    pub attempt: Option<Attempt>,
 }
 
 impl Order {
@@ -155,6 +157,7 @@ impl Order {
             entries,
             grant: self.grant,
             stable: self.stable,
+            attempt: self.attempt,
         }
     }
 }

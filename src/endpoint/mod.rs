@@ -239,6 +239,17 @@ pub struct Apply {
     pub grant: Option<Grant>,
     /// Every in-sync replica has applied the log up to this index.
     pub stable: Index,
+    /// `None` if the entries are only prepared, or were applied before.
+    pub attempt: Option<Attempt>,
+}
+
+/// Orders the deliveries of a term. A replica refuses one that was overtaken by a later one:
+/// if that has failed, the leader may have voided a transaction of both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Attempt {
+    /// A leader that starts again may continue its term, under a new opening.
+    pub opening: Index,
+    pub number: u64,
 }
 
 impl Apply {

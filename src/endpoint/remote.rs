@@ -245,6 +245,7 @@ fn order(apply: Apply) -> Order {
         entries: apply.entries.into_iter().map(entry).collect(),
         grant: apply.grant,
         stable: apply.stable,
+        attempt: apply.attempt,
     }
 }
 

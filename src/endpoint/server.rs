@@ -361,6 +361,7 @@ impl Endpoint for InServer {
             return Err(Fault::StaleTerm(state.term));
         }
         state.term = request.term;
+        self.gate.check_attempt(&request)?;
         // With entries, the check is a part of their transaction.
         if request.entries.is_empty() && self.is_due(state) {
             self.check_in(state).await?;

@@ -150,6 +150,7 @@ impl Replica {
             entries,
             grant: None,
             stable: Index(0),
+            attempt: None,
         }
     }
 
@@ -290,6 +291,42 @@ async fn open(directory: &tempfile::TempDir) -> Embedded {
         user_copies: None,
     };
     Embedded::open(config, &Runtime::real()).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_delivery_that_was_overtaken_has_no_effect() {
+    let replica = Replica::new().await;
+    let here = replica.position().await;
+    let attempt = |opening, number, entries| Apply {
+        attempt: Some(crate::endpoint::Attempt {
+            opening: Index(opening),
+            number,
+        }),
+        ..replica.request(&here, entries)
+    };
+    // It fails, since the table does not exist.
+    assert!(
+        replica
+            .embedded
+            .apply(attempt(2, 8, vec![insert(5)]))
+            .await
+            .is_err()
+    );
+    for (opening, number) in [(2, 7), (2, 8), (1, 9)] {
+        assert!(
+            replica
+                .embedded
+                .apply(attempt(opening, number, vec![schema(5)]))
+                .await
+                .is_err()
+        );
+    }
+    assert_eq!(replica.position().await.applied, here.applied);
+    replica
+        .embedded
+        .apply(attempt(3, 1, vec![schema(5)]))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -190,6 +190,7 @@ impl WriterThread {
             return Err(Fault::StaleTerm(self.term));
         }
         self.term = request.term;
+        self.gate.check_attempt(request)?;
         let gate = Arc::clone(&self.gate);
         self.writer()?;
         // Opening the file again may have begun another incarnation.

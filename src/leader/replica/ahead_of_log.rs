@@ -71,6 +71,7 @@ impl Replicas {
             entries: vec![entry],
             grant: None,
             stable: self.stable(),
+            attempt: None,
         })
     }
 }

@@ -286,6 +286,7 @@ impl Replicas {
             entries,
             grant: self.grant(member, target),
             stable: self.stable(),
+            attempt: None,
         };
         Ok((request, !idle && upto < target))
     }
@@ -346,9 +347,13 @@ impl Replicas {
         request: &Apply,
     ) -> Result<Applied, Fault> {
         let began = self.runtime.now();
+        let numbered = Apply {
+            attempt: self.leadership.next_attempt(),
+            ..request.clone()
+        };
         let applied = tokio::select! {
             biased;
-            applied = member.endpoint.apply(request.clone()) => applied,
+            applied = member.endpoint.apply(numbered) => applied,
             fault = self.watch_delivery(member, request, began) => return Err(fault),
         };
         if !request.entries.is_empty() {

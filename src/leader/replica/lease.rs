@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::{Member, Replicas};
 use crate::catalog::ReplicaState;
-use crate::endpoint::{Grant, Queries};
+use crate::endpoint::{Attempt, Grant, Queries};
 use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::runtime::{Instant, Runtime};
@@ -55,6 +55,8 @@ struct State {
     /// it was applied.
     opening: Option<(Index, Instant)>,
     proven: Option<Instant>,
+    /// The number of deliveries that were sent.
+    attempts: u64,
 }
 
 impl Leadership {
@@ -73,6 +75,16 @@ impl Leadership {
 
     pub fn opening(&self) -> Option<Index> {
         self.state.lock().opening.map(|(index, _)| index)
+    }
+
+    /// Returns a later attempt than any before.
+    pub(super) fn next_attempt(&self) -> Option<Attempt> {
+        let mut state = self.state.lock();
+        state.attempts += 1;
+        Some(Attempt {
+            opening: state.opening?.0,
+            number: state.attempts,
+        })
     }
 
     /// Proves leadership at regular intervals. Never returns.

@@ -67,6 +67,7 @@ impl Replicas {
             entries: vec![delivery(&self.log, self.cluster, entry)?],
             grant: None,
             stable: self.stable(),
+            attempt: None,
         };
         let applied = self
             .runtime
