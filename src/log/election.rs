@@ -21,6 +21,7 @@ use super::leadership::{ELECTION, Leadership};
 use super::raft::Group;
 use crate::error::{Error, Result};
 use crate::runtime::{Instant, Runtime, TaskSet};
+use crate::types::id::NodeId;
 
 /// The time for which a node trusts that a leader is there after its last
 /// message. It is the time for which openraft refuses votes.
@@ -36,6 +37,9 @@ const ANSWER_MAX: Duration = Duration::from_millis(200);
 /// A leader that answers but sends no message for this time is replaced. Its log
 /// may have to wait for its disk.
 const STUCK_MAX: Duration = Duration::from_secs(5);
+
+/// After this time without a call, the leader ends the sessions of this node's clients.
+const UNREACHED_MAX: Duration = Duration::from_secs(2);
 
 /// What a node says about the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -59,6 +63,8 @@ pub(super) struct Hearing {
     /// The last time at which a leader may have had the support of this node, or of one that
     /// has voted for it since.
     supported: Mutex<Instant>,
+    /// When the leader last called. It asks for the pulse even while a disk is slow.
+    asked: Mutex<Option<Instant>>,
 }
 
 impl Hearing {
@@ -72,6 +78,7 @@ impl Hearing {
             is_retired: AtomicBool::new(false),
             has_full_disk: AtomicBool::new(false),
             supported: Mutex::new(runtime.now()),
+            asked: Mutex::default(),
         })
     }
 
@@ -81,6 +88,19 @@ impl Hearing {
         if term >= self.leadership.borrow().term.0 {
             *self.last.lock() = self.runtime.now();
         }
+    }
+
+    /// Notes a call of another node.
+    pub(super) fn called_by(&self, node: NodeId) {
+        if self.leadership.borrow().leader == Some(node) {
+            *self.asked.lock() = Some(self.runtime.now());
+        }
+    }
+
+    /// Whether the leader reaches this node, as opposed to only answering it.
+    pub(super) fn is_reached(&self) -> bool {
+        let asked = *self.asked.lock();
+        asked.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX)
     }
 
     fn silence(&self) -> Duration {

@@ -134,7 +134,9 @@ pub(super) async fn receive(
         && envelope.target == identity.node
         && envelope.boot.is_none_or(|known| known == boot);
     let response = if is_for_this_node {
-        answer(raft, hearing, envelope.request).await
+        let response = answer(raft, hearing, envelope.request).await;
+        hearing.called_by(NodeId(envelope.sender));
+        response
     } else {
         Response::Misdirected
     };

@@ -155,9 +155,10 @@ impl Log {
             .is_some_and(|(_, rounds)| *rounds >= QUIET_ROUNDS)
     }
 
-    /// Whether another node leads, answers, and says that it has a majority.
+    /// Whether another node leads, reaches this one, and says that it has a majority.
     pub fn follows_leader(&self) -> bool {
         self.leader()
+            .filter(|_| self.hearing.is_reached())
             .is_some_and(|leader| self.presence.others.lock().says(leader.0, Pulse::Leads))
     }
 
