@@ -17,7 +17,8 @@ What this may cost:
 - A joined database that has later writes than this node is copied afresh. The rows in which it
   differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
 - The removed nodes refuse clients once they reach this one. If most of them run and cannot reach
-  it, they go on as a second group. Keep them stopped, or empty their data directories.
+  it, or have removed it, they go on as a second group. Keep them stopped, or empty their data
+  directories.
 ";
 
 #[derive(Args)]
@@ -35,12 +36,13 @@ impl Recover {
         let Recovery {
             survivor,
             epoch,
-            end,
+            end: (term, end),
             removed,
             clusters,
         } = recover(&self.data, self.dry_run, &runtime).await?;
         print(&format!(
-            "The log of node {survivor} ends at entry {end}.\n"
+            "The log of node {survivor} ends in term {term} at entry {end}.\n\
+             Of several survivors, recover the one with the highest term, and of those the one with the highest entry.\n"
         ));
         for (id, address) in removed {
             print(&format!("Node {id} at {address} is given up.\n"));

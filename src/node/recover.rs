@@ -12,14 +12,14 @@ use crate::error::{Error, Result, SqlState};
 use crate::log::StoppedLog;
 use crate::peer::Peers;
 use crate::runtime::Runtime;
-use crate::types::id::{Index, NodeId};
+use crate::types::id::{Index, NodeId, Term};
 
 /// What a recovery does.
 pub struct Recovery {
     pub survivor: NodeId,
     pub epoch: u64,
-    /// The last entry of the survivor's log.
-    pub end: Index,
+    /// The last entry of the survivor's log. The term decides first which log is newer.
+    pub end: (Term, Index),
     /// The nodes that are removed, with their REST addresses.
     pub removed: Vec<(NodeId, String)>,
     /// The data clusters by name.
@@ -97,7 +97,7 @@ impl Survivor<'_> {
         Ok(Recovery {
             survivor,
             epoch: state.catalog.epoch.map_or(1, |it| it.number + 1),
-            end: state.applied,
+            end: (state.term, state.applied),
             removed: others.map(|it| (it.id, it.address.clone())).collect(),
             clusters,
         })
