@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
@@ -80,6 +81,11 @@ impl Dispatch {
         let Some(peer) = &record.peer else {
             return Err(refused("the address for other nodes is missing"));
         };
+        if record.replicas > 1 {
+            return Err(refused(
+                "a node of a group keeps at most one replica of a data cluster",
+            ));
+        }
         let _alone = self.admitting.lock().await;
         let catalog = self.catalog();
         let mut nodes = catalog.nodes.values();
@@ -103,8 +109,12 @@ impl Dispatch {
         if has_removals && !Version::knows(record.version.as_ref(), FORMAT_REMOVAL) {
             return Err(refused("this version is too old for the log of the group"));
         }
-        let next = NodeId(catalog.last_node().0 + 1);
-        let id = nodes.find(certificate).map_or(next, |node| node.id);
+        // The request does not prove that its sender has the key.
+        let id = match nodes.find(certificate) {
+            Some(known) if record.is_current(known) => known.id,
+            Some(known) => return Err(refused(&format!("node {} has this certificate", known.id))),
+            None => NodeId(catalog.last_node().0 + 1),
+        };
         self.register(id, record).await?;
         Ok(Admission {
             id,
@@ -115,18 +125,27 @@ impl Dispatch {
 
     /// Starts the tasks that add and remove voters and replicas.
     pub(super) fn start_tending(self: &Arc<Self>) {
-        self.repeat("add replicas", LOOK_EVERY, |it| async move {
-            it.attempt("replicas", it.tend()).await
-        });
-        self.repeat("change voters", LOOK_EVERY, |it| async move {
-            it.attempt("nodes", it.tend_voters()).await
-        });
+        self.keep_trying("change replicas", |it| async move { it.tend().await });
+        self.keep_trying("change voters", |it| async move { it.tend_voters().await });
     }
 
-    async fn attempt(&self, what: &str, work: impl Future<Output = Result<()>>) {
-        if let Some(Err(error)) = self.tasks.token().run_until_cancelled(work).await {
-            tracing::warn!(%error, "the {what} were not changed");
-        }
+    /// Repeats some work. An error that lasts is logged once.
+    fn keep_trying<F>(self: &Arc<Self>, what: &'static str, work: fn(Arc<Dispatch>) -> F)
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let last = Arc::new(Mutex::new(None));
+        self.repeat(what, LOOK_EVERY, move |it| {
+            let (last, stop) = (last.clone(), it.tasks.token().clone());
+            async move {
+                let done = stop.run_until_cancelled(work(it)).await;
+                let error = done.and_then(Result::err).map(|it| it.to_string());
+                let before = std::mem::replace(&mut *last.lock(), error.clone());
+                if let Some(error) = error.filter(|it| before.as_ref() != Some(it)) {
+                    tracing::warn!(error, "cannot {what}");
+                }
+            }
+        });
     }
 
     async fn tend(&self) -> Result<()> {
