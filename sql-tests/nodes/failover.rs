@@ -14,7 +14,7 @@ use super::{Differences, Group, REACH_MAX, leader, values};
 use crate::cluster::http;
 
 /// The number of ways in which [`write`] inserts.
-const WAYS: i64 = 6;
+const WAYS: i64 = 7;
 
 /// What a session does before the loss of the leader, what after it, and the answer to that.
 const SESSIONS: [(&str, &str, &str); 9] = [
@@ -200,6 +200,17 @@ async fn write(
                     }
                     committed => committed.map(|()| true).map_err(failed)?,
                 }
+            }
+            5 => {
+                let table = format!("made_by_{writer}");
+                let create =
+                    format!("DROP TABLE IF EXISTS {table}; CREATE TABLE {table} (a int); {insert}");
+                client.batch_execute(&create).await.map_err(failed)?;
+                client
+                    .execute(&format!("DROP TABLE {table}"), &[])
+                    .await
+                    .map_err(failed)?
+                    == 0
             }
             _ => {
                 let request = rest

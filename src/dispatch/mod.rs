@@ -59,7 +59,7 @@ use crate::peer::Peers;
 use crate::runtime::{Runtime, TaskSet};
 use crate::system::System;
 use crate::types::id::{ClusterId, Index, NodeId, ReplicaId};
-pub use run::{Call, RunResult, is_answerable_again};
+pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 
 /// The maximum time for ending tasks at the end of a term.
 const END_MAX: Duration = Duration::from_secs(5);

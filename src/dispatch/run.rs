@@ -26,7 +26,7 @@ use crate::plan::statement::{CopyDirection, Isolation, Statement};
 use crate::system::SessionObjects;
 use crate::types::id::Index;
 use crate::types::overlay::Overlay;
-use crate::types::receipt::{Receipt, Relayed};
+use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::{Row, Value};
 
 /// A plan to be run, with the state of its session.
@@ -93,6 +93,18 @@ pub fn is_answerable_again(plan: &Plan) -> bool {
             | Statement::Truncate { .. }
     );
     writes_rows && !plan.uses_temporary() && !plan.has_effects()
+}
+
+/// The result to keep of a schema change that has written so many rows. `None` if it is another
+/// statement, or its answer is not all that its session has got from it.
+pub fn schema_change_result(plan: &Plan, rows: u64) -> Option<WriteResult> {
+    let tag = match &plan.statement {
+        Statement::Schema(schema) => schema.tag_with(rows),
+        Statement::Nothing { tag, .. } => (*tag).to_owned(),
+        _ => return None,
+    };
+    let is_plain = plan.parameters.is_empty() && !plan.text.is_empty() && !plan.has_effects();
+    is_plain.then(|| WriteResult::of_schema_change(&plan.text, &tag))
 }
 
 impl Dispatch {
@@ -258,7 +270,9 @@ impl Dispatch {
         if let Some(relayed) = call.relayed {
             let (rows, returning) = ran.written();
             let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
-            receipt.results.retain(|_| is_answerable_again(call.plan));
+            if !is_answerable_again(call.plan) {
+                receipt.results = Vec::from_iter(schema_change_result(call.plan, rows));
+            }
             transaction.receipt = Some(Arc::new(receipt));
         }
         let committed = self.commit(transaction, &call.context, &call.schema, &call.wait_limits);

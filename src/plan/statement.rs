@@ -230,6 +230,14 @@ pub struct SchemaStatement {
 }
 
 impl SchemaStatement {
+    /// The command tag after it has written so many rows.
+    pub fn tag_with(&self, rows: u64) -> String {
+        match self.tag {
+            "SELECT" => format!("SELECT {rows}"),
+            tag => tag.to_owned(),
+        }
+    }
+
     /// Whether it changes temporary objects and no others.
     pub fn is_temporary(&self) -> bool {
         let restarts = self.restarts.iter().map(|(id, _)| id.is_temporary());

@@ -54,7 +54,7 @@ use crate::catalog::User;
 use crate::catalog::schema::Schema;
 use crate::dispatch::evaluate::copy::Copying;
 use crate::dispatch::presence::Present;
-use crate::dispatch::{Call, Dispatch};
+use crate::dispatch::{Call, Dispatch, RunResult};
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::channels::Inbox;
@@ -401,7 +401,7 @@ impl Session {
                 Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
             }
             Statement::Maintenance { tag } => Ok(done(*tag)),
-            Statement::Nothing { tag, notice } => Ok(self.nothing(tag, notice.as_ref())),
+            Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
             _ if plan.has_effects() => Box::pin(self.run_with_effects(plan, parameters)).await,
@@ -413,7 +413,15 @@ impl Session {
         }
     }
 
-    fn nothing(&mut self, tag: &'static str, notice: Option<&String>) -> Reply {
+    fn nothing(&mut self, plan: &Plan, tag: &'static str, notice: Option<&String>) -> Reply {
+        self.record(
+            plan,
+            &[],
+            &RunResult::Wrote {
+                rows: 0,
+                returning: None,
+            },
+        );
         if let Some(message) = notice {
             self.notice(message.clone());
         }
@@ -438,7 +446,7 @@ impl Session {
                     plan = self.replan(&plan).await?;
                     // `IF EXISTS`, after another session has dropped the table.
                     if let Statement::Nothing { tag, notice } = &plan.statement {
-                        return Ok(self.nothing(tag, notice.as_ref()));
+                        return Ok(self.nothing(&plan, tag, notice.as_ref()));
                     }
                 }
             }

@@ -31,6 +31,9 @@ impl Session {
     /// Plans a statement. `types` has the parameter types that the client
     /// specified.
     pub fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        if let Some(plan) = self.plan_if_committed(sql) {
+            return Ok(plan);
+        }
         let schema = self.schema()?;
         if !self.block.changes_schema()
             && let Known::Plan(plan) = self.plans.get(sql, types, schema.planning_version())

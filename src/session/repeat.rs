@@ -4,6 +4,7 @@
 //! leader. The transaction of either has a [`Receipt`] in the log; if there is one already, the
 //! writes are answered from it in their order.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
@@ -11,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Session;
 use super::block::{Kind, Recorded};
-use super::reply::{Reply, reply_of};
-use crate::dispatch::{RunResult, is_answerable_again};
+use super::reply::{Reply, done, reply_of};
+use crate::dispatch::{RunResult, is_answerable_again, schema_change_result};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::{Refused, cancelled};
@@ -94,6 +95,21 @@ impl Session {
         Ok(())
     }
 
+    /// Returns a plan without effect for a schema change that the request has committed at an
+    /// earlier leader. It has no schema version, so a prepared statement does not keep it.
+    pub(super) fn plan_if_committed(&self, sql: &str) -> Option<Arc<Plan>> {
+        let mut earlier = self.block.recorded.earlier.iter().flatten();
+        earlier.find_map(|it| it.tag_of(sql))?;
+        Some(Arc::new(Plan {
+            text: sql.into(),
+            statement: Statement::Nothing {
+                tag: "",
+                notice: None,
+            },
+            ..Plan::empty()
+        }))
+    }
+
     /// Returns the error for the client if the real cause of this one is the change of the leader.
     pub fn explain_by_failover(&mut self, error: &Error) -> Option<Error> {
         if self.block.recorded.is_recalled {
@@ -145,6 +161,19 @@ impl Session {
             ) => {}
             _ if self.block.recorded.is_cancelled => return Err(cancelled()),
             _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
+            Statement::Nothing { .. } if self.block.recorded.is_recalled => {
+                let is_alone = self.begin_if_alone();
+                let result = self
+                    .block
+                    .recorded
+                    .earlier
+                    .as_mut()
+                    .and_then(VecDeque::pop_front);
+                let reply = result.and_then(|it| it.tag_of(&plan.text).map(done));
+                return self
+                    .end_if_alone(is_alone, reply.ok_or_else(lost_answer))
+                    .await;
+            }
             statement if writes(statement) => {
                 let is_alone = self.begin_if_alone();
                 let reply = self.write_once(plan, parameters).await;
@@ -167,7 +196,8 @@ impl Session {
             return self.execute_statement(plan, parameters).await;
         };
         let is_same = |it: &WriteResult| {
-            recorded.is_recalled || it.statement == Some(fingerprint(plan, &parameters))
+            it.tag.is_none()
+                && (recorded.is_recalled || it.statement == Some(fingerprint(plan, &parameters)))
         };
         match earlier.pop_front().filter(is_same).filter(|it| {
             is_answerable_again(plan)
@@ -246,35 +276,44 @@ impl Session {
             .replicas
             .effect_of(logged.index, logged.transaction);
         if limits.wait(&self.cluster, effect).await? != Effect::Nothing {
-            self.block.recorded.earlier = Some(logged.receipt.results.iter().cloned().collect());
+            let writes = logged.receipt.results.iter().filter(|it| it.tag.is_none());
+            self.block.recorded.earlier = Some(writes.cloned().collect());
         }
         Ok(())
     }
 
     /// Notes a write for the receipt of the transaction block.
     pub(super) fn record(&mut self, plan: &Plan, parameters: &[Value], ran: &RunResult) {
-        if !self.in_block() || !writes(&plan.statement) {
+        let is_write = writes(&plan.statement);
+        if !self.in_block() || !(is_write || matches!(plan.statement, Statement::Nothing { .. })) {
             return;
         }
         let recorded = &mut self.block.recorded;
         let is_wanted =
             recorded.client.is_some() || self.relayed.is_some() && !recorded.spans_requests;
-        recorded.has_written |= !plan.writes_only_temporary();
+        recorded.has_written |= is_write && !plan.writes_only_temporary();
         let (rows, returning) = ran.written();
-        let is_kept = is_wanted && !recorded.lacks_results && is_answerable_again(plan);
-        match is_kept
-            .then(|| WriteResult::beside(recorded.bytes, Some(rows), returning))
-            .flatten()
-        {
-            Some((result, bytes)) => {
-                let statement = recorded.client.map(|_| fingerprint(plan, parameters));
-                recorded.results.push(WriteResult {
+        let kept = || {
+            let (result, bytes) = WriteResult::beside(recorded.bytes, Some(rows), returning)?;
+            if !is_answerable_again(plan) {
+                let result = schema_change_result(plan, rows).filter(|_| !self.temporary.is_used());
+                return Some((result?, bytes));
+            }
+            let statement = recorded.client.map(|_| fingerprint(plan, parameters));
+            Some((
+                WriteResult {
                     statement,
                     ..result
-                });
+                },
+                bytes,
+            ))
+        };
+        match (is_wanted && !recorded.lacks_results).then(kept).flatten() {
+            Some((result, bytes)) => {
+                recorded.results.push(result);
                 recorded.bytes += bytes;
             }
-            None => recorded.lacks_results = true,
+            None => recorded.lacks_results |= is_write || is_wanted,
         }
     }
 

@@ -96,8 +96,7 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
                 Statement::Update(_) => format!("UPDATE {rows}"),
                 Statement::Delete(_) => format!("DELETE {rows}"),
                 Statement::Truncate { .. } => "TRUNCATE TABLE".to_owned(),
-                Statement::Schema(schema) if schema.tag == "SELECT" => format!("SELECT {rows}"),
-                Statement::Schema(schema) => schema.tag.to_owned(),
+                Statement::Schema(schema) => schema.tag_with(rows),
                 _ => format!("SELECT {rows}"),
             });
             match returning {

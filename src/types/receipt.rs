@@ -2,6 +2,7 @@
 //! gets its answer and is not applied again. See section 6.3 of Ongaro's dissertation.
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::signal::Signal;
 use super::{Row, row_bytes};
@@ -37,7 +38,8 @@ pub struct Relayed {
 /// The answer to a statement that writes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WriteResult {
-    /// The hash of the statement and its parameters, if a client has chosen the request id.
+    /// The hash of the statement and its parameters, if a client has chosen the request id or
+    /// there is a `tag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement: Option<u64>,
     /// The number of rows; `None` for a point write, whose rows the replicas count.
@@ -45,9 +47,28 @@ pub struct WriteResult {
     pub rows: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returning: Vec<Row>,
+    /// The whole answer to a schema change, which cannot be planned a second time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tag: Option<Box<str>>,
 }
 
 impl WriteResult {
+    /// The result of a schema change with this text.
+    pub fn of_schema_change(text: &str, tag: &str) -> WriteResult {
+        WriteResult {
+            statement: Some(xxh3_64(text.as_bytes())),
+            tag: Some(tag.into()),
+            ..WriteResult::default()
+        }
+    }
+
+    /// The answer, if this is the result of the schema change with this text.
+    pub fn tag_of(&self, text: &str) -> Option<&str> {
+        self.tag
+            .as_deref()
+            .filter(|_| self.statement == Some(xxh3_64(text.as_bytes())))
+    }
+
     /// Returns a result and its size, if it fits into a receipt beside so many bytes.
     pub fn beside(
         bytes: usize,
@@ -56,9 +77,9 @@ impl WriteResult {
     ) -> Option<(WriteResult, usize)> {
         let own = result_bytes(returning);
         let result = || WriteResult {
-            statement: None,
             rows,
             returning: returning.to_vec(),
+            ..WriteResult::default()
         };
         (bytes + own <= RESULT_BYTES_MAX).then(|| (result(), own))
     }

@@ -41,7 +41,7 @@ pub(super) struct Journal {
     /// How many of these bytes the present leader has yet to send.
     due: usize,
     /// Whether the client has also got results, on which its later messages may depend.
-    has_results: bool,
+    pub(super) has_results: bool,
 }
 
 impl Journal {
