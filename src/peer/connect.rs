@@ -33,15 +33,18 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub enum Protocol {
     /// Calls of nodes, and requests of REST clients.
     Http,
-    /// The session of a PostgreSQL client.
+    /// The sessions of PostgreSQL clients: see [`super::multiplex`].
+    Sessions,
+    /// One such session, with a node of an earlier version.
     Postgresql,
 }
 
 impl Protocol {
-    /// The identifier in the TLS handshake, as registered with IANA.
+    /// The identifier in the TLS handshake.
     pub fn name(self) -> &'static [u8] {
         match self {
             Protocol::Http => b"http/1.1",
+            Protocol::Sessions => b"pyql-sessions/1",
             Protocol::Postgresql => b"postgresql",
         }
     }
@@ -52,7 +55,7 @@ pub(super) async fn connect(
     identity: &PeerIdentity,
     known: &Known,
     node: NodeId,
-    protocol: Protocol,
+    offered: &[Protocol],
     turns: Option<&Turns>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let peer = known.read().get(&node).map(|known| known.peer.clone());
@@ -65,7 +68,7 @@ pub(super) async fn connect(
             trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
         });
     let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
-    config.alpn_protocols = vec![protocol.name().to_vec()];
+    config.alpn_protocols = offered.iter().map(|it| it.name().to_vec()).collect();
     let runtime = Runtime::current();
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
     let stream = runtime

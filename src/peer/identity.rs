@@ -13,7 +13,7 @@ use crate::runtime::Runtime;
 use crate::tls::TlsError;
 
 /// The file with the certificate and its key, in PEM format.
-const FILE: &str = "peer.pem";
+pub const CERTIFICATE_FILE: &str = "peer.pem";
 
 /// A certificate with its key. Cheap to clone.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub(super) struct PeerIdentity {
 impl PeerIdentity {
     /// Reads the file, or creates it with a new key.
     pub(super) fn open(data: &Path, runtime: &Runtime) -> Result<PeerIdentity, TlsError> {
-        let (disk, path) = (runtime.disk(), data.join(FILE));
+        let (disk, path) = (runtime.disk(), data.join(CERTIFICATE_FILE));
         let text = match disk.read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -3,7 +3,7 @@
 //! Nodes talk over TLS 1.3. Each has a self-signed certificate, which the
 //! others know from the catalog, or from the answer to their request to join.
 //! Both ends of a connection accept only these certificates. A connection
-//! carries either HTTP/1.1 or the session of a PostgreSQL client, as agreed in
+//! carries either HTTP/1.1 or the sessions of PostgreSQL clients, as agreed in
 //! the handshake (ALPN).
 
 mod client;
@@ -11,7 +11,9 @@ mod connect;
 mod identity;
 pub mod joining;
 pub mod keys;
+pub mod multiplex;
 mod roster;
+mod sessions;
 mod trust;
 
 use std::collections::BTreeSet;
@@ -20,10 +22,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::client::TlsStream;
 
 use crate::catalog::{KnownNode, PeerAddress};
 use crate::runtime::Runtime;
@@ -32,9 +32,11 @@ use crate::types::id::NodeId;
 pub use client::{Answer, Body, body, says_removed};
 use client::{Client, client};
 pub use connect::Protocol;
-use connect::connect;
+pub use identity::CERTIFICATE_FILE;
 use identity::PeerIdentity;
 pub use roster::Roster;
+pub use sessions::SessionStream;
+use sessions::Sessions;
 use trust::{Known, KnownClients};
 
 /// The path of the log's calls.
@@ -55,6 +57,7 @@ pub struct Peers {
     known: Arc<Known>,
     removed: watch::Sender<BTreeSet<NodeId>>,
     client: Client,
+    sessions: Sessions,
 }
 
 impl Peers {
@@ -65,6 +68,7 @@ impl Peers {
         let known = Arc::default();
         Ok(Arc::new(Peers {
             client: client(identity.clone(), Arc::clone(&known), None),
+            sessions: Sessions::new(&identity, &known, runtime),
             identity,
             known,
             removed: watch::Sender::default(),
@@ -96,21 +100,14 @@ impl Peers {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(KnownClients::new(self.known.clone()))
             .with_single_cert(vec![self.identity.chain()], self.identity.key())?;
-        let protocols = [Protocol::Http, Protocol::Postgresql];
+        let protocols = [Protocol::Http, Protocol::Sessions, Protocol::Postgresql];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Opens a connection for the session of a PostgreSQL client.
-    pub async fn connect(&self, node: NodeId) -> io::Result<TlsStream<TcpStream>> {
-        connect(
-            &self.identity,
-            &self.known,
-            node,
-            Protocol::Postgresql,
-            None,
-        )
-        .await
+    /// Opens a stream for the session of a PostgreSQL client.
+    pub async fn connect(&self, node: NodeId) -> io::Result<SessionStream> {
+        self.sessions.open(node).await
     }
 
     /// Sends the bytes of a call to a node and returns those of its answer. There
@@ -126,6 +123,7 @@ impl Peers {
             identity: self.identity.clone(),
             known: self.known.clone(),
             removed: self.removed.clone(),
+            sessions: self.sessions.clone(),
             client: client(
                 self.identity.clone(),
                 self.known.clone(),

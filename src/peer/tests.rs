@@ -8,7 +8,9 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use super::multiplex::Multiplexer;
 use super::*;
+use crate::runtime::TaskSet;
 use crate::types::id::Index;
 
 const SERVER: NodeId = NodeId(1);
@@ -25,14 +27,20 @@ async fn serve(listener: TcpListener, peers: Arc<Peers>) {
     let acceptor = peers.acceptor().expect("the certificate can be used");
     loop {
         let (stream, _) = listener.accept().await.expect("it listens");
-        let Ok(mut stream) = acceptor.accept(stream).await else {
+        let Ok(stream) = acceptor.accept(stream).await else {
             continue;
         };
-        if stream.get_ref().1.alpn_protocol() == Some(Protocol::Postgresql.name()) {
-            let mut byte = [0];
-            stream.read_exact(&mut byte).await.expect("it is sent");
-            stream.write_all(&byte).await.expect("it is read");
-            let _ = stream.shutdown().await;
+        if stream.get_ref().1.alpn_protocol() == Some(Protocol::Sessions.name()) {
+            let tasks = TaskSet::new(&Runtime::real());
+            let echo = |mut session: multiplex::Stream| async move {
+                let byte = session.read_u8().await.expect("it is sent");
+                session.write_u8(byte).await.expect("it is read");
+            };
+            Multiplexer::default()
+                .run(stream, multiplex::Side::Accepts, |it| {
+                    drop(tasks.spawn("echo", echo(it)))
+                })
+                .await;
             continue;
         }
         let echo = async |request: Request<hyper::body::Incoming>| {
@@ -77,7 +85,7 @@ async fn nodes_accept_only_those_that_they_know() {
 }
 
 #[tokio::test]
-async fn sessions_use_connections_of_their_own() {
+async fn sessions_share_a_connection() {
     let ((_first, server), (_second, client)) = (open(), open());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
     let address = listener
@@ -95,6 +103,8 @@ async fn sessions_use_connections_of_their_own() {
         since: Index(1),
     }]);
     let serving = Runtime::real().spawn("server", serve(listener, server.clone()));
+    // The server accepts one connection at a time.
+    let _other = client.connect(SERVER).await.expect("both know each other");
     let mut session = client.connect(SERVER).await.expect("both know each other");
     session.write_all(&[7]).await.expect("it is connected");
     let mut echo = Vec::new();

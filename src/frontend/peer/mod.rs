@@ -20,8 +20,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 use super::http::error::Failure;
 use super::http::server::until_shutdown;
@@ -32,6 +34,7 @@ use crate::dispatch::detour::DETOUR;
 use crate::dispatch::members::NodeRecord;
 use crate::error::Error;
 use crate::host::PATH;
+use crate::peer::multiplex::{Multiplexer, Side};
 use crate::peer::{LEAVE, LOG, NODE, Protocol};
 use crate::runtime::Threads;
 use crate::types::id::NodeId;
@@ -95,21 +98,58 @@ impl Server {
         let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
             return;
         };
-        if stream.get_ref().1.alpn_protocol() == Some(Protocol::Postgresql.name()) {
-            let (pg, mut stream) = (self.pg.clone(), stream);
-            let session = async move {
-                if let Err(error) = move_to_current_threads(stream.get_mut().0) {
-                    tracing::debug!(%peer, %error, "a session stays on the threads of the log");
-                }
-                tokio::select! {
-                    biased;
-                    () = peers.removal(caller) => {}
-                    () = pg.relayed(stream, peer, place) => {}
+        let agreed = |it: Protocol| stream.get_ref().1.alpn_protocol() == Some(it.name());
+        let is_shared = agreed(Protocol::Sessions);
+        if !is_shared && !agreed(Protocol::Postgresql) {
+            return self.calls(stream, caller, peer, &place).await;
+        }
+        let (server, mut stream) = (self.clone(), Box::new(stream));
+        let serving = async move {
+            if let Err(error) = move_to_current_threads(stream.get_mut().0) {
+                tracing::debug!(%peer, %error, "sessions stay on the threads of the log");
+            }
+            let served = async {
+                match is_shared {
+                    true => server.sessions(stream, peer, place).await,
+                    false => {
+                        drop(place);
+                        server.pg.clone().relayed(Either::Right(stream), peer).await
+                    }
                 }
             };
-            let _ = self.statements.spawn("relayed session", session).await;
-        } else {
-            self.calls(stream, caller, peer, &place).await;
+            tokio::select! {
+                biased;
+                () = peers.removal(caller) => {}
+                () = served => {}
+            }
+        };
+        let _ = self.statements.spawn("relayed sessions", serving).await;
+    }
+
+    /// Serves the sessions of a connection until all have ended.
+    async fn sessions(
+        &self,
+        stream: Box<TlsStream<TcpStream>>,
+        peer: SocketAddr,
+        place: Arc<Place>,
+    ) {
+        let (shared, mut sessions, _busy) = (Multiplexer::default(), JoinSet::new(), place.busy());
+        let accept = |stream| {
+            std::iter::from_fn(|| sessions.try_join_next()).for_each(super::report);
+            sessions.spawn(self.pg.clone().relayed(Either::Left(stream), peer));
+        };
+        let stopping = async {
+            self.parts.stopped.cancelled().await;
+            shared.end_when_unused();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = shared.run(stream, Side::Accepts, accept) => {}
+            () = stopping => {}
+        }
+        // A session that commits must not be cut off: its successor waits for its end.
+        while let Some(ended) = sessions.join_next().await {
+            super::report(ended);
         }
     }
 

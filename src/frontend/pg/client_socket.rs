@@ -29,7 +29,7 @@ pub(super) struct ClientSocket(Arc<State>);
 
 struct State {
     /// `None` after the connection was closed here.
-    socket: Mutex<Option<RawFd>>,
+    is_at_end: Mutex<Option<Box<dyn Fn() -> bool + Send>>>,
     /// Whether the client has sent messages that were not processed yet.
     has_sent_more: AtomicBool,
 }
@@ -37,14 +37,19 @@ struct State {
 impl ClientSocket {
     /// `ClientSocket::close` must be called before the stream is dropped.
     pub(super) fn of(stream: &TcpStream) -> ClientSocket {
+        let socket = stream.as_raw_fd();
+        ClientSocket::watching(move || is_at_end(socket))
+    }
+
+    pub(super) fn watching(is_at_end: impl Fn() -> bool + Send + 'static) -> ClientSocket {
         ClientSocket(Arc::new(State {
-            socket: Mutex::new(Some(stream.as_raw_fd())),
+            is_at_end: Mutex::new(Some(Box::new(is_at_end))),
             has_sent_more: AtomicBool::new(false),
         }))
     }
 
     pub(super) fn close(&self) {
-        *self.0.socket.lock() = None;
+        *self.0.is_at_end.lock() = None;
     }
 
     pub(super) fn set_has_sent_more(&self, has_sent_more: bool) {
@@ -57,24 +62,24 @@ impl ClientSocket {
         if self.0.has_sent_more.load(Ordering::Relaxed) {
             return false;
         }
-        let socket = self.0.socket.lock();
-        let Some(socket) = *socket else {
-            return false;
-        };
-        let mut bytes = [0_u8; PEEK_SIZE];
-        // SAFETY: the buffer has this size, and the descriptor is open as long
-        // as the lock is held.
-        let read = unsafe {
-            let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
-            libc::recv(socket, bytes.as_mut_ptr().cast(), PEEK_SIZE, flags)
-        };
-        match usize::try_from(read) {
-            Ok(0) => true,
-            Ok(read) => is_tls_alert(&bytes[..read]),
-            Err(_) => {
-                let error = std::io::Error::last_os_error();
-                error.kind() == std::io::ErrorKind::ConnectionReset
-            }
+        self.0.is_at_end.lock().as_ref().is_some_and(|it| it())
+    }
+}
+
+fn is_at_end(socket: RawFd) -> bool {
+    let mut bytes = [0_u8; PEEK_SIZE];
+    // SAFETY: the buffer has this size, and the descriptor is open as long
+    // as the caller holds its lock.
+    let read = unsafe {
+        let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
+        libc::recv(socket, bytes.as_mut_ptr().cast(), PEEK_SIZE, flags)
+    };
+    match usize::try_from(read) {
+        Ok(0) => true,
+        Ok(read) => is_tls_alert(&bytes[..read]),
+        Err(_) => {
+            let error = std::io::Error::last_os_error();
+            error.kind() == std::io::ErrorKind::ConnectionReset
         }
     }
 }

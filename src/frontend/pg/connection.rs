@@ -22,7 +22,7 @@ use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::error::{Stop, put_error, put_notice};
 use super::frame::put_message;
-use super::introduction::{Introduction, NEWS, News, Progress};
+use super::introduction::{Introduction, News, Progress};
 use super::named::Named;
 use super::portal::Portal;
 use super::prepared::Prepared;
@@ -476,14 +476,13 @@ impl Connection {
             || stable > self.told_stable
         {
             self.told_stable = stable;
-            let news = rmp_serde::to_vec_named(&News {
+            let news = News {
                 state,
                 stable,
                 progress,
                 heard,
-            })
-            .unwrap_or_default();
-            put_message(&mut self.wire.out, NEWS, |out| out.extend_from_slice(&news));
+            };
+            news.put(&mut self.wire.out);
         }
     }
 

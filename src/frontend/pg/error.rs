@@ -30,6 +30,13 @@ impl From<io::Error> for Stop {
     }
 }
 
+pub(super) fn too_many_clients() -> Error {
+    Error::new(
+        SqlState::TOO_MANY_CONNECTIONS,
+        "sorry, too many clients already",
+    )
+}
+
 /// Creates an error 08P01 for an invalid message after which the connection can
 /// continue.
 pub(super) fn protocol_violation(message: impl Into<String>) -> Error {

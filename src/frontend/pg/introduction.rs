@@ -10,11 +10,10 @@ use bytes::BufMut;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
 
+use super::frame::put_message;
 use crate::error::{Error, Result};
-use crate::peer::Peers;
+use crate::peer::{Peers, SessionStream};
 use crate::plan::statement::TransactionModes;
 use crate::session::SessionState;
 use crate::types::Type;
@@ -48,6 +47,35 @@ pub(super) struct News {
     /// Up to which turn the notifications were sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) heard: Option<Turn>,
+}
+
+impl News {
+    /// Appends the message. The usual one, which follows each write, has no names of fields:
+    /// every version reads that form, too.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_message(out, NEWS, |out| {
+            let written = match self {
+                News {
+                    state: None,
+                    stable,
+                    heard: None,
+                    progress:
+                        Some(Progress {
+                            answered,
+                            is_bound,
+                            modes: None,
+                            statements,
+                        }),
+                } if statements.is_empty() => rmp_serde::encode::write(
+                    out,
+                    &((), stable, (answered, is_bound, (), statements)),
+                ),
+                _ => rmp_serde::encode::write_named(out, self),
+            };
+            // The other node takes what it cannot read for the end of all news.
+            drop(written);
+        });
+    }
 }
 
 /// What the client's node must know to resume the session after a request.
@@ -138,7 +166,7 @@ pub(super) async fn open(
     leader: NodeId,
     introduction: &Introduction,
     startup: &[u8],
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<SessionStream> {
     let resumes = introduction.resumes;
     let connected = async {
         let mut stream = peers.connect(leader).await?;
@@ -159,4 +187,32 @@ pub(super) async fn open(
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "it does not answer");
     let connected = tokio::time::timeout(ACCEPT_MAX, connected).await;
     connected.map_err(late)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_news_are_read_like_the_others() {
+        let progress = Some(Progress {
+            answered: 9,
+            is_bound: true,
+            modes: None,
+            statements: Vec::new(),
+        });
+        let (news, mut out) = (
+            News {
+                state: None,
+                stable: Index(7),
+                progress,
+                heard: None,
+            },
+            Vec::new(),
+        );
+        news.put(&mut out);
+        let read: News = rmp_serde::from_slice(&out[5..]).unwrap();
+        let named = [news, read].map(|it| rmp_serde::to_vec_named(&it).unwrap());
+        assert!(named[0] == named[1] && out.len() < named[0].len() / 2);
+    }
 }

@@ -42,11 +42,13 @@ use rand::RngCore;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::Limits;
-use super::waiting::Place;
+use super::waiting::{Connections, Place};
 use crate::dispatch::serving::Serving;
+use crate::peer::multiplex::Stream;
 use crate::tls::ServerTls;
 use attachment::Attachments;
 use cancel::{Cancels, RecentCancels};
@@ -100,6 +102,8 @@ pub struct Server {
     attachments: Arc<Attachments>,
     /// Has one permit for each session.
     sessions: Arc<Semaphore>,
+    /// The clients of other nodes that have not logged in yet.
+    relayed_logins: Arc<Connections>,
     limits: PgLimits,
     /// Used to generate the salts of unknown users until the catalog has a key
     /// for this.
@@ -158,6 +162,7 @@ impl Server {
             attachments: Arc::default(),
             closing: CancellationToken::new(),
             sessions: Arc::new(Semaphore::new(limits.sessions)),
+            relayed_logins: Connections::new(limits.starting),
             limits,
             mock_secret,
         })
@@ -173,11 +178,14 @@ impl Server {
     /// Serves a client of another node, which has opened this connection.
     pub(super) async fn relayed(
         self: Arc<Self>,
-        stream: TlsStream<TcpStream>,
+        stream: Either<Stream, Box<TlsStream<TcpStream>>>,
         peer: SocketAddr,
-        place: Arc<Place>,
     ) {
-        let client = ClientSocket::of(stream.get_ref().0);
+        let place = self.relayed_logins.place(peer.ip()).await;
+        let client = match &stream {
+            Either::Left(shared) => ClientSocket::watching(shared.watch_end()),
+            Either::Right(own) => ClientSocket::of(own.get_ref().0),
+        };
         let mut wire = Wire::new(Box::new(stream));
         let introduced = async {
             let packet = wire.startup_packet().await?;
@@ -217,7 +225,7 @@ impl Server {
         place: Arc<Place>,
     ) {
         let started = startup::start(&self, wire, protection, client.clone(), &place).await;
-        // From here on the connection either counts as a session or ends.
+        // From here on the connection counts as a session, ends, or has a relay that keeps the place.
         drop(place);
         match started {
             Ok(Started::Session(connection)) => {

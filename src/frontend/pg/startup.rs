@@ -9,17 +9,15 @@ use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use pgwire::messages::startup::{
     Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey,
 };
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::client::TlsStream;
 
 use super::authenticate::authenticate;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
-use super::error::{Stop, put_error};
+use super::error::{Stop, put_error, too_many_clients};
 use super::introduction::{self, Introduction};
 use super::message::Reader;
-use super::relay::Relay;
+use super::relay::{Relay, Standing};
 use super::scram::over_tls;
 use super::wire::{Wire, protocol_fatal};
 use super::{RESERVED_SESSIONS, Server};
@@ -29,6 +27,7 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::serving::Role;
 use crate::error::{Error, SqlState};
 use crate::frontend::waiting::Place;
+use crate::peer::SessionStream;
 use crate::session::Session;
 use crate::types::id::NodeId;
 
@@ -82,7 +81,7 @@ pub(super) async fn start(
     wire: Wire,
     protection: Protection,
     client: ClientSocket,
-    place: &Place,
+    place: &Arc<Place>,
 ) -> Result<Started, Stop> {
     let started = start_in_time(server, wire, protection, client, place);
     tokio::select! {
@@ -102,7 +101,7 @@ async fn start_in_time(
     mut wire: Wire,
     mut protection: Protection,
     client: ClientSocket,
-    place: &Place,
+    place: &Arc<Place>,
 ) -> Result<Started, Stop> {
     let packet = loop {
         let packet = match wire.startup_packet().await {
@@ -135,9 +134,10 @@ async fn start_in_time(
     let introduction = protection.introduction(server);
     let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
         Ok(Leader::Here(dispatch)) => dispatch,
-        Ok(Leader::There(session, permit)) => {
+        Ok(Leader::There(session)) => {
+            let standing = Standing::LoggingIn(place.clone());
             let relay =
-                Relay::new(server, wire, client, permit).with_leader(&introduction, *session);
+                Relay::new(server, wire, client, standing).with_leader(&introduction, *session);
             return Ok(Started::Relayed(Box::new(relay)));
         }
         Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
@@ -188,7 +188,7 @@ async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
 /// Where the client's session will be.
 enum Leader {
     Here(Arc<Dispatch>),
-    There(Box<(NodeId, TlsStream<TcpStream>)>, OwnedSemaphorePermit),
+    There(Box<(NodeId, SessionStream)>),
 }
 
 /// Finds the leader, and opens the session there if it is another node. During
@@ -212,14 +212,15 @@ async fn find_leader(
         let Some(peers) = &server.serving.parts().peers else {
             return Err(Error::unavailable("this node works alone"));
         };
-        let permit = server.sessions.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| too_many("sorry, too many clients already"))?;
+        if server.sessions.available_permits() == 0 {
+            return Err(too_many_clients());
+        }
         let opened = tokio::select! {
             opened = introduction::open(peers, leader, introduction, packet) => opened,
             () = server.serving.replaced(leader) => Err(std::io::Error::other("it was replaced")),
         };
         match opened {
-            Ok(session) => return Ok(Leader::There(Box::new((leader, session)), permit)),
+            Ok(session) => return Ok(Leader::There(Box::new((leader, session)))),
             Err(error) if tries == LEADER_TRIES => {
                 let message = format!("the leader, node {leader}, cannot be reached: {error}");
                 return Err(Error::unavailable(message));
@@ -299,7 +300,7 @@ async fn establish(
     let parameters = Parameters::decode(&packet)?;
     let long_keys = parameters.negotiate(wire)?;
     if server.sessions.available_permits() == 0 {
-        return Err(Stop::Fatal(too_many("sorry, too many clients already")));
+        return Err(Stop::Fatal(too_many_clients()));
     }
     let catalog = dispatch.catalog();
     let user = authenticate(server, &catalog, wire, &parameters.user, scram).await?;
@@ -322,18 +323,15 @@ async fn establish(
 /// still connect when all others are in use.
 pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Stop> {
     let permit = server.sessions.clone().try_acquire_owned();
-    let full = |_| Stop::Fatal(too_many("sorry, too many clients already"));
+    let full = |_| Stop::Fatal(too_many_clients());
     let permit = permit.map_err(full)?;
     if server.sessions.available_permits() < RESERVED_SESSIONS && !rights::is_admin(user) {
-        return Err(Stop::Fatal(too_many(
+        return Err(Stop::Fatal(Error::new(
+            SqlState::TOO_MANY_CONNECTIONS,
             "remaining connection slots are reserved for non-replication superuser connections",
         )));
     }
     Ok(permit)
-}
-
-fn too_many(message: &str) -> Error {
-    Error::new(SqlState::TOO_MANY_CONNECTIONS, message)
 }
 
 impl Connection {

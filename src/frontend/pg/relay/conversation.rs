@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use super::frames::{Frames, HEADER_BYTES, Part};
 use super::journal::Journal;
 use crate::error::{Error, SqlState};
+use crate::frontend::pg::error::too_many_clients;
 use crate::frontend::pg::introduction::{NEWS, News, Progress, Resumption};
 use crate::frontend::pg::message::{Parse, Target};
 use crate::session::SessionState;
@@ -22,11 +23,16 @@ const STATEMENTS_MAX: usize = 256;
 /// Longer messages from the leader are not looked into.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
+/// A larger buffer for such a message is not used again.
+const KEPT_BYTES_MAX: usize = 256;
+
 /// Which end has closed the session. `None` stands for the client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Ended {
     Leader,
     Here,
+    /// This node, which has no room for another session.
+    Full,
 }
 
 /// How far client and leader are, and what they have agreed on.
@@ -58,6 +64,8 @@ pub(super) struct Conversation {
     preparing: VecDeque<(u64, Option<Statement>)>,
     /// The bodies of the Parse messages that the leader has accepted, by name.
     pub(super) statements: HashMap<String, Statement>,
+    /// Whether one was added since this was last set to false.
+    pub(super) has_new_statement: bool,
     /// The state of the session. `None` if the leader answers all reads.
     pub(super) state: Option<SessionState>,
     /// Whether the leader has told another state since this was last set to false.
@@ -70,6 +78,10 @@ pub(super) struct Conversation {
     pub(super) journal: Journal,
     /// What the leader has told about the request that is about to end.
     progress: Option<Progress>,
+    /// Whether the client may have ended a COPY FROM since all its requests were answered.
+    may_have_ended_copy: bool,
+    /// Whether the only unanswered statement is a COPY FROM whose last rows are still to come.
+    awaits_rows: bool,
     /// Whether the client has sent Terminate.
     has_left: bool,
     pub(super) heard: Option<Turn>,
@@ -152,6 +164,8 @@ impl Conversation {
             self.journal.note_request(&bytes[part.range.clone()]);
         }
         self.has_left |= part.tag == b'X';
+        self.may_have_ended_copy |= matches!(part.tag, b'c' | b'f');
+        self.awaits_rows &= part.tag == b'd';
         let matters = matches!(part.tag, b'P' | b'C') && is_request;
         if matters && self.said.len() <= STATEMENT_BYTES_MAX {
             self.said.extend_from_slice(&bytes[part.range.clone()]);
@@ -191,23 +205,18 @@ impl Conversation {
     /// client.
     pub(super) fn received(&mut self, bytes: &mut BytesMut) {
         let mut frames = std::mem::take(&mut self.from_leader);
-        let mut kept: Option<Vec<u8>> = None;
-        frames.pass(bytes, |part| {
-            let range = part.range.clone();
+        let (mut at, mut kept) = (0, 0);
+        while let Some(part) = frames.next(bytes, at) {
+            at = part.range.end;
             if self.hear_leader(bytes, &part) {
-                if let Some(kept) = &mut kept {
-                    kept.extend_from_slice(&bytes[range]);
+                if kept < part.range.start {
+                    bytes.copy_within(part.range.clone(), kept);
                 }
-            } else {
-                kept.get_or_insert_with(|| bytes[..range.start].to_vec());
+                kept += part.range.len();
             }
-        });
-        self.from_leader = frames;
-        if let Some(kept) = kept {
-            // The buffer keeps its capacity, by which the next read is limited.
-            bytes.clear();
-            bytes.extend_from_slice(&kept);
         }
+        self.from_leader = frames;
+        bytes.truncate(kept);
     }
 
     /// Returns whether the message is for the client.
@@ -218,6 +227,11 @@ impl Conversation {
         }
         let is_hidden = self.is_hidden && matches!(part.tag, b'1' | b'E' | b'Z');
         let is_for_client = part.tag != NEWS && !is_hidden;
+        if part.tag != b'G' {
+            self.awaits_rows = false;
+        } else if !self.journal.has_results {
+            self.awaits_rows = self.requests <= self.ready && !self.may_have_ended_copy;
+        }
         if is_for_client {
             self.journal
                 .note_answer(part.tag, &bytes[part.range.clone()]);
@@ -225,7 +239,7 @@ impl Conversation {
         if !part.is_end {
             return is_for_client;
         }
-        let message = std::mem::take(&mut self.answered);
+        let mut message = std::mem::take(&mut self.answered);
         self.explained = part.tag == b'E';
         let has_progress = self.progress.is_some();
         if part.tag == b'Z' {
@@ -247,11 +261,16 @@ impl Conversation {
                 if has_progress && self.journal.is_answered() {
                     // Messages during COPY FROM begin no request.
                     (self.requests, self.is_open) = (request, false);
+                    self.may_have_ended_copy = false;
                 }
             }
             b'1' if !is_hidden => self.remember(),
             b'C' if is_end_of_statements(body(&message)) => self.statements.clear(),
             _ => {}
+        }
+        if message.capacity() <= KEPT_BYTES_MAX {
+            message.clear();
+            self.answered = message;
         }
         is_for_client
     }
@@ -276,6 +295,7 @@ impl Conversation {
             && self.statements.len() < STATEMENTS_MAX
         {
             self.statements.insert(statement.name.clone(), statement);
+            self.has_new_statement = true;
         }
     }
 
@@ -284,6 +304,10 @@ impl Conversation {
     pub(super) fn hide_parse(&mut self, messages: &[u8]) {
         self.journal.note_request(messages);
         self.is_hidden = true;
+    }
+
+    pub(super) fn has_logged_in(&self) -> bool {
+        self.ready > 0
     }
 
     /// Whether the client waits for the end of a request.
@@ -307,19 +331,21 @@ impl Conversation {
     /// an answer was cut off, after which nothing can be said.
     pub(super) fn error(&self, ended: Ended) -> Option<Error> {
         let explained = ended == Ended::Leader && self.explained;
+        let may_have_committed = self.may_have_run() && !self.awaits_rows;
         match () {
+            () if ended == Ended::Full => Some(too_many_clients()),
             () if self.from_leader.is_within() || explained => None,
-            () if ended == Ended::Here && !self.may_have_run() => Some(Error::new(
+            () if ended == Ended::Here && !may_have_committed => Some(Error::new(
                 SqlState::ADMIN_SHUTDOWN,
                 "terminating connection due to administrator command",
             )),
             () if self.ready == 0 => Some(Error::unavailable("the leader was lost")),
-            () if self.may_have_run() => Some(
+            () if may_have_committed => Some(
                 Error::new(
                     SqlState::OUTCOME_UNKNOWN,
                     match ended {
                         Ended::Leader => "the leader was lost while it ran the statement",
-                        Ended::Here => "the node has stopped while the statement ran",
+                        Ended::Here | Ended::Full => "the node has stopped while the statement ran",
                     },
                 )
                 .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
@@ -387,6 +413,41 @@ mod tests {
         assert_eq!(here, Some(SqlState::ADMIN_SHUTDOWN));
         receive(&mut conversation, 9, &[ERROR]);
         assert_eq!(told(&conversation), None, "the leader has said why");
+    }
+
+    #[test]
+    fn a_copy_that_lacks_its_end_has_had_no_effect() {
+        let (copy_in, rows, end): (&[u8], &[u8], &[u8]) =
+            (b"G\0\0\0\x07\0\0\0", b"d\0\0\0\x05x", b"c\0\0\0\x04");
+        let committed = b"C\0\0\0\x0bCOMMIT\0";
+        for (before, answer, after, expected) in [
+            (&[QUERY][..], &[copy_in][..], rows, SqlState::ADMIN_SHUTDOWN),
+            (&[QUERY], &[copy_in], end, SqlState::OUTCOME_UNKNOWN),
+            (
+                &[QUERY, rows, end],
+                &[copy_in],
+                b"",
+                SqlState::OUTCOME_UNKNOWN,
+            ),
+            (&[QUERY, QUERY], &[copy_in], rows, SqlState::OUTCOME_UNKNOWN),
+            (
+                &[QUERY],
+                &[committed, copy_in],
+                rows,
+                SqlState::OUTCOME_UNKNOWN,
+            ),
+        ] {
+            let mut conversation = Conversation::default();
+            receive(&mut conversation, 9, &[READY]);
+            conversation.sent(&before.concat());
+            receive(&mut conversation, 3, answer);
+            conversation.sent(after);
+            assert_eq!(
+                state(&conversation, Ended::Leader),
+                Some(expected),
+                "{before:?} {answer:?} {after:?}"
+            );
+        }
     }
 
     #[test]

@@ -28,35 +28,41 @@ impl Frames {
     /// Calls `see` with the messages in the next bytes of the stream.
     pub(super) fn pass(&mut self, bytes: &[u8], mut see: impl FnMut(Part)) {
         let mut at = 0;
-        while at < bytes.len() {
-            let start = at;
-            if self.known < HEADER_BYTES {
-                let count = (bytes.len() - at).min(HEADER_BYTES - self.known);
-                self.header[self.known..self.known + count].copy_from_slice(&bytes[at..at + count]);
-                self.known += count;
-                at += count;
-                if self.known == HEADER_BYTES {
-                    let [_, length @ ..] = self.header;
-                    self.left = (u32::from_be_bytes(length) as usize).saturating_sub(4);
-                }
-            }
-            let mut is_end = false;
-            if self.known == HEADER_BYTES {
-                let count = (bytes.len() - at).min(self.left);
-                self.left -= count;
-                at += count;
-                is_end = self.left == 0;
-            }
-            if is_end {
-                self.known = 0;
-            }
-            let [tag, ..] = self.header;
-            see(Part {
-                tag,
-                range: start..at,
-                is_end,
-            });
+        while let Some(part) = self.next(bytes, at) {
+            at = part.range.end;
+            see(part);
         }
+    }
+
+    /// Returns the message, or its part, with which the stream continues at `start`.
+    pub(super) fn next(&mut self, bytes: &[u8], start: usize) -> Option<Part> {
+        let mut at = Some(start).filter(|it| *it < bytes.len())?;
+        if self.known < HEADER_BYTES {
+            let count = (bytes.len() - at).min(HEADER_BYTES - self.known);
+            self.header[self.known..self.known + count].copy_from_slice(&bytes[at..at + count]);
+            self.known += count;
+            at += count;
+            if self.known == HEADER_BYTES {
+                let [_, length @ ..] = self.header;
+                self.left = (u32::from_be_bytes(length) as usize).saturating_sub(4);
+            }
+        }
+        let mut is_end = false;
+        if self.known == HEADER_BYTES {
+            let count = (bytes.len() - at).min(self.left);
+            self.left -= count;
+            at += count;
+            is_end = self.left == 0;
+        }
+        if is_end {
+            self.known = 0;
+        }
+        let [tag, ..] = self.header;
+        Some(Part {
+            tag,
+            range: start..at,
+            is_end,
+        })
     }
 
     /// Whether a message has arrived only in part.

@@ -23,9 +23,7 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::Server;
@@ -35,6 +33,8 @@ use super::error::{Stop, put_error};
 use super::introduction::{self, Introduction, Resumption};
 use super::wire::{Stream, Wire};
 use crate::error::{Error, Result, SqlState};
+use crate::frontend::waiting::Place;
+use crate::peer::SessionStream;
 use crate::types::id::NodeId;
 use conversation::{Conversation, Ended};
 use reads::Reads;
@@ -56,6 +56,7 @@ const RESUMPTIONS_MAX: u32 = 4;
 pub(super) struct Relay {
     server: Arc<Server>,
     client: Wire,
+    standing: Standing,
     reads: Reads,
     conversation: Mutex<Conversation>,
     /// The number by which every leader knows the session.
@@ -66,10 +67,40 @@ pub(super) struct Relay {
     closing: CancellationToken,
 }
 
+/// The limit against which a client counts.
+pub(super) enum Standing {
+    /// Anybody can be one, so it loses its place to a newer client if there are too many.
+    LoggingIn(Arc<Place>),
+    Session {
+        _permit: OwnedSemaphorePermit,
+    },
+}
+
+impl Standing {
+    /// Completes when the client has lost its place.
+    async fn lost(&self) {
+        match self {
+            Standing::LoggingIn(place) => place.dropped().await,
+            Standing::Session { .. } => std::future::pending().await,
+        }
+    }
+
+    /// Counts the client as a session once the leader has accepted it.
+    fn follow(&mut self, conversation: &Conversation, server: &Server) -> Result<(), End> {
+        if matches!(self, Standing::LoggingIn(_)) && conversation.has_logged_in() {
+            let permit = server.sessions.clone().try_acquire_owned();
+            *self = Standing::Session {
+                _permit: permit.map_err(|_| Ended::Full)?,
+            };
+        }
+        Ok(())
+    }
+}
+
 /// A connection to the leader.
 struct Leader {
-    from: ReadHalf<TlsStream<TcpStream>>,
-    to: WriteHalf<TlsStream<TcpStream>>,
+    from: ReadHalf<SessionStream>,
+    to: WriteHalf<SessionStream>,
     received: BytesMut,
     unsent: BytesMut,
     replaced: BoxFuture<'static, ()>,
@@ -83,14 +114,15 @@ impl Relay {
         server: &Arc<Server>,
         mut client: Wire,
         socket: ClientSocket,
-        permit: OwnedSemaphorePermit,
+        standing: Standing,
     ) -> Relay {
         client.open(server.serving.parts().space.limits.clone());
         client.watch(socket.clone());
         Relay {
             server: server.clone(),
             client,
-            reads: Reads::new(server.clone(), socket, permit),
+            standing,
+            reads: Reads::new(server.clone(), socket),
             conversation: Mutex::default(),
             session: Some(rand::random()),
             leader: None,
@@ -103,7 +135,7 @@ impl Relay {
     pub(super) fn with_leader(
         self,
         introduction: &Introduction,
-        (node, stream): (NodeId, TlsStream<TcpStream>),
+        (node, stream): (NodeId, SessionStream),
     ) -> Relay {
         Relay {
             session: introduction.session,
@@ -129,7 +161,14 @@ impl Relay {
             connection.progress(),
         );
         conversation.heard = connection.session.heard();
-        let relay = Relay::new(server, connection.wire, socket, connection.permit?);
+        let relay = Relay::new(
+            server,
+            connection.wire,
+            socket,
+            Standing::Session {
+                _permit: connection.permit?,
+            },
+        );
         Some(Box::new(Relay {
             conversation: Mutex::new(conversation),
             ..relay
@@ -287,11 +326,13 @@ impl Relay {
                     read = from.read_buf(buffer) => read,
                     () = &mut *replaced => Ok(0),
                     () = closing.cancelled() => return Err(Some(Ended::Here)),
+                    () = self.standing.lost() => return Err(None),
                 };
                 if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
                     return Err(Some(Ended::Leader));
                 }
                 conversation.lock().received(buffer);
+                self.standing.follow(&conversation.lock(), &self.server)?;
                 to_client.write_all(buffer).await.map_err(|_| None)?;
                 to_client.flush().await.map_err(|_| None)?;
                 buffer.clear();
@@ -311,7 +352,7 @@ impl Relay {
 }
 
 impl Leader {
-    fn new(server: &Server, node: NodeId, stream: TlsStream<TcpStream>) -> Leader {
+    fn new(server: &Server, node: NodeId, stream: SessionStream) -> Leader {
         let ((from, to), serving) = (tokio::io::split(stream), server.serving.clone());
         Leader {
             from,
@@ -367,7 +408,7 @@ impl Leader {
 /// before. Returns when the client has ended the connection.
 async fn pass_up(
     (client, received): (&mut ReadHalf<&mut Stream>, &mut BytesMut),
-    (leader, unsent): (&mut WriteHalf<TlsStream<TcpStream>>, &mut BytesMut),
+    (leader, unsent): (&mut WriteHalf<SessionStream>, &mut BytesMut),
     conversation: &Mutex<Conversation>,
     reads: &mut Reads,
     server: &Server,

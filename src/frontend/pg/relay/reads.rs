@@ -8,8 +8,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tokio::sync::OwnedSemaphorePermit;
-
 use super::conversation::{Conversation, Statement};
 use super::frames::HEADER_BYTES;
 use super::request::{Kind, first, is_query};
@@ -27,7 +25,6 @@ use crate::session::Session;
 pub(super) struct Reads {
     server: Arc<Server>,
     client: ClientSocket,
-    _permit: OwnedSemaphorePermit,
     /// The session for reads; `None` if there is none yet.
     connection: Option<Box<Connection>>,
     /// For each statement that the leader has prepared its number, and whether it was
@@ -40,15 +37,10 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    pub(super) fn new(
-        server: Arc<Server>,
-        client: ClientSocket,
-        permit: OwnedSemaphorePermit,
-    ) -> Reads {
+    pub(super) fn new(server: Arc<Server>, client: ClientSocket) -> Reads {
         Reads {
             server,
             client,
-            _permit: permit,
             connection: None,
             prepared: HashMap::new(),
             unnamed: None,
@@ -148,7 +140,11 @@ impl Reads {
         }
         // A later schema change must not change the columns that the client was told, so
         // this cannot wait until the statement is used.
-        if !conversation.statements.is_empty() && self.open(conversation) {
+        let is_due = conversation.has_new_statement
+            || self.connection.is_none()
+            || self.prepared.len() < conversation.statements.len();
+        if is_due && !conversation.statements.is_empty() && self.open(conversation) {
+            conversation.has_new_statement = false;
             for statement in conversation.statements.values() {
                 self.prepare(Some(statement));
             }

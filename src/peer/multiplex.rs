@@ -1,0 +1,322 @@
+//! Many byte streams over one connection.
+//!
+//! The leader answers all writes of a log entry at the same moment. With a connection for each
+//! session, each answer would cost a TLS record and two system calls; here they share them.
+//!
+//! A frame has a kind (1 byte), the number of its stream (8) and a length (4), with the most
+//! significant bytes first. Only the end that has connected opens streams. Each has a window as
+//! in HTTP/2 (RFC 9113, section 5.2), so one that is not read never delays the others.
+//!
+//! Both ends send a frame at least once in a second, and end a connection that falls silent. A
+//! network may drop the packets of one connection only, which the calls of the log would not show.
+
+mod stream;
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, BytesMut};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::runtime::Runtime;
+pub use stream::Stream;
+
+/// The number of bytes of a stream that may be sent but not yet read.
+const WINDOW_BYTES: usize = 256 << 10;
+/// The maximum length of a frame's data.
+const FRAME_BYTES_MAX: usize = 32 << 10;
+const HEADER_BYTES: usize = 13;
+/// A connection with more streams is closed. Nodes have fewer sessions.
+const STREAMS_MAX: usize = 1 << 20;
+/// The time limit for the last bytes to arrive after all streams have ended.
+const LINGER_MAX: Duration = Duration::from_secs(2);
+
+const PING_EVERY: Duration = Duration::from_secs(1);
+
+const PING: u8 = b'P';
+const OPEN: u8 = b'O';
+/// The only kind of frame that is followed by as many bytes as its length says.
+const DATA: u8 = b'D';
+/// So many bytes were read.
+const READ: u8 = b'R';
+/// The sender writes no more.
+const END: u8 = b'E';
+/// The sender neither writes nor reads any more.
+const CLOSE: u8 = b'C';
+
+/// What an end of a connection does with streams.
+#[derive(Clone, Copy)]
+pub enum Side {
+    Opens,
+    Accepts,
+}
+
+impl Side {
+    /// The number of its own pings without any frame from the other end after which it gives up.
+    /// The client's node does so first, before the leader gives the client's locks to others.
+    fn silent_pings_max(self) -> u32 {
+        match self {
+            Side::Opens => 6,
+            Side::Accepts => 10,
+        }
+    }
+}
+
+/// One end of a connection. Nothing is sent or received without [`Multiplexer::run`].
+#[derive(Clone, Default)]
+pub struct Multiplexer(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    streams: HashMap<u64, Buffer>,
+    last: u64,
+    /// The frames to send: at most a window for each stream.
+    out: Vec<u8>,
+    sender: Option<Waker>,
+    closer: Option<Waker>,
+    ends_when_unused: bool,
+    has_ended: bool,
+    /// The number of pings that were sent since bytes last arrived.
+    silent_pings: u32,
+}
+
+/// The state of a stream.
+#[derive(Default)]
+struct Buffer {
+    received: BytesMut,
+    /// The bytes that were read here, of which the other end does not know yet.
+    read: usize,
+    /// The bytes that were written here and may not be read there yet.
+    unread: usize,
+    /// What the other end has done.
+    has_ended: bool,
+    has_closed: bool,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+impl Multiplexer {
+    /// Opens a stream, unless the connection has ended.
+    pub fn open(&self) -> Option<Stream> {
+        let mut state = self.0.lock();
+        if state.has_ended || state.is_done() {
+            return None;
+        }
+        let number = state.last + 1;
+        state.last = number;
+        state.streams.insert(number, Buffer::default());
+        state.put(OPEN, number, 0).into_iter().for_each(Waker::wake);
+        Some(Stream::new(self.clone(), number))
+    }
+
+    /// Lets the connection end with its last stream.
+    pub fn end_when_unused(&self) {
+        let mut state = self.0.lock();
+        state.ends_when_unused = true;
+        state.wake_if_done();
+    }
+
+    /// Carries the frames until the connection ends, and with it all streams. `accept` gets those
+    /// that the other end opens.
+    pub async fn run(
+        &self,
+        connection: impl AsyncRead + AsyncWrite,
+        side: Side,
+        accept: impl FnMut(Stream),
+    ) {
+        let _closing = ClosesAll(self);
+        let (from, to) = tokio::io::split(connection);
+        let sending = async {
+            // What has arrived is still read. That fails, too, or finds the end.
+            let _ = self.send(to).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            received = self.receive(from, accept) => if let Err(error) = received {
+                tracing::debug!(%error, "a connection for sessions has ended");
+            },
+            () = sending => {}
+            () = self.linger() => {}
+            () = self.ping(side) => tracing::warn!("a connection for sessions has fallen silent"),
+        }
+    }
+
+    /// Completes when the other end is silent. Pings are counted, not the time, so that an end
+    /// that was paused does not blame the other.
+    async fn ping(&self, side: Side) {
+        loop {
+            Runtime::current().sleep(PING_EVERY).await;
+            let mut state = self.0.lock();
+            state.silent_pings += 1;
+            if state.silent_pings > side.silent_pings_max() {
+                return;
+            }
+            state.put(PING, 0, 0).into_iter().for_each(Waker::wake);
+        }
+    }
+
+    async fn linger(&self) {
+        poll_fn(|context| {
+            let mut state = self.0.lock();
+            state.closer = Some(context.waker().clone());
+            if state.is_done() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+        Runtime::current().sleep(LINGER_MAX).await;
+    }
+
+    async fn send(&self, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+        let mut frames = Vec::new();
+        loop {
+            poll_fn(|context| {
+                let mut state = self.0.lock();
+                if !state.out.is_empty() || state.is_done() {
+                    return Poll::Ready(());
+                }
+                state.sender = Some(context.waker().clone());
+                Poll::Pending
+            })
+            .await;
+            // Other tasks that are about to write go first.
+            tokio::task::yield_now().await;
+            std::mem::swap(&mut frames, &mut self.0.lock().out);
+            if frames.is_empty() {
+                return to.shutdown().await;
+            }
+            to.write_all(&frames).await?;
+            to.flush().await?;
+            frames.clear();
+            frames.shrink_to(WINDOW_BYTES);
+        }
+    }
+
+    async fn receive(
+        &self,
+        mut from: impl AsyncRead + Unpin,
+        mut accept: impl FnMut(Stream),
+    ) -> io::Result<()> {
+        let (mut input, mut woken, mut opened) = (BytesMut::new(), Vec::new(), Vec::new());
+        loop {
+            input.reserve(FRAME_BYTES_MAX);
+            if from.read_buf(&mut input).await? == 0 {
+                return Ok(());
+            }
+            let taken = self
+                .0
+                .lock()
+                .take_frames(&mut input, &mut woken, &mut opened);
+            woken.drain(..).for_each(Waker::wake);
+            taken?;
+            for number in opened.drain(..) {
+                accept(Stream::new(self.clone(), number));
+            }
+        }
+    }
+}
+
+impl State {
+    fn is_done(&self) -> bool {
+        self.ends_when_unused && self.streams.is_empty()
+    }
+
+    fn wake_if_done(&mut self) {
+        if self.is_done() {
+            self.sender
+                .take()
+                .into_iter()
+                .chain(self.closer.take())
+                .for_each(Waker::wake);
+        }
+    }
+
+    /// Appends the header of a frame. Returns the task to wake.
+    #[must_use]
+    fn put(&mut self, kind: u8, number: u64, length: usize) -> Option<Waker> {
+        self.out.put_u8(kind);
+        self.out.put_u64(number);
+        self.out.put_u32(length as u32);
+        self.sender.take()
+    }
+
+    /// Takes the complete frames from the input.
+    fn take_frames(
+        &mut self,
+        input: &mut BytesMut,
+        woken: &mut Vec<Waker>,
+        opened: &mut Vec<u64>,
+    ) -> io::Result<()> {
+        self.silent_pings = 0;
+        while let Some((mut header, rest)) = input.split_at_checked(HEADER_BYTES) {
+            let (kind, number, length) =
+                (header.get_u8(), header.get_u64(), header.get_u32() as usize);
+            if length > WINDOW_BYTES {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            let Some(data) = rest.get(..if kind == DATA { length } else { 0 }) else {
+                break;
+            };
+            let is_new = number > self.last && self.streams.len() < STREAMS_MAX;
+            match (kind, self.streams.get_mut(&number)) {
+                (OPEN, None) if is_new => {
+                    self.last = number;
+                    self.streams.insert(number, Buffer::default());
+                    opened.push(number);
+                }
+                (DATA, Some(it)) if it.received.len() + length <= WINDOW_BYTES => {
+                    it.received.extend_from_slice(data);
+                    woken.extend(it.reader.take());
+                }
+                (READ, Some(it)) if length <= it.unread => {
+                    it.unread -= length;
+                    woken.extend(it.writer.take());
+                }
+                (END, Some(it)) => {
+                    it.has_ended = true;
+                    woken.extend(it.reader.take());
+                }
+                (CLOSE, Some(it)) => woken.extend(it.close()),
+                (PING, _) => {}
+                // It was closed here.
+                (DATA | READ | END | CLOSE, None) => {}
+                _ => return Err(io::ErrorKind::InvalidData.into()),
+            }
+            input.advance(HEADER_BYTES + data.len());
+        }
+        Ok(())
+    }
+}
+
+impl Buffer {
+    fn close(&mut self) -> impl Iterator<Item = Waker> + use<> {
+        (self.has_ended, self.has_closed) = (true, true);
+        self.reader.take().into_iter().chain(self.writer.take())
+    }
+}
+
+/// Closes all streams when it is dropped.
+struct ClosesAll<'a>(&'a Multiplexer);
+
+impl Drop for ClosesAll<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        (state.has_ended, state.out) = (true, Vec::new());
+        state
+            .streams
+            .values_mut()
+            .flat_map(Buffer::close)
+            .for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests;

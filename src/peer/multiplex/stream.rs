@@ -1,0 +1,126 @@
+//! One of the streams of a connection, which behaves like a socket.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop::poll_proceed;
+
+use super::{CLOSE, DATA, END, FRAME_BYTES_MAX, Multiplexer, READ, WINDOW_BYTES};
+
+/// A larger buffer is freed when it is empty.
+const IDLE_BYTES_MAX: usize = 4 << 10;
+
+/// What was written is sent even if this is dropped.
+pub struct Stream {
+    connection: Multiplexer,
+    number: u64,
+}
+
+impl Stream {
+    pub(super) fn new(connection: Multiplexer, number: u64) -> Stream {
+        Stream { connection, number }
+    }
+
+    /// Returns a function that tells any thread whether the next read would find the end.
+    pub fn watch_end(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let (connection, number) = (self.connection.clone(), self.number);
+        move || {
+            connection
+                .0
+                .lock()
+                .streams
+                .get(&number)
+                .is_some_and(|it| it.has_ended && it.received.is_empty())
+        }
+    }
+
+    fn send(&self, kind: u8, length: usize) {
+        let sender = self.connection.0.lock().put(kind, self.number, length);
+        sender.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let turn = ready!(poll_proceed(context));
+        let mut state = self.connection.0.lock();
+        let own = state
+            .streams
+            .get_mut(&self.number)
+            .ok_or(io::ErrorKind::NotConnected)?;
+        if own.received.is_empty() && !own.has_ended {
+            own.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        turn.made_progress();
+        let count = own.received.len().min(to.remaining());
+        to.put_slice(&own.received[..count]);
+        own.received.advance(count);
+        if own.received.is_empty() && own.received.try_reclaim(IDLE_BYTES_MAX) {
+            own.received = BytesMut::new();
+        }
+        own.read += count;
+        if own.read >= WINDOW_BYTES / 2 {
+            let read = std::mem::take(&mut own.read);
+            drop(state);
+            self.send(READ, read);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let turn = ready!(poll_proceed(context));
+        let mut state = self.connection.0.lock();
+        let own = state
+            .streams
+            .get_mut(&self.number)
+            .filter(|it| !it.has_closed)
+            .ok_or(io::ErrorKind::BrokenPipe)?;
+        if own.unread == WINDOW_BYTES {
+            own.writer = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        turn.made_progress();
+        let count = bytes
+            .len()
+            .min(FRAME_BYTES_MAX)
+            .min(WINDOW_BYTES - own.unread);
+        own.unread += count;
+        let sender = state.put(DATA, self.number, count);
+        state.out.extend_from_slice(&bytes[..count]);
+        drop(state);
+        sender.into_iter().for_each(Waker::wake);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.send(END, 0);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.send(CLOSE, 0);
+        let mut state = self.connection.0.lock();
+        state.streams.remove(&self.number);
+        state.wake_if_done();
+    }
+}
