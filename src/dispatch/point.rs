@@ -296,13 +296,8 @@ pub async fn run(
     } else if used_sequence {
         return Ok(None);
     } else {
-        // If the future is dropped, this releases the claims taken so far.
-        let waiter = OpenTransaction::new(caller.cluster.clone(), Isolation::ReadCommitted, false);
-        for (key, mode) in &point.claims {
-            let claimed = waiter.claim(*key, *mode, ReadState::Fresh, Contended::Wait, wait_limits);
-            claimed.await?;
-        }
-        Held::Of(waiter.keep_claims())
+        // A write that need not wait is not to carry this large future.
+        Box::pin(wait_for_claims(caller.cluster, &point.claims, wait_limits)).await?
     };
     let order = Order {
         id: caller.cluster.ids.next(),
@@ -320,4 +315,19 @@ pub async fn run(
         .map(|applied| applied.rows.iter().sum())
         .unwrap_or_default();
     Ok(Some(Done::new(rows, point.returning)))
+}
+
+async fn wait_for_claims(
+    cluster: &Arc<DataCluster>,
+    claims: &[(ClaimKey, Mode)],
+    limits: &WaitLimits,
+) -> Result<Held, Refused> {
+    // If the future is dropped, this releases the claims taken so far.
+    let waiter = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
+    for (key, mode) in claims {
+        waiter
+            .claim(*key, *mode, ReadState::Fresh, Contended::Wait, limits)
+            .await?;
+    }
+    Ok(Held::Of(waiter.keep_claims()))
 }

@@ -138,7 +138,7 @@ impl Dispatch {
                 self.system_query(cluster, call, query)
             }
             Statement::Query(query) if !call.plan.locking => {
-                self.query(cluster, call, query, transaction).await
+                Box::pin(self.query(cluster, call, query, transaction)).await
             }
             Statement::Copy(copy) => match &copy.direction {
                 CopyDirection::Out { query } if cluster.is_read_in_memory(call.plan) => {
@@ -147,7 +147,9 @@ impl Dispatch {
                 CopyDirection::Out { .. } if call.plan.locking => {
                     Err(Error::unsupported("COPY of a query that locks rows").into())
                 }
-                CopyDirection::Out { query } => self.query(cluster, call, query, transaction).await,
+                CopyDirection::Out { query } => {
+                    Box::pin(self.query(cluster, call, query, transaction)).await
+                }
                 CopyDirection::In { .. } => {
                     Err(Error::internal("COPY FROM has no rows yet").into())
                 }

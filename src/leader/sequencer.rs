@@ -107,16 +107,16 @@ impl Sequencer {
         cancel: &CancellationToken,
     ) -> Result<Decided, Refused> {
         let id = order.id;
-        let mut decided = self.replicas.expect(id);
+        let submitted = self.replicas.runtime.now();
+        let mut decided = self.replicas.expect(id, submitted);
         let (refused, mut refusal) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
         let submission = Submission {
             order,
             refused,
-            submitted: self.replicas.runtime.now(),
+            submitted,
             taken: taken.clone(),
         };
-        let submitted = submission.submitted;
         if self.queue.send(submission).await.is_err() {
             self.replicas.forget(id);
             return Err(self.not_logged().into());
@@ -227,7 +227,12 @@ impl Worker {
     async fn order(&mut self, waiting: Vec<Submission>) {
         let mut entry: Vec<Admitted> = Vec::with_capacity(waiting.len());
         let mut bytes = 0;
+        let now = self.replicas.runtime.now();
         for submission in waiting {
+            self.replicas
+                .metrics
+                .queue
+                .record(now.since(submission.submitted));
             let Some((order, refused)) = self.take(submission, &entry).await else {
                 continue;
             };
@@ -290,10 +295,6 @@ impl Worker {
         submission: Submission,
         before: &[Admitted],
     ) -> Option<(Order, oneshot::Sender<Refused>)> {
-        self.replicas
-            .metrics
-            .queue
-            .record(self.replicas.runtime.now().since(submission.submitted));
         let given_up = submission.taken.swap(true, Ordering::AcqRel);
         let Submission { order, refused, .. } = submission;
         let Err(refusal) = self.admit(&order, before, given_up) else {

@@ -1,14 +1,15 @@
 //! Submits writes to the sequencer and waits for their outcome.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::future::{BoxFuture, FutureExt};
 use tokio_util::sync::CancellationToken;
 
 use super::claim::Held;
 use super::cluster::DataCluster;
 use super::order::Order;
 use super::refused::Refused;
+use super::replica::Decided;
 use crate::error::{Error, Result};
 use crate::types::id::Index;
 use crate::types::write::{Failure, Outcome};
@@ -21,30 +22,25 @@ pub async fn submit(
     order: Order,
     cancel: &CancellationToken,
 ) -> Result<(Index, Outcome), Refused> {
-    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let (own, cancel) = (cluster.clone(), cancel.clone());
+    let submitted = async move {
+        let decided = own.sequencer.submit(order, &cancel).await;
+        // A transaction that failed has changed no key. If it was voided, the replicas have not
+        // even reached its entry, so that statements would be evaluated again in vain.
+        let applied = decided
+            .as_ref()
+            .ok()
+            .filter(|(_, outcome)| outcome.result.is_ok());
+        own.claims.release(&held, applied.map(|(index, _)| *index));
+        decided
+    };
     let mut waiting = Waiting {
         cluster,
         pending: None,
     };
-    let submitted = {
-        let (cluster, cancel) = (cluster.clone(), cancel.clone());
-        let future = async move {
-            let decided = cluster.sequencer.submit(order, &cancel).await;
-            // A transaction that failed has changed no key. If it was voided, the replicas have not
-            // even reached its entry, so that statements would be evaluated again in vain.
-            let applied = decided
-                .as_ref()
-                .ok()
-                .filter(|(_, outcome)| outcome.result.is_ok());
-            let written = applied.map(|(index, _)| *index);
-            cluster.claims.release(&held, written);
-            let _ = sender.send(decided);
-        };
-        waiting.pending = Some(Box::pin(future));
-        waiting.drive().await;
-        receiver.await
-    };
-    let decided = submitted.map_err(|_| Error::internal("submission lost"))??;
+    let decided = waiting.pending.insert(Box::pin(submitted)).await;
+    waiting.pending = None;
+    let decided = decided?;
     match &decided.1.result {
         Ok(_) => Ok(decided),
         Err(failure) => Err(error_of(failure).into()),
@@ -55,22 +51,13 @@ pub async fn submit(
 /// completes it.
 struct Waiting<'a> {
     cluster: &'a Arc<DataCluster>,
-    pending: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-}
-
-impl Waiting<'_> {
-    async fn drive(&mut self) {
-        if let Some(pending) = self.pending.as_mut() {
-            pending.await;
-        }
-        self.pending = None;
-    }
+    pending: Option<BoxFuture<'static, Result<Decided, Refused>>>,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if let Some(pending) = self.pending.take() {
-            self.cluster.tasks.spawn("submission", pending);
+            self.cluster.tasks.spawn("submission", pending.map(drop));
         }
     }
 }

@@ -25,7 +25,9 @@ pub struct Receipt {
 }
 
 /// A request that another node has passed on to the leader.
+/// Each write of such a request logs it, so it is written without the names of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "(u64, u64, bool)")]
 pub struct Relayed {
     /// A random number.
     pub session: u64,
@@ -33,6 +35,12 @@ pub struct Relayed {
     pub request: u64,
     /// Whether no other transaction has ended in the same request.
     pub is_first: bool,
+}
+
+impl From<Relayed> for (u64, u64, bool) {
+    fn from(it: Relayed) -> Self {
+        (it.session, it.request, it.is_first)
+    }
 }
 
 /// The answer to a statement that writes.

@@ -336,7 +336,8 @@ impl Replicas {
     /// The current definition of the data cluster in the log; `None` if it was
     /// dropped.
     pub fn definition(&self) -> Option<Arc<Cluster>> {
-        self.log.state().catalog.cluster(self.cluster).cloned()
+        self.log
+            .with_state(|it| it.catalog.cluster(self.cluster).cloned())
     }
 
     pub(crate) fn replica(&self, id: ReplicaId) -> Option<Replica> {
@@ -396,9 +397,8 @@ impl Replicas {
 
     /// Registers a request for the outcome of a transaction. Must be called
     /// before the transaction is proposed.
-    pub fn expect(&self, id: TransactionId) -> oneshot::Receiver<Decided> {
+    pub fn expect(&self, id: TransactionId, since: Instant) -> oneshot::Receiver<Decided> {
         let (answer, receiver) = oneshot::channel();
-        let since = self.runtime.now();
         self.waiters.lock().insert(id, Waiter { since, answer });
         receiver
     }

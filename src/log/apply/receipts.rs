@@ -145,10 +145,12 @@ impl Receipts {
 
 impl<K: Ord + Copy> Newest<K> {
     fn insert(&mut self, key: K, logged: LoggedReceipt, count_max: usize) {
-        self.remove(key);
+        let index = logged.index;
         self.bytes += logged.receipt.bytes();
-        self.by_age.insert((logged.index, key));
-        self.by_key.insert(key, logged);
+        if let Some(earlier) = self.by_key.insert(key, logged) {
+            self.uncount(key, &earlier);
+        }
+        self.by_age.insert((index, key));
         while (self.by_key.len() > count_max || self.bytes > BYTES_MAX)
             && let Some((index, oldest)) = self.by_age.pop_first()
         {
@@ -159,9 +161,13 @@ impl<K: Ord + Copy> Newest<K> {
 
     fn remove(&mut self, key: K) {
         if let Some(logged) = self.by_key.remove(&key) {
-            self.by_age.remove(&(logged.index, key));
-            self.bytes = self.bytes.saturating_sub(logged.receipt.bytes());
+            self.uncount(key, &logged);
         }
+    }
+
+    fn uncount(&mut self, key: K, logged: &LoggedReceipt) {
+        self.by_age.remove(&(logged.index, key));
+        self.bytes = self.bytes.saturating_sub(logged.receipt.bytes());
     }
 }
 

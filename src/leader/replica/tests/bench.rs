@@ -327,7 +327,7 @@ impl Bench {
     /// Logs a write without waiting for its outcome.
     pub(super) async fn log_write(&mut self) -> tokio::sync::oneshot::Receiver<Decided> {
         let id = self.next_id();
-        let decided = self.replicas.expect(id);
+        let decided = self.replicas.expect(id, self.replicas.runtime.now());
         let writes = vec![Write::EndOfStatement];
         let definition = self.replicas.definition().expect("it is there");
         let batch = Batch {
@@ -351,7 +351,7 @@ impl Bench {
     /// Logs a schema change and waits for its outcome.
     pub(super) async fn change(&mut self, changes: Vec<SchemaChange>) -> Outcome {
         let id = self.next_id();
-        let decided = self.replicas.expect(id);
+        let decided = self.replicas.expect(id, self.replicas.runtime.now());
         let definition = self.replicas.definition().expect("it is there");
         let change = SchemaEntry {
             cluster: CLUSTER,
