@@ -213,9 +213,16 @@ async fn a_node_without_its_disk_replaces_itself() {
     let mut node = join(&group, "third", 0, &free.to_string());
     shows(&node, VOTERS, "1 2 3").await;
     under_load(group.nodes[1].client().await, async {
-        for (lost, ids) in [("third/log", "1 2 4"), ("third", "1 2 5")] {
+        for (lost, ids) in [
+            ("third/log", "1 2 4"),
+            ("third", "1 2 5"),
+            // Its certificate remains.
+            ("third/log third/replicas third/group.json", "1 2 6"),
+        ] {
             node.kill();
-            std::fs::remove_dir_all(data(&group, lost)).expect("it is there");
+            let paths = lost.split(' ').map(|it| data(&group, it));
+            let removed = Command::new("rm").arg("-r").args(paths).status();
+            assert!(removed.is_ok_and(|it| it.success()));
             node.restart();
             shows(&node, IDS, ids).await;
             shows(&node, VOTERS, ids).await;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use super::config::{GroupConfig, Joining, NodeConfig, refused_certificate};
-use super::kept::{FORMER, Kept};
+use super::kept::{FORMER, Kept, forget_certificate};
 use super::pod::Pod;
 use crate::catalog::group::Version;
 use crate::catalog::{Node, SYSTEM_CLUSTER};
@@ -84,12 +84,15 @@ impl Membership {
             membership.pod = Some(Pod::new(group.advertise.as_deref(), http.port(), runtime)?);
         }
         let mut kept = usable(runtime, &config.data, &group.joining)?;
+        let is_new = kept.is_none() && !runtime.disk().exists(&config.data.join("log"));
+        if is_new {
+            forget_certificate(runtime, &config.data)?;
+        }
         let peers = Peers::open(&config.data, runtime).map_err(refused_certificate)?;
         membership.record.address = advertised(group, http)?;
         let here = peers.own(advertised(group, peer)?);
         membership.record.peer = Some(here);
-        if kept.is_none()
-            && !runtime.disk().exists(&config.data.join("log"))
+        if is_new
             && let Some(Admission { id, group, nodes }) =
                 membership.enter(&group.joining, listener, runtime).await?
         {

@@ -10,6 +10,7 @@ use crate::catalog::KnownNode;
 use crate::endpoint::directory::{failed, keep};
 use crate::error::{Error, Result};
 use crate::log::Log;
+use crate::peer::CERTIFICATE_FILE;
 use crate::runtime::Runtime;
 use crate::types::id::NodeId;
 
@@ -69,7 +70,7 @@ impl Kept {
                 disk.remove_directory(&former)?;
                 disk.create_directory(&target)?;
             }
-            for name in ["log", "replicas", "peer.pem", FILE] {
+            for name in ["log", "replicas", CERTIFICATE_FILE, FILE] {
                 let (from, to) = (data.join(name), target.join(name));
                 if disk.exists(&from) && !disk.exists(&to) {
                     disk.rename(&from, &to)?;
@@ -80,4 +81,14 @@ impl Kept {
         };
         moving().map_err(|error| failed("move the old files to", &target, &error))
     }
+}
+
+/// Removes the certificate of a node that has neither an id nor a log. The group would know it by
+/// that, and let it vote under its old id without the entries that it has acknowledged.
+pub(super) fn forget_certificate(runtime: &Runtime, data: &Path) -> Result<()> {
+    let path = data.join(CERTIFICATE_FILE);
+    runtime
+        .disk()
+        .remove(&path)
+        .map_err(|error| failed("remove", &path, &error))
 }
