@@ -11,6 +11,7 @@ mod lists;
 mod load;
 mod nemesis;
 mod network;
+mod power;
 mod proxy;
 mod register;
 mod stage;
@@ -71,6 +72,7 @@ faults! {
     clock_jumps: ClockJumps,
     full_disk: FullDisk,
     kill_all: KillAll,
+    power_loss: PowerLoss,
     hidden_endpoint: HiddenEndpoint,
     rolling_restart: RollingRestart,
 }
@@ -128,6 +130,14 @@ fn run(fault: Fault, members: Members, rounds: usize) {
 
 async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String> {
     let stage = Stage::new(previous_program().filter(|_| fault == Fault::Upgrade));
+    if fault == Fault::PowerLoss
+        && let Err(error) = stage::NODES.into_iter().try_for_each(power::format)
+    {
+        say(&format!(
+            "LEFT OUT: {fault:?}, because no ext4 can be mounted: {error}"
+        ));
+        return Vec::new();
+    }
     let load = Load::new(fault != Fault::Upgrade);
     let mut nemesis = Nemesis::prepare(fault, &stage, &load)
         .await

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::connection::{CLOSED, DATABASE, ask, column, connect, require, until};
 use super::load::{Load, numbers};
 use super::network::{calls, cut, from, to};
+use super::power;
 use super::proxy::Proxy;
 use super::stage::{self, ENDPOINT, GUEST, NODES, Stage};
 
@@ -32,6 +33,7 @@ pub(super) enum Fault {
     ClockJumps,
     FullDisk,
     KillAll,
+    PowerLoss,
     HiddenEndpoint,
     RollingRestart,
     Upgrade,
@@ -174,7 +176,11 @@ impl<'a> Nemesis<'a> {
             (Fault::ClockJumps, _) => self.jump(leader, if variant == 1 { 1 } else { -1 }).await,
             (Fault::FullDisk, 2) => self.fill_most([next, last]).await,
             (Fault::FullDisk, _) => self.fill(victim).await,
-            (Fault::KillAll, _) => self.kill_all().await,
+            (Fault::KillAll, _) => {
+                stage.kill(&[0, 1, 2, GUEST]);
+                self.start_in_any_order().await
+            }
+            (Fault::PowerLoss, _) => self.lose_power().await,
             (Fault::HiddenEndpoint, _) => {
                 let blind = [leader, GUEST, if variant == 1 { next } else { last }];
                 self.endure(&blind.map(|it| from(it) + &to(ENDPOINT)), &NODES)
@@ -322,8 +328,22 @@ impl<'a> Nemesis<'a> {
         refused
     }
 
-    async fn kill_all(&mut self) -> Result<(), String> {
+    async fn lose_power(&mut self) -> Result<(), String> {
+        let failed = |error: std::io::Error| error.to_string();
+        NODES
+            .into_iter()
+            .for_each(|node| self.stage.signal(node, "-STOP"));
+        NODES.into_iter().try_for_each(power::cut).map_err(failed)?;
         self.stage.kill(&[0, 1, 2, GUEST]);
+        let lost: Result<Vec<_>, _> = NODES.into_iter().map(power::restore).collect();
+        require(
+            lost.map_err(failed)?.contains(&true),
+            "the disks have kept what was not synced",
+        )?;
+        self.start_in_any_order().await
+    }
+
+    async fn start_in_any_order(&mut self) -> Result<(), String> {
         let mut order = NODES;
         order.shuffle(&mut self.random);
         self.stage.start(order[0], &[]);

@@ -86,7 +86,7 @@ fn nft(commands: &str) {
     shell(&format!("nft '{commands}'")).expect("the rules are accepted");
 }
 
-fn shell(script: &str) -> io::Result<()> {
+pub(super) fn shell(script: &str) -> io::Result<()> {
     let output = Command::new("sh").args(["-ec", script]).output()?;
     match output.status.success() {
         true => Ok(()),
