@@ -16,10 +16,12 @@ spec:
   template:
     metadata:
       labels: {app: pyql-cluster}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "80"}
     spec:
       serviceAccountName: pyql-cluster
-      # For clients to finish, the lead to be handed over, and a surplus pod to leave the group.
-      terminationGracePeriodSeconds: 90
+      # For other pods to return if this one is needed for a majority, for clients to finish, the
+      # lead to be handed over, and a surplus pod to leave the group.
+      terminationGracePeriodSeconds: 120
       enableServiceLinks: false
       affinity:
         podAntiAffinity:

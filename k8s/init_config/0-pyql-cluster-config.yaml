@@ -4,7 +4,7 @@ metadata:
   name: pyql-cluster-config
   labels: {app: pyql-cluster}
 data:
-  # Where endpoints reach the nodes.
+  # Where endpoints reach the nodes: the value for --pyqlclustersvc. The nodes do not read it.
   PYQL_CLUSTER_SVC: pyql-cluster-lb.default.svc.cluster.local
   # Must be the port "http" of the StatefulSet.
   PYQL_PORT: "80"

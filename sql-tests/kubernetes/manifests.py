@@ -31,7 +31,7 @@ def generate(program, directory, script, *arguments, **flags):
     """Runs a script of k8s/ in a directory, and returns the objects that it gives to kubectl."""
     with tempfile.TemporaryDirectory() as tools:
         Path(tools, "pyql").symlink_to(program)
-        Path(tools, "kubectl").write_text('#!/bin/sh\n[ "$*" = "apply -f -" ] && cat\n')
+        Path(tools, "kubectl").write_text('#!/bin/sh\n[ "$1 $2 $3 $4" = "apply -f - --server-side" ] && cat\n')
         Path(tools, "kubectl").chmod(0o755)
         words = [word for name, value in flags.items() for word in (f"--{name}", value)]
         ran = subprocess.run([K8S / script, *arguments, *words], cwd=directory, text=True, capture_output=True,
@@ -72,7 +72,7 @@ def check(program):
     # It would read all definitions again for each object.
     utils.schema_contents = functools.cache(utils.schema_contents)
     with tempfile.TemporaryDirectory() as directory:
-        objects = load(K8S, K8S / "init_config") + generated(program, Path(directory))
+        objects = load(K8S, K8S / "init_config", K8S / "recover") + generated(program, Path(directory))
     single = load(*(K8S / f"pyql-cluster-{it}.yaml" for it in ["statefulSet", "service", "extservice"]))
     single[0]["spec"]["replicas"] = 1
     assert load(K8S / "init") == single, "init/ may differ only in the number of pods"

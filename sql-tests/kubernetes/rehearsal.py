@@ -123,6 +123,17 @@ class Rehearsal:
         with self.step("a killed pod", may_fail=True):
             self.pod(1).delete(graceful=False)
             self.cluster.reconcile(SET)
+        with self.step("a pod is replaced while another is down", may_fail=True):
+            self.pod(0).delete(graceful=False)
+            time.sleep(1)
+            needed = self.pod(2)
+            stopping = threading.Thread(target=needed.delete)
+            stopping.start()
+            within("it waits", lambda: "does not stop yet" in needed.logs())
+            sql(self.pod(1), "DELETE FROM written WHERE number < 0")
+            self.cluster.start(f"{SET}-0")
+            stopping.join()
+            self.cluster.reconcile(SET)
         with self.step("to no pod and back"):
             self.cluster.reconcile(SET, replicas=0)
             self.cluster.reconcile(SET, replicas=3)

@@ -1,6 +1,7 @@
 //! The command `pyql node`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,6 +16,9 @@ use crate::error::{Error, Result, SqlState};
 use crate::node::{GroupConfig, Joining, Node as Running};
 use crate::peer::joining::Login;
 use crate::runtime::Runtime;
+
+/// The interval at which a node that has started warns that it knows no leader.
+const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The name of the first administrator.
 const ADMIN: &str = "admin";
@@ -86,10 +90,10 @@ impl Node {
             listen: address(&self.peer)?,
             advertise: self.advertise,
             joining: match (self.init, self.join, login) {
-                (_, _, Some(login)) if self.stateful_set => Joining::Pod { login },
+                (_, _, login) if self.stateful_set => Joining::Pod { login },
                 (_, Some(url), Some(login)) => Joining::Join { url, login },
-                (true, None, _) if !self.stateful_set => Joining::Found,
-                (false, None, _) if !self.stateful_set => Joining::Nothing,
+                (true, None, _) => Joining::Found,
+                (false, None, _) => Joining::Nothing,
                 _ => {
                     let message = "to join, a node needs --join-token, --admin-password or --admin-password-file";
                     return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -108,7 +112,20 @@ impl Node {
 
 /// Says where the node can be reached, as soon as there is a leader.
 async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> Result<()> {
-    let leader = match node.serving.leader().await {
+    let role = loop {
+        match runtime
+            .timeout(LEADER_PATIENCE, node.serving.leader())
+            .await
+        {
+            Ok(role) => break role,
+            Err(_) => tracing::warn!(
+                "no leader has reached node {} yet: most nodes must run, and reach this one at the host of \
+                 --advertise and the port of --peer",
+                node.id()
+            ),
+        }
+    };
+    let leader = match role {
         Role::Follows(leader) => format!("Node {leader} leads."),
         _ => "It leads.".to_owned(),
     };

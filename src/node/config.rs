@@ -53,7 +53,8 @@ pub enum Joining {
     /// It joins the group of the node with this URL.
     Join { url: String, login: Login },
     /// It joins the other pods of its StatefulSet, or founds their group.
-    Pod { login: Login },
+    /// A member needs no login.
+    Pod { login: Option<Login> },
     /// It fails.
     Nothing,
 }

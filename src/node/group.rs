@@ -4,7 +4,7 @@
 //! keeps the answer in its data directory. From then on the catalog tells where
 //! the nodes are; the file only serves a start at which no leader is known yet.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +127,12 @@ impl Membership {
             (Joining::Join { url, login }, _) => join(url, login, &self.record, JOIN_MAX, runtime)
                 .await
                 .map(Some),
-            (Joining::Pod { login }, Some(pod)) => {
+            (Joining::Pod { login: None }, _) => {
+                let message = "a pod without data needs the password of the admin, or a join token";
+                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+                Err(error.hint("Run k8s/init_config/create_admin_secret.sh."))
+            }
+            (Joining::Pod { login: Some(login) }, Some(pod)) => {
                 let is_blank = !runtime.disk().exists(&self.data.join(FORMER));
                 let ask = |url: String| async move {
                     join(&url, login, &self.record, Duration::ZERO, runtime).await
@@ -194,6 +199,19 @@ fn usable(runtime: &Runtime, data: &Path, joining: &Joining) -> Result<Option<Ke
 /// Returns the host and port at which others reach a listener.
 fn advertised(group: &GroupConfig, address: SocketAddr) -> Result<String> {
     match &group.advertise {
+        Some(host) if host.parse::<Ipv6Addr>().is_ok() => {
+            Ok(format!("[{host}]:{}", address.port()))
+        }
+        Some(host)
+            if host
+                .rsplit(']')
+                .next()
+                .is_some_and(|it| it.contains([':', '/'])) =>
+        {
+            let message = format!("--advertise takes only a host, not {host}");
+            let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+            Err(error.hint("The ports are those of --http and --peer."))
+        }
         Some(host) => Ok(format!("{host}:{}", address.port())),
         None if address.ip().is_unspecified() => {
             let message = format!("other nodes cannot connect to {address}");

@@ -200,6 +200,13 @@ impl Node {
     /// stopped last.
     pub async fn stop(&self) {
         let log = &self.parts.log;
+        if let Some(pod) = &self.membership.pod {
+            tokio::select! {
+                biased;
+                _ = self.failed() => {}
+                () = pod.wait_for_others(log) => {}
+            }
+        }
         self.parts.shutdown.cancel();
         log.retire();
         if self.parts.peers.is_none() {

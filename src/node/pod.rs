@@ -19,6 +19,7 @@ use super::kubernetes::{claiming_pods, wanted_pods};
 use crate::dispatch::members::Admission;
 use crate::dispatch::serving::Serving;
 use crate::error::{Error, Result, SqlState};
+use crate::log::Log;
 use crate::peer::joining::plain_client;
 use crate::runtime::Runtime;
 
@@ -33,6 +34,9 @@ const REQUEST_MAX: Duration = Duration::from_secs(2);
 
 /// The number of attempts of a pod that stops to learn whether it is wanted.
 const ATTEMPTS_MAX: usize = 3;
+
+/// The time for which a pod goes on after SIGTERM because a majority needs it.
+const NEEDED_MAX: Duration = Duration::from_secs(60);
 
 /// The interval at which the leader asks whether missing pods are wanted.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -128,12 +132,16 @@ impl Pod {
     async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> Infallible {
         let answer = move |request: Request<hyper::body::Incoming>| {
             let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a group yet"});
-            let status = if request.uri().path() == NODE {
-                StatusCode::OK
-            } else {
-                StatusCode::SERVICE_UNAVAILABLE
+            let (status, body) = match request.uri().path() {
+                NODE => (StatusCode::OK, body.to_string()),
+                "/metrics" => (
+                    StatusCode::OK,
+                    "pyql_ready 0\npyql_in_quorum 0\n".to_owned(),
+                ),
+                _ => (StatusCode::SERVICE_UNAVAILABLE, body.to_string()),
             };
-            std::future::ready(Response::builder().status(status).body(body.to_string()))
+            let answer = Response::builder().status(status);
+            std::future::ready(answer.header("Content-Type", "text/plain").body(body))
         };
         loop {
             let Ok((stream, _)) = listener.accept().await else {
@@ -144,6 +152,26 @@ impl Pod {
                 .keep_alive(false)
                 .serve_connection(TokioIo::new(stream), service_fn(answer));
             let _ = self.runtime.timeout(REQUEST_MAX, served).await;
+        }
+    }
+
+    /// Waits while the other voters would be no majority without this pod, which is to be replaced.
+    /// Kubernetes begins an upgrade even if a pod with a lower ordinal is down.
+    pub(super) async fn wait_for_others(&self, log: &Log) {
+        let deadline = self.runtime.now() + NEEDED_MAX;
+        let is_needed = || {
+            log.voters().len() > 2
+                && !log.is_dispensable()
+                && log.isolation().borrow().check().is_ok()
+        };
+        while is_needed()
+            && self.runtime.now() < deadline
+            && wanted_pods(&self.runtime, &self.set)
+                .await
+                .is_ok_and(|it| it > self.ordinal)
+        {
+            tracing::warn!("this pod does not stop yet: the others would be no majority");
+            self.runtime.sleep(PAUSE).await;
         }
     }
 

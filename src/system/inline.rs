@@ -101,6 +101,7 @@ impl Inlining<'_> {
             name: column.name.clone(),
             ty: column.ty.clone(),
             origin: None,
+            domain: None,
         });
         let query = match rows.is_empty() {
             true => no_rows(table),
@@ -143,6 +144,7 @@ fn no_rows(table: &Table) -> Query {
         name: column.name.clone(),
         ty: column.ty.clone(),
         origin: None,
+        domain: None,
     });
     Query {
         body: Body::Values(vec![nulls.collect()]),

@@ -107,6 +107,9 @@ impl K8s {
 fn apply(text: &str) -> io::Result<()> {
     let mut kubectl = Command::new("kubectl")
         .args(["apply", "-f", "-"])
+        // Otherwise kubectl would copy secrets into an annotation, and remove the password when
+        // the shipped Secret is applied again.
+        .args(["--server-side", "--force-conflicts", "--field-manager=pyql"])
         .stdin(Stdio::piped())
         .spawn()?;
     let written = kubectl

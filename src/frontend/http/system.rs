@@ -83,7 +83,10 @@ fn readiness(quorum: &Quorum) -> Result<Response, Failure> {
     if quorum.ready {
         return Ok(ok(&body));
     }
-    let message = format!("node {} is not ready", quorum.node);
+    let message = match quorum.node.as_str() {
+        "" => "the node is not ready: no leader has reached it yet".to_owned(),
+        name => format!("node {name} is not ready"),
+    };
     let body = json!({"message": message, "quorum": body});
     Err(Failure::new(StatusCode::BAD_REQUEST, body))
 }
