@@ -17,8 +17,9 @@ use crate::types::write::Outcome;
 /// than needed, because only one delivery at a time can have an unknown result.
 pub const OUTCOME_WINDOW: u64 = 4096;
 
-/// Old outcomes are deleted once in this many log indexes.
-const FORGET_EVERY: u64 = 16;
+/// Old outcomes are deleted once in this many log indexes. SQLite then usually renumbers pages,
+/// after which its commit goes through the whole page cache.
+const FORGET_EVERY: u64 = 128;
 
 /// The version of these tables' layout. A file with another version is not
 /// opened.
