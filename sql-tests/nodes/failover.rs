@@ -167,30 +167,17 @@ async fn write(
         let is_right = match writer % WAYS {
             0 => client.execute(&insert, &[]).await.map_err(failed)? == 1,
             1 => {
-                client
-                    .query_one(&prepared, &[&number])
-                    .await
-                    .map_err(failed)?
-                    .get::<_, i64>(0)
-                    == number
+                let row = client.query_one(&prepared, &[&number]).await;
+                row.map_err(failed)?.get::<_, i64>(0) == number
             }
             2 => {
-                values(
-                    client,
-                    &format!("{insert} ON CONFLICT DO NOTHING RETURNING number"),
-                )
-                .await
-                    == number.to_string()
+                let sql = format!("{insert} ON CONFLICT DO NOTHING RETURNING number");
+                values(client, &sql).await == number.to_string()
             }
             3 => {
-                values(
-                    client,
-                    &format!(
-                        "BEGIN; {insert} RETURNING 1; DELETE FROM answered WHERE id = 0; COMMIT"
-                    ),
-                )
-                .await
-                    == "1"
+                let delete = "DELETE FROM answered WHERE id = 0";
+                let sql = format!("BEGIN; {insert} RETURNING 1; {delete}; COMMIT");
+                values(client, &sql).await == "1"
             }
             4 => {
                 let begun = client.batch_execute(&format!("BEGIN; {insert}")).await;
