@@ -62,6 +62,7 @@ mod typename;
 mod update;
 mod user_type;
 mod utility;
+mod variable;
 mod view;
 mod window;
 
@@ -75,6 +76,7 @@ use super::expression::{Expression, ExpressionKind};
 use super::function::{Volatility, names, resolve};
 use super::parse::{self, Parsed};
 use super::query::{CommonTableId, From, OutputColumn, RelationId, copied_queries};
+use super::script::Named;
 use super::statement::Statement as Planned;
 use super::syntax::{Name, Path, Place, Statement};
 use super::{Plan, evaluate, visit};
@@ -86,6 +88,7 @@ use crate::types::id::TableId;
 use crate::types::settings::Io;
 use crate::types::{Type, Value};
 use scope::{CommonEntry, Scope};
+pub use variable::plan_in_script;
 
 /// The maximum depth of nested expressions and queries.
 const MAX_DEPTH: usize = 1000;
@@ -132,6 +135,8 @@ struct Binder<'a> {
     /// The statement's text. A [`Place`] is a byte offset into it.
     text: &'a str,
     parameters: Vec<Option<Type>>,
+    /// The names of the parameters, if the statement is part of a script.
+    variables: Option<Arc<[Named]>>,
     next_relation: u32,
     next_common: u32,
     next_memory_table: u32,
@@ -188,6 +193,7 @@ impl<'a> Binder<'a> {
                 .map(|ty| ty.as_ref().filter(|ty| **ty != Type::Unknown))
                 .map(|ty| ty.map(|ty| binding.current_type(ty)))
                 .collect(),
+            variables: None,
             next_relation: 0,
             next_common: 0,
             next_memory_table: 0,
@@ -275,6 +281,7 @@ impl<'a> Binder<'a> {
         Ok(Plan {
             statement,
             parameters,
+            variables: self.variables,
             columns,
             tables: self.tables,
             system: self.system,

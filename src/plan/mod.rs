@@ -48,6 +48,8 @@ pub struct Plan {
     pub statement: Statement,
     /// The types of `$1` and following, inferred or specified by the client.
     pub parameters: Vec<Type>,
+    /// The names of the parameters, if the statement is part of a script.
+    pub variables: Option<Arc<[script::Named]>>,
     /// The result columns; empty if the statement returns no rows.
     pub columns: Vec<OutputColumn>,
     /// The user tables that the statement reads or writes.
@@ -100,6 +102,7 @@ impl Plan {
             text: Arc::from(""),
             statement: Statement::Empty,
             parameters: Vec::new(),
+            variables: None,
             columns: Vec::new(),
             tables: Vec::new(),
             system: false,

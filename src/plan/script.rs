@@ -1,13 +1,36 @@
-//! The body of DO: PL/pgSQL without variables and loops. Its statements stay text until
-//! they run, since each may use what those before it have created.
+//! The body of DO, in PL/pgSQL. Its statements and expressions stay text until they run, since
+//! each may use what those before it have created.
 
 use crate::error::{Error, Result, SqlState};
+use crate::types::Type;
 
-/// BEGIN … EXCEPTION … END.
+/// DECLARE … BEGIN … EXCEPTION … END.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Block {
+    pub label: Option<String>,
+    pub declarations: Vec<Declaration>,
     pub steps: Vec<Step>,
     pub handlers: Vec<Handler>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Declaration {
+    pub name: String,
+    pub ty: Declared,
+    pub is_constant: bool,
+    pub not_null: bool,
+    pub default: Option<Query>,
+}
+
+/// The type of a variable.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Declared {
+    /// That of the only column of a query, which is not run.
+    Column(Query),
+    /// The columns of such a query.
+    Row(Query),
+    /// The columns of whatever row is assigned.
+    Record,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -20,16 +43,76 @@ pub struct Handler {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Block(Block),
-    Sql(String),
-    Perform(Text),
-    Execute(Text),
-    If {
-        branches: Vec<(Text, Vec<Step>)>,
-        otherwise: Vec<Step>,
+    /// A statement, and where its first row goes.
+    Run(Source, Option<Destination>),
+    Perform(Query),
+    Assign {
+        target: Target,
+        /// The subscripts, if an element of the target is assigned.
+        subscripts: Vec<Query>,
+        value: Query,
     },
+    /// IF, or CASE. That fails if there is no `otherwise`.
+    Choose {
+        /// The value of a simple CASE, which its conditions know as [`CASE_OPERAND`].
+        operand: Option<Query>,
+        branches: Vec<(Query, Vec<Step>)>,
+        otherwise: Option<Vec<Step>>,
+    },
+    Loop {
+        label: Option<String>,
+        kind: Loop,
+        steps: Vec<Step>,
+    },
+    /// EXIT, CONTINUE or RETURN, unless there is a condition that is not true.
+    Jump(Jump, Option<Query>),
     Raise(Raise),
     /// RAISE alone, in a handler.
     RaiseAgain,
+    Assert {
+        condition: Query,
+        message: Option<Query>,
+    },
+    /// GET DIAGNOSTICS, with the names of the items in lower case.
+    Diagnostics(Vec<(Target, &'static str)>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Source {
+    Written(String),
+    /// EXECUTE … USING.
+    Computed {
+        text: Query,
+        parameters: Vec<Query>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Destination {
+    pub targets: Vec<Target>,
+    /// Whether there must be exactly one row.
+    pub is_strict: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Loop {
+    Endless,
+    While(Query),
+    Integers {
+        variable: String,
+        is_reverse: bool,
+        /// The first and the last value, and the step.
+        bounds: [Query; 3],
+    },
+    Rows(Vec<Target>, Source),
+    Elements(Vec<Target>, Query),
+}
+
+/// Where a script goes on, with the label of the loop or block if one is named.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Jump {
+    Exit(Option<String>),
+    Continue(Option<String>),
     Return,
 }
 
@@ -40,21 +123,25 @@ pub struct Raise {
     pub state: Option<SqlState>,
     /// The parts of the message before, between and after the arguments.
     pub format: Vec<String>,
-    pub arguments: Vec<Text>,
+    pub arguments: Vec<Query>,
     /// What follows USING, with names in lower case.
-    pub options: Vec<(&'static str, Text)>,
+    pub options: Vec<(&'static str, Query)>,
 }
 
-/// An expression: what follows SELECT in the query that computes it.
-pub type Text = Vec<Part>;
+/// The text of a SELECT. Each expression is stored as the one that computes it.
+pub type Query = String;
 
-/// SQL, or one of the variables that every block has.
+/// The name of a variable, or of a variable and its field. A label may come before either.
+pub type Target = Vec<String>;
+
+/// A variable that no script can declare by accident.
+pub const CASE_OPERAND: &str = "pyql case operand";
+
+/// A name that a statement of a script can use, and the type of the parameter that it stands for.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Part {
-    Sql(String),
-    Found,
-    ErrorState,
-    ErrorMessage,
+pub struct Named {
+    pub path: Target,
+    pub ty: Type,
 }
 
 impl Handler {
@@ -82,4 +169,19 @@ pub fn condition(text: &str) -> Result<SqlState> {
         let message = format!("unrecognized exception condition \"{text}\"");
         Error::new(SqlState::UNDEFINED_OBJECT, message)
     })
+}
+
+/// The error for a field of a record that has no row yet.
+pub fn not_assigned(record: &str) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("record \"{record}\" is not assigned yet"),
+    )
+}
+
+pub fn no_field(record: &str, field: &str) -> Error {
+    Error::new(
+        SqlState::UNDEFINED_COLUMN,
+        format!("record \"{record}\" has no field \"{field}\""),
+    )
 }

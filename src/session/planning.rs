@@ -14,7 +14,8 @@ use crate::plan::Plan;
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
 use crate::plan::evaluate::cast::prints_names;
-use crate::plan::parse::{self, Parameterized};
+use crate::plan::parse::{self, Parameterized, Parsed};
+use crate::plan::script::Named;
 use crate::plan::statement::Statement;
 use crate::plan::syntax;
 use crate::types::id::SchemaVersion;
@@ -42,15 +43,8 @@ impl Session {
         }
         let access = self.check_access();
         let planned = self.within_limits(sql, || self.new_plan(sql, types, &schema, &access));
-        let (plan, lasts) = planned.inspect_err(|error| {
-            for message in &error.report().notices {
-                self.notice(message.clone());
-            }
-        })?;
-        let keep = lasts
-            && !self.block.changes_schema()
-            && !matches!(plan.statement, Statement::Schema(_));
-        if keep {
+        let (plan, lasts) = planned.inspect_err(|error| self.notice_all(error))?;
+        if lasts {
             self.plans.keep(sql, types, Some(plan.clone()));
         }
         Ok(plan)
@@ -85,6 +79,40 @@ impl Session {
         schema: &Arc<Schema>,
         access: &Result<()>,
     ) -> Result<(Arc<Plan>, bool)> {
+        self.new_plan_by(sql, schema, access, |parsed, binding| {
+            bind::plan(parsed, binding, types)
+        })
+    }
+
+    /// The same for a statement that can use the variables of a script.
+    pub(super) fn plan_in_script(
+        &mut self,
+        sql: &str,
+        variables: &Arc<[Named]>,
+    ) -> Result<(Arc<Plan>, bool)> {
+        let (schema, access) = (self.schema()?, self.check_access());
+        let planned = self.within_limits(sql, || {
+            self.new_plan_by(sql, &schema, &access, |parsed, binding| {
+                bind::plan_in_script(parsed, binding, variables)
+            })
+        });
+        planned.inspect_err(|error| self.notice_all(error))
+    }
+
+    /// Sends the notices of a statement that could not be planned.
+    fn notice_all(&mut self, error: &Error) {
+        for message in &error.report().notices {
+            self.notice(message.clone());
+        }
+    }
+
+    fn new_plan_by(
+        &self,
+        sql: &str,
+        schema: &Arc<Schema>,
+        access: &Result<()>,
+        bind: impl Fn(&Parsed, &Binding<'_>) -> Result<Plan>,
+    ) -> Result<(Arc<Plan>, bool)> {
         let mut parsed = parse::parse(sql)?;
         let mut lasts = true;
         let plan = match (parsed.pop(), parsed.is_empty()) {
@@ -102,8 +130,8 @@ impl Session {
                 // Error positions are relative to the start of the client's
                 // text.
                 let start = sql.find(one.text.as_str()).unwrap_or(0);
-                let mut plan = bind::plan(&one, &binding, types)
-                    .map_err(|error| error.shift_position(&sql[..start]))?;
+                let mut plan =
+                    bind(&one, &binding).map_err(|error| error.shift_position(&sql[..start]))?;
                 protect_types(schema, &plan.statement)?;
                 plan.text = Arc::from(sql);
                 lasts = !context.clock_read.load(Ordering::Relaxed);
@@ -114,6 +142,7 @@ impl Session {
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message));
             }
         };
+        lasts &= !self.block.changes_schema() && !matches!(plan.statement, Statement::Schema(_));
         Ok((Arc::new(plan), lasts))
     }
 
@@ -246,7 +275,10 @@ impl Session {
             .sleep(Duration::from_millis(1))
             .await;
         let types: Vec<Option<Type>> = plan.parameters.iter().cloned().map(Some).collect();
-        let new = self.plan(&plan.text.clone(), &types)?;
+        let new = match &plan.variables {
+            Some(variables) => self.plan_in_script(&plan.text, variables)?.0,
+            None => self.plan(&plan.text, &types)?,
+        };
         new.check_columns(&plan.columns)?;
         Ok(new)
     }

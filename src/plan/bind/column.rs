@@ -283,6 +283,9 @@ impl Binder<'_> {
 
     /// Returns the columns that `*` or `t.*` stands for, in order.
     pub(super) fn star(&mut self, path: &Path, place: Place) -> Result<Vec<ItemColumn>> {
+        if let Some(fields) = self.variable_fields(path) {
+            return Ok(fields);
+        }
         let level = self.scopes.len() - 1;
         let (level, items) = if path.is_empty() {
             let items: Vec<Item> = self.scopes[level]

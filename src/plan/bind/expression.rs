@@ -37,7 +37,7 @@ impl Binder<'_> {
                 Type::Unknown,
             )),
             Node::Parameter(number) => self.parameter(*number, place),
-            Node::Column(path) => self.column(path, place),
+            Node::Column(path) => self.column_or_variable(path, place),
             Node::Star(path) if !path.is_empty() => self.whole_row_of(path, place),
             Node::Star(_) => self.unsupported("row expansion via \"*\" here", place),
             Node::Operator {

@@ -43,10 +43,12 @@ impl Binder<'_> {
         )?;
         written.assign(insert.columns.iter().flatten())?;
         let table = written.named.clone();
-        let first = insert
+        let rows = insert
             .source
             .as_ref()
-            .and_then(|it| plain_values(it)?.first());
+            .and_then(|it| plain_values(it))
+            .map(|it| self.expanded_rows(it));
+        let first = rows.as_deref().and_then(<[_]>::first);
         let targets = match &insert.columns {
             Some(names) => self.inserted_columns(&table, names, insert)?,
             None => written.leading(first.map_or(0, Vec::len))?,
@@ -54,7 +56,7 @@ impl Binder<'_> {
         let mut defaults_last = Vec::new();
         let source = match &insert.source {
             None => InsertSource::Values(vec![self.row_of_defaults(&table)?]),
-            Some(query) => match plain_values(query) {
+            Some(query) => match &rows {
                 Some(rows) => {
                     let source = self.insert_values(insert, &table, &targets, rows)?;
                     defaults_last = volatile_defaults(&source, &targets);

@@ -31,11 +31,15 @@ impl Binder<'_> {
 
     /// Binds `$n`, with its type if that is already known.
     pub(super) fn parameter(&mut self, number: u32, place: Place) -> Result<Expression> {
-        let Some(index) = (number as usize).checked_sub(1) else {
+        // The parameters of a script's statement are known only by name.
+        let Some(index) = (number as usize)
+            .checked_sub(1)
+            .filter(|_| self.variables.is_none())
+        else {
             return Err(self.error(
                 SqlState::UNDEFINED_PARAMETER,
                 place,
-                "there is no parameter $0",
+                format!("there is no parameter ${number}"),
             ));
         };
         if self.parameters.len() <= index {

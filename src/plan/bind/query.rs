@@ -44,7 +44,7 @@ impl Binder<'_> {
             QueryBody::Select(select) => self.select(select, query, resolve_unknowns),
             QueryBody::Values(rows) => {
                 self.scopes.push(Scope::default());
-                let bound = self.values(rows, query, resolve_unknowns);
+                let bound = self.values(&self.expanded_rows(rows), query, resolve_unknowns);
                 self.scopes.pop();
                 bound
             }

@@ -1,38 +1,29 @@
-//! DO, and the part of PL/pgSQL that migrations use to make statements repeatable.
+//! DO, and the blocks of PL/pgSQL with their declarations.
 //!
-//! Not handled: variables, loops, CASE statements, cursors and labels.
+//! Not handled: cursors, aliases and collations of variables, and FOREACH … SLICE.
+
+mod control;
+mod raise;
+mod step;
 
 use super::lexer::Token;
-use super::{Parser, alone, too_complex};
+use super::{Parser, alone};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::script::{Block, Handler, Part, Raise, Step, Text, condition};
+use crate::plan::script::{Block, Declaration, Declared, Handler, Query, Target, condition};
 use crate::plan::statement::SessionStatement;
 use crate::plan::syntax::Statement;
 
-/// The maximum depth of blocks and IF statements.
-const DEPTH_MAX: usize = 32;
-
-const LEVELS: &[&str] = &["debug", "log", "info", "notice", "warning", "exception"];
-const OPTIONS: &[&str] = &[
-    "message",
-    "detail",
-    "hint",
-    "errcode",
-    "column",
-    "constraint",
-    "table",
-    "schema",
-];
-
-impl Parser<'_> {
+impl<'a> Parser<'a> {
     pub(super) fn do_statement(&mut self) -> Result<Statement> {
         self.advance();
         self.script_language()?;
         let body = self.string()?;
         self.script_language()?;
         let block = alone(&body, |parser| {
-            let block = parser.script_block()?;
+            let label = parser.script_label()?;
+            let block = parser.script_block(label)?;
             parser.take_mark(";");
+            control::check_jumps(&block)?;
             Ok(block)
         });
         let block = block.map_err(Error::without_position)?;
@@ -46,12 +37,45 @@ impl Parser<'_> {
         }
     }
 
-    fn script_block(&mut self) -> Result<Block> {
-        if self.is_operator("<<") {
-            return self.unsupported("a label in DO");
+    fn script_label(&mut self) -> Result<Option<String>> {
+        if !self.take_operator("<<") {
+            return Ok(None);
         }
-        if self.take_keyword("declare") && !self.is_keyword("begin") {
-            return self.unsupported("a variable in DO");
+        let label = self.label()?.text;
+        match self.take_operator(">>") {
+            true => Ok(Some(label)),
+            false => self.unexpected(),
+        }
+    }
+
+    /// Takes the label after END, which must be the one at the beginning.
+    fn end_label(&mut self, label: Option<&str>) -> Result<()> {
+        if !matches!(self.token(0), Token::Word { .. }) {
+            return Ok(());
+        }
+        let message = match (self.label()?.text, label) {
+            (end, Some(label)) if end == label => return Ok(()),
+            (end, Some(label)) => {
+                format!("end label \"{end}\" differs from block's label \"{label}\"")
+            }
+            (end, None) => format!("end label \"{end}\" specified for unlabeled block"),
+        };
+        Err(Error::new(SqlState::SYNTAX_ERROR, message))
+    }
+
+    fn script_block(&mut self, label: Option<String>) -> Result<Block> {
+        let mut declarations: Vec<Declaration> = Vec::new();
+        let declares = self.is_keyword("declare");
+        while declares && !self.is_keyword("begin") {
+            if self.take_keyword("declare") {
+                continue;
+            }
+            let declaration = self.declaration()?;
+            if declarations.iter().any(|it| it.name == declaration.name) {
+                let message = format!("duplicate declaration at or near \"{}\"", declaration.name);
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            }
+            declarations.push(declaration);
         }
         self.expect_keyword("begin")?;
         let (steps, mut handlers) = (self.steps()?, Vec::new());
@@ -61,7 +85,75 @@ impl Parser<'_> {
             }
         }
         self.expect_keyword("end")?;
-        Ok(Block { steps, handlers })
+        self.end_label(label.as_deref())?;
+        Ok(Block {
+            label,
+            declarations,
+            steps,
+            handlers,
+        })
+    }
+
+    fn declaration(&mut self) -> Result<Declaration> {
+        let name = self.label()?.text;
+        if let Some("alias" | "cursor" | "scroll" | "no" | "refcursor") = self.word(0) {
+            return self.unsupported("a cursor or alias in PL/pgSQL");
+        }
+        let is_constant = self.take_keyword("constant");
+        let ty = self.declared_type()?;
+        if self.is_keyword("collate") {
+            return self.unsupported("the collation of a variable");
+        }
+        let not_null = self.take_keywords(&["not", "null"]);
+        let has_default =
+            self.take_keyword("default") || self.take_mark(":=") || self.take_operator("=");
+        let default = has_default.then(|| self.query_until(&[])).transpose()?;
+        if not_null && default.is_none() {
+            let message = format!(
+                "variable \"{name}\" must have a default value, since it's declared NOT NULL"
+            );
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        self.expect_mark(";")?;
+        Ok(Declaration {
+            name,
+            ty,
+            is_constant,
+            not_null,
+            default,
+        })
+    }
+
+    fn declared_type(&mut self) -> Result<Declared> {
+        if self.take_keyword("record") {
+            return Ok(Declared::Record);
+        }
+        let (first, start) = (self.at, self.place().0 as usize);
+        let mut last = start;
+        while matches!(self.token(0), Token::Word { .. }) && self.mark_ahead(1, ".") {
+            self.at += 2;
+            last = self.place().0 as usize;
+        }
+        self.advance();
+        let path = &self.text[start..self.end().max(start)];
+        if !self.take_operator("%") {
+            self.at = first;
+            self.type_name()?;
+            return Ok(Declared::Column(format!(
+                "SELECT NULL::{}",
+                &self.text[start..self.end()]
+            )));
+        }
+        if self.take_keyword("rowtype") {
+            return Ok(Declared::Row(format!("SELECT * FROM {path}")));
+        }
+        self.expect_keyword("type")?;
+        Ok(Declared::Column(
+            match self.text[start..last].trim_end().strip_suffix('.') {
+                Some(table) => format!("SELECT {path} FROM {table}"),
+                None => format!("SELECT {path}"),
+            },
+        ))
     }
 
     fn handler(&mut self) -> Result<Handler> {
@@ -81,175 +173,41 @@ impl Parser<'_> {
         })
     }
 
-    fn steps(&mut self) -> Result<Vec<Step>> {
-        if self.depth >= DEPTH_MAX {
-            return Err(too_complex());
+    fn script_target(&mut self) -> Result<Target> {
+        let mut path = vec![self.label()?.text];
+        while self.take_mark(".") {
+            path.push(self.label()?.text);
         }
-        let mut steps = Vec::new();
-        while !matches!(
-            self.word(0),
-            Some("end" | "exception" | "when" | "else" | "elsif" | "elseif")
-        ) {
-            if !self.take_keyword("null") {
-                steps.push(self.nested(Self::step)?);
-            }
-            self.expect_mark(";")?;
-        }
-        Ok(steps)
+        Ok(path)
     }
 
-    fn step(&mut self) -> Result<Step> {
-        if matches!(self.word(0), Some("begin" | "declare")) || self.is_operator("<<") {
-            return self.script_block().map(Step::Block);
+    fn expect_assignment(&mut self) -> Result<()> {
+        match self.take_operator("=") {
+            true => Ok(()),
+            false => self.expect_mark(":="),
         }
-        let (word, start) = (self.word(0), self.place().0 as usize);
-        self.advance();
-        Ok(match word {
-            Some("if") => self.if_step()?,
-            Some("raise") if self.is_mark(";") => Step::RaiseAgain,
-            Some("raise") => Step::Raise(self.raise()?),
-            Some("return") => Step::Return,
-            Some("perform") => Step::Perform(self.text_until(&[])?),
-            Some("execute") => {
-                let text = self.text_until(&["into", "using"])?;
-                if self.word(0).is_some() {
-                    return self.unsupported("EXECUTE with INTO or USING in DO");
-                }
-                Step::Execute(text)
-            }
-            Some(
-                word @ ("for" | "foreach" | "while" | "loop" | "case" | "exit" | "continue" | "get"
-                | "open" | "fetch" | "move" | "close" | "assert"),
-            ) => {
-                return self.unsupported(&format!("{} in DO", word.to_uppercase()));
-            }
-            _ => {
-                while !self.is_mark(";") && !self.at_end() {
-                    if word == Some("select") && self.is_keyword("into") {
-                        return self.unsupported("a variable in DO");
-                    }
-                    self.advance();
-                }
-                Step::Sql(self.text[start..self.place().0 as usize].to_owned())
-            }
-        })
     }
 
-    fn if_step(&mut self) -> Result<Step> {
-        let mut branches = Vec::new();
-        while branches.is_empty() || self.take_one_of(&["elsif", "elseif"]).is_some() {
-            let condition = self.text_until(&["then"])?;
-            self.expect_keyword("then")?;
-            branches.push((condition, self.steps()?));
-        }
-        let otherwise = if self.take_keyword("else") {
-            self.steps()?
-        } else {
-            Vec::new()
-        };
-        self.expect_keywords(&["end", "if"])?;
-        Ok(Step::If {
-            branches,
-            otherwise,
-        })
-    }
-
-    fn raise(&mut self) -> Result<Raise> {
-        let level = self.take_one_of(LEVELS).unwrap_or("exception");
-        let (mut state, mut format, mut arguments) = (None, Vec::new(), Vec::new());
-        if let Token::String(text) = self.token(0) {
-            self.advance();
-            format = format_parts(text);
-            while self.take_mark(",") {
-                arguments.push(self.text_until(&[",", "using"])?);
-            }
-            if arguments.len() + 1 != format.len() {
-                let count = if arguments.len() < format.len() {
-                    "few"
-                } else {
-                    "many"
-                };
-                let message = format!("too {count} parameters specified for RAISE");
-                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
-            }
-        } else if !self.is_keyword("using") {
-            self.take_keyword("sqlstate");
-            let name = self.name_or_string()?;
-            state = Some(condition(&name)?);
-            format.push(name);
-        }
-        let options = if self.take_keyword("using") {
-            self.list(Self::raise_option)?
-        } else {
-            Vec::new()
-        };
-        Ok(Raise {
-            level,
-            state,
-            format,
-            arguments,
-            options,
-        })
-    }
-
-    fn raise_option(&mut self) -> Result<(&'static str, Text)> {
-        let Some(name) = self.take_one_of(OPTIONS) else {
-            return self.unsupported("this option of RAISE");
-        };
-        if !self.take_operator("=") {
-            self.expect_mark(":=")?;
-        }
-        Ok((name, self.text_until(&[","])?))
+    /// Takes an expression, up to what [`Parser::text_until`] says.
+    fn query_until(&mut self, ends: &[&str]) -> Result<Query> {
+        Ok(format!("SELECT {}", self.text_until(ends)?))
     }
 
     /// Takes the text up to a semicolon, or one of these words and marks outside of brackets.
-    fn text_until(&mut self, ends: &[&str]) -> Result<Text> {
-        let (first, mut from) = (self.at, self.place().0 as usize);
-        let (mut parts, mut depth, mut is_label) = (Vec::new(), 0, false);
-        while !self.is_mark(";") && !self.at_end() {
-            if depth == 0
-                && ends
-                    .iter()
-                    .any(|it| self.is_mark(it) || self.is_keyword(it))
-            {
-                break;
-            }
+    fn text_until(&mut self, ends: &[&str]) -> Result<&'a str> {
+        let (first, from, mut depth) = (self.at, self.place().0 as usize, 0);
+        let is_end = |parser: &Self| {
+            ends.iter()
+                .any(|it| parser.is_mark(it) || parser.is_keyword(it))
+        };
+        while !(self.is_mark(";") || self.at_end() || depth == 0 && is_end(self)) {
             depth += i32::from(self.is_mark("(") || self.is_mark("["));
             depth -= i32::from(self.is_mark(")") || self.is_mark("]"));
-            let variable = match self
-                .word(0)
-                .filter(|_| !is_label && !self.mark_ahead(1, "."))
-            {
-                Some("found") => Some(Part::Found),
-                Some("sqlstate") => Some(Part::ErrorState),
-                Some("sqlerrm") => Some(Part::ErrorMessage),
-                _ => None,
-            };
-            is_label = self.is_mark(".") || self.is_keyword("as");
-            let start = self.place().0 as usize;
             self.advance();
-            if let Some(variable) = variable {
-                parts.extend([Part::Sql(self.text[from..start].to_owned()), variable]);
-                from = self.end();
-            }
         }
-        if self.at == first {
-            return self.unexpected();
-        }
-        parts.push(Part::Sql(self.text[from..self.end()].to_owned()));
-        Ok(parts)
-    }
-}
-
-/// Splits the format of RAISE at each `%` that is not doubled.
-fn format_parts(format: &str) -> Vec<String> {
-    let (mut parts, mut part, mut rest) = (Vec::new(), String::new(), format.chars().peekable());
-    while let Some(character) = rest.next() {
-        match character == '%' && rest.next_if_eq(&'%').is_none() {
-            true => parts.push(std::mem::take(&mut part)),
-            false => part.push(character),
+        match self.at == first {
+            true => self.unexpected(),
+            false => Ok(&self.text[from..self.end()]),
         }
     }
-    parts.push(part);
-    parts
 }

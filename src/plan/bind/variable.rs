@@ -1,0 +1,141 @@
+//! The variables of a script, which its statements get as parameters.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::scope::ItemColumn;
+use super::{Binder, Binding, dotted, plan};
+use crate::error::{Result, SqlState};
+use crate::plan::Plan;
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::parse::Parsed;
+use crate::plan::script::Named;
+use crate::plan::syntax::{Expr, Name, Node, Path, Place, Statement};
+use crate::types::Type;
+
+/// Plans a statement of a script. As in PostgreSQL, only queries and writes see its variables.
+pub fn plan_in_script(
+    parsed: &Parsed,
+    binding: &Binding<'_>,
+    variables: &Arc<[Named]>,
+) -> Result<Plan> {
+    use Statement::{CreateTableAs, Delete, Explain, Insert, Query, Update};
+    if !matches!(
+        parsed.statement,
+        Query(_) | Insert(_) | Update(_) | Delete(_) | CreateTableAs(_) | Explain { .. }
+    ) {
+        return plan(parsed, binding, &[]);
+    }
+    let types: Vec<_> = variables.iter().map(|it| Some(it.ty.clone())).collect();
+    let mut binder = Binder::new(binding, &parsed.text, &types);
+    binder.variables = Some(variables.clone());
+    let (statement, columns) = binder.statement(&parsed.statement)?;
+    binder.finish(statement, columns)
+}
+
+impl Binding<'_> {
+    /// Makes an expression check the constraints of the domains in a variable's type.
+    pub fn checked_as(&self, value: Expression, domain: &Type) -> Result<Expression> {
+        Ok(super::typed_value::checked(value, self.guard(domain)?))
+    }
+}
+
+impl Binder<'_> {
+    /// Binds a name in an expression. One that is both a column and a variable is an error.
+    pub(super) fn column_or_variable(&mut self, path: &Path, place: Place) -> Result<Expression> {
+        let column = self.column(path, place);
+        if self.visible_variables().is_empty() {
+            return column;
+        }
+        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let is_missing = |state| {
+            matches!(
+                state,
+                SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE
+            )
+        };
+        match (self.variable(&names), column) {
+            (Some(variable), Err(error)) if is_missing(error.state()) => Ok(variable),
+            (Some(_), Ok(_)) => {
+                let message = format!("column reference \"{}\" is ambiguous", dotted(path));
+                let error = self.error(SqlState::AMBIGUOUS_COLUMN, place, message);
+                Err(error.detail("It could refer to either a PL/pgSQL variable or a table column."))
+            }
+            (None, Err(error)) if error.state() == SqlState::UNDEFINED_TABLE => {
+                let [record, field] = names[..] else {
+                    return Err(error);
+                };
+                Err(match self.variable(&[record]).map(|it| it.ty) {
+                    Some(Type::Record) => crate::plan::script::not_assigned(record),
+                    Some(ty) if ty.is_record() => crate::plan::script::no_field(record, field),
+                    _ => error,
+                })
+            }
+            (_, column) => column,
+        }
+    }
+
+    /// The fields that `record.*` stands for, if a variable has this name and no table.
+    pub(super) fn variable_fields(&self, path: &Path) -> Option<Vec<ItemColumn>> {
+        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let record = self
+            .variable(&names)
+            .filter(|_| self.qualified_item(path, path).is_err())?;
+        let fields = record.ty.fields()?.iter().map(|(name, _)| {
+            Some(ItemColumn {
+                name: name.clone(),
+                expression: self.variable(&[&names[..], &[name.as_str()]].concat())?,
+                origin: None,
+                domain: None,
+                hidden: false,
+            })
+        });
+        fields.collect()
+    }
+
+    /// The rows of VALUES, with the fields of a variable in the place of its `record.*`.
+    pub(super) fn expanded_rows<'r>(&self, rows: &'r [Vec<Expr>]) -> Cow<'r, [Vec<Expr>]> {
+        if self.visible_variables().is_empty() {
+            return Cow::Borrowed(rows);
+        }
+        let expanded = |item: &Expr| {
+            let Node::Star(path) = &item.node else {
+                return None;
+            };
+            let field = |column: ItemColumn| {
+                let name = Name {
+                    text: column.name,
+                    place: item.place,
+                };
+                Expr {
+                    node: Node::Column([&path[..], &[name]].concat()),
+                    place: item.place,
+                }
+            };
+            Some(self.variable_fields(path)?.into_iter().map(field).collect())
+        };
+        let items = |item: &Expr| expanded(item).unwrap_or_else(|| vec![item.clone()]);
+        rows.iter()
+            .map(|row| row.iter().flat_map(items).collect())
+            .collect()
+    }
+
+    fn variable(&self, names: &[&str]) -> Option<Expression> {
+        let at = self
+            .visible_variables()
+            .iter()
+            .position(|it| it.path == names)?;
+        Some(Expression {
+            kind: ExpressionKind::Parameter(at),
+            ty: self.parameters.get(at)?.clone()?,
+        })
+    }
+
+    /// The text of a view or default that the statement uses does not see them.
+    fn visible_variables(&self) -> &[Named] {
+        self.variables
+            .as_deref()
+            .filter(|_| !self.stored)
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,219 @@
+//! Declares variables, and assigns values to them.
+
+use super::variables::{Typed, Variable, field_at, fields};
+use super::{Script, null};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::Binding;
+use crate::plan::coerce::{Strength, can_coerce, coerce};
+use crate::plan::evaluate::cast::prints_names;
+use crate::plan::evaluate::evaluate;
+use crate::plan::expression::Expression;
+use crate::plan::script::{Declaration, Declared, Query, Target};
+use crate::types::{Type, Value, text};
+
+impl Script<'_> {
+    pub(super) async fn declare(
+        &mut self,
+        declaration: &Declaration,
+        label: Option<&str>,
+    ) -> Result<()> {
+        let (ty, constrained) = match &declaration.ty {
+            Declared::Record => (Type::Record, None),
+            Declared::Row(query) => {
+                let (plan, _) = self.plan(query)?;
+                (
+                    Type::Row(
+                        plan.columns
+                            .iter()
+                            .map(|it| (it.name.clone(), it.ty.clone()))
+                            .collect(),
+                    ),
+                    None,
+                )
+            }
+            Declared::Column(query) => {
+                let (plan, _) = self.plan(query)?;
+                let column = plan
+                    .columns
+                    .first()
+                    .ok_or_else(|| Error::internal("a type without a column"))?;
+                let composite = Some(&column.ty).filter(|it| it.element().is_composite());
+                (
+                    column.ty.clone(),
+                    column.domain.as_ref().or(composite).cloned(),
+                )
+            }
+        };
+        let initial = match &declaration.default {
+            Some(query) => self.value(query).await?,
+            None => (Value::Null, ty.clone()),
+        };
+        self.variables.add(Variable {
+            is_record: declaration.ty == Declared::Record,
+            is_constant: declaration.is_constant,
+            not_null: declaration.not_null,
+            constrained,
+            ..Variable::new(&declaration.name, ty, Value::Null).under(label)
+        });
+        self.set((self.variables.count() - 1, None), initial)
+    }
+
+    pub(super) async fn assign(
+        &mut self,
+        target: &Target,
+        subscripts: &[Query],
+        value: &str,
+    ) -> Result<()> {
+        let place = self.variables.find(target)?;
+        let mut value = self.value(value).await?;
+        if !subscripts.is_empty() {
+            let array = self.variables.get(place);
+            if !matches!(array.1, Type::Array(_)) {
+                return Err(Error::unsupported(format!(
+                    "an assignment to an element of the type {}",
+                    array.1
+                )));
+            }
+            let (ty, element) = (array.1.clone(), array.1.element().by_itself().clone());
+            let mut arguments = vec![array, (self.converted(value, &element)?, element)];
+            for subscript in subscripts {
+                let index = self
+                    .integer(subscript, "array subscript in assignment")
+                    .await?;
+                arguments.push((Value::Int(index), Type::Int8));
+            }
+            let numbers: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
+            let sql = format!("SELECT pyql_set_element({})", numbers.join(", "));
+            let found = self.run_with(&sql, &arguments, 1).await?;
+            value = (
+                found
+                    .rows
+                    .into_iter()
+                    .flatten()
+                    .next()
+                    .unwrap_or(Value::Null),
+                ty,
+            );
+        }
+        self.set(place, value)
+    }
+
+    pub(super) fn store(&mut self, target: &Target, value: Typed) -> Result<()> {
+        self.set(self.variables.find(target)?, value)
+    }
+
+    /// Assigns a row to a record, or its columns to as many variables. NULL stands for no row.
+    pub(super) fn store_row(&mut self, targets: &[Target], (row, ty): Typed) -> Result<()> {
+        for (at, target) in targets.iter().enumerate() {
+            let place = self.variables.find(target)?;
+            let is_whole =
+                targets.len() == 1 && place.1.is_none() && self.variables.0[place.0].ty.is_record();
+            let value = match fields(&ty).get(at) {
+                _ if is_whole => (
+                    Value::Record(
+                        (0..fields(&ty).len())
+                            .map(|it| field_at(&row, it))
+                            .collect(),
+                    ),
+                    ty.clone(),
+                ),
+                Some((_, column)) => (field_at(&row, at), column.clone()),
+                None => (Value::Null, Type::Unknown),
+            };
+            self.set(place, value)?;
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, (at, field): (usize, Option<usize>), (value, from): Typed) -> Result<()> {
+        let variable = &self.variables.0[at];
+        let takes_type = variable.is_record && field.is_none();
+        let ty = if takes_type && from.is_record() {
+            from.clone()
+        } else {
+            variable.ty.clone()
+        };
+        let value = match field {
+            None if takes_type && !from.is_record() && !value.is_null() => {
+                let message = "cannot assign non-composite value to a record variable";
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            None => self.converted((value, from), &ty)?,
+            Some(field) => {
+                let mut row: Vec<_> = (0..fields(&ty).len())
+                    .map(|it| field_at(&variable.value, it))
+                    .collect();
+                row[field] = self.converted((value, from), &fields(&ty)[field].1)?;
+                Value::Record(row.into())
+            }
+        };
+        if variable.not_null && value.is_null() {
+            return Err(null(&format!(
+                "null value cannot be assigned to variable \"{}\" declared NOT NULL",
+                variable.name
+            )));
+        }
+        match (&variable.constrained, field) {
+            (Some(declared), Some(field)) if !declared.is_domain() => {
+                self.check(field_at(&value, field), declared.parts()[field])?
+            }
+            (Some(declared), _) => self.check(value.clone(), declared)?,
+            (None, _) => {}
+        }
+        let variable = &mut self.variables.0[at];
+        (variable.value, variable.ty) = (value, ty);
+        Ok(())
+    }
+
+    /// Checks the constraints of the domains in a type.
+    fn check(&self, value: Value, declared: &Type) -> Result<()> {
+        let context = self.session.context(&self.session.schema()?);
+        let binding = Binding {
+            schema: &context.schema,
+            system: &context.system,
+            context: &context,
+        };
+        let checked = binding.checked_as(Expression::constant(value, declared.base()), declared)?;
+        evaluate(&checked, &[] as &[Value], &context).map(drop)
+    }
+
+    /// Converts a value as an assignment of SQL does, or else by way of its text.
+    pub(super) fn converted(&self, (value, from): Typed, to: &Type) -> Result<Value> {
+        if value.is_null() || from == *to {
+            return Ok(value);
+        }
+        if from.fields().is_some() && to.fields().is_some() {
+            let converted =
+                fields(to)
+                    .iter()
+                    .enumerate()
+                    .map(|(at, (_, to))| match fields(&from).get(at) {
+                        Some((_, from)) => self.converted((field_at(&value, at), from.clone()), to),
+                        None => Ok(Value::Null),
+                    });
+            return converted.collect::<Result<_>>().map(Value::Record);
+        }
+        let constant = match can_coerce(&from, to, Strength::Assignment) {
+            true => Expression::constant(value, from),
+            false => Expression::constant(
+                self.output((value, from))?.map_or(Value::Null, Value::text),
+                Type::Unknown,
+            ),
+        };
+        let context = self.session.context(&self.session.schema()?);
+        evaluate(
+            &coerce(constant, to, Strength::Assignment, context.io())?,
+            &[] as &[Value],
+            &context,
+        )
+    }
+
+    /// The text that a client would get; `None` for NULL.
+    pub(super) fn output(&self, (value, ty): Typed) -> Result<Option<String>> {
+        let (value, ty) = match prints_names(&ty) {
+            true => (self.converted((value, ty), &Type::Text)?, Type::Text),
+            false => (value, ty),
+        };
+        Ok((!value.is_null()).then(|| text::to_text(&value, &ty, self.session.io_for(&[]))))
+    }
+}

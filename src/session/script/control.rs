@@ -1,0 +1,172 @@
+//! The branches and loops of a script.
+
+use super::variables::Variable;
+use super::{Flow, Script, null};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Step, Target};
+use crate::types::{Type, Value};
+
+/// The statements of a loop.
+#[derive(Clone, Copy)]
+struct Body<'a> {
+    label: Option<&'a str>,
+    steps: &'a [Step],
+}
+
+impl Script<'_> {
+    /// Returns the first branch whose condition is true.
+    pub(super) async fn choose<'s>(
+        &mut self,
+        operand: Option<&str>,
+        branches: &'s [(Query, Vec<Step>)],
+    ) -> Result<Option<&'s [Step]>> {
+        let outer = self.variables.count();
+        if let Some(operand) = operand {
+            let (value, ty) = self.value(operand).await?;
+            self.variables.add(Variable::new(CASE_OPERAND, ty, value));
+        }
+        let mut chosen = None;
+        for (condition, steps) in branches {
+            if self.holds(condition).await? {
+                chosen = Some(steps.as_slice());
+                break;
+            }
+        }
+        self.variables.keep(outer);
+        Ok(chosen)
+    }
+
+    pub(super) async fn repeat(
+        &mut self,
+        label: Option<&str>,
+        kind: &Loop,
+        steps: &[Step],
+    ) -> Flow {
+        let body = Body { label, steps };
+        let jump = match kind {
+            Loop::Endless => self.while_true(None, body).await?,
+            Loop::While(condition) => self.while_true(Some(condition), body).await?,
+            Loop::Integers {
+                variable,
+                is_reverse,
+                bounds,
+            } => {
+                self.over_integers(variable, *is_reverse, bounds, body)
+                    .await?
+            }
+            Loop::Rows(targets, source) => {
+                // They are all computed first, so the loop does not see its own writes.
+                let found = self.rows_of(source, usize::MAX).await?;
+                let no_rows = || {
+                    Error::new(
+                        SqlState::INVALID_CURSOR_DEFINITION,
+                        "cannot open a statement without rows as cursor",
+                    )
+                };
+                let ty = found.ty.ok_or_else(no_rows)?;
+                if found.rows.is_empty() {
+                    self.store_row(targets, (Value::Null, ty.clone()))?;
+                }
+                let rows = found.rows.into_iter().map(|it| Value::Record(it.into()));
+                self.over_values(targets, (rows.collect(), ty), true, body)
+                    .await?
+            }
+            Loop::Elements(targets, array) => {
+                let (elements, ty) = self.elements(array).await?;
+                self.over_values(targets, (elements, ty), targets.len() > 1, body)
+                    .await?
+            }
+        };
+        Ok(jump.filter(|it| !matches!(it, Jump::Exit(named) if body.is_named(named.as_deref()))))
+    }
+
+    /// Runs the statements once. Returns the jump that ends the loop, if any.
+    async fn round(&mut self, body: Body<'_>) -> Flow {
+        self.pause().await?;
+        let jump = self.steps(body.steps).await?;
+        Ok(jump
+            .filter(|it| !matches!(it, Jump::Continue(named) if body.is_named(named.as_deref()))))
+    }
+
+    async fn while_true(&mut self, condition: Option<&str>, body: Body<'_>) -> Flow {
+        loop {
+            if let Some(condition) = condition
+                && !self.holds(condition).await?
+            {
+                return Ok(None);
+            }
+            if let Some(jump) = self.round(body).await? {
+                return Ok(Some(jump));
+            }
+        }
+    }
+
+    async fn over_integers(
+        &mut self,
+        name: &str,
+        is_reverse: bool,
+        [first, last, step]: &[Query; 3],
+        body: Body<'_>,
+    ) -> Flow {
+        let mut next = self.integer(first, "lower bound of FOR loop").await?;
+        let last = self.integer(last, "upper bound of FOR loop").await?;
+        let step = self.integer(step, "BY value of FOR loop").await?;
+        if step <= 0 {
+            let message = "BY value of FOR loop must be greater than zero";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        let (outer, direction) = (self.variables.count(), if is_reverse { -1 } else { 1 });
+        let (mut jump, mut has_run) = (None, false);
+        while jump.is_none() && (last - next) * direction >= 0 {
+            self.variables
+                .add(Variable::new(name, Type::Int4, Value::Int(next)).under(body.label));
+            jump = self.round(body).await?;
+            self.variables.keep(outer);
+            (next, has_run) = (next + step * direction, true);
+        }
+        self.variables.set_found(has_run);
+        Ok(jump)
+    }
+
+    async fn over_values(
+        &mut self,
+        targets: &[Target],
+        (values, ty): (Vec<Value>, Type),
+        are_rows: bool,
+        body: Body<'_>,
+    ) -> Flow {
+        let (mut jump, has_run) = (None, !values.is_empty());
+        for value in values {
+            match are_rows {
+                true => self.store_row(targets, (value, ty.clone()))?,
+                false => self.store(&targets[0], (value, ty.clone()))?,
+            }
+            jump = self.round(body).await?;
+            if jump.is_some() {
+                break;
+            }
+        }
+        self.variables.set_found(has_run);
+        Ok(jump)
+    }
+
+    async fn elements(&mut self, array: &str) -> Result<(Vec<Value>, Type)> {
+        match self.value(array).await? {
+            (Value::Null, _) => Err(null("FOREACH expression must not be null")),
+            (Value::Array(array), ty) => {
+                Ok((array.values.to_vec(), ty.element().by_itself().clone()))
+            }
+            (_, ty) => Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                format!("FOREACH expression must yield an array, not type {ty}"),
+            )),
+        }
+    }
+}
+
+impl Body<'_> {
+    /// Whether a jump with this label is meant for this loop.
+    fn is_named(self, label: Option<&str>) -> bool {
+        label.is_none() || label == self.label
+    }
+}

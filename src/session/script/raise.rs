@@ -1,0 +1,131 @@
+//! The errors and notices of a script.
+
+use super::{Script, null};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::script::{Raise, Target, condition};
+use crate::session::reply::Notice;
+use crate::types::{Type, Value};
+
+/// The levels of messages from the least severe one. `info` is always sent.
+const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"];
+
+impl Script<'_> {
+    pub(super) async fn raise(&mut self, raise: &Raise) -> Result<()> {
+        let mut message = raise.format.first().cloned();
+        for (argument, after) in raise.arguments.iter().zip(raise.format.iter().skip(1)) {
+            let value = self.printed(argument).await?;
+            message
+                .get_or_insert_default()
+                .extend([value.as_deref().unwrap_or("<NULL>"), after]);
+        }
+        let mut state = raise.state.unwrap_or(match raise.level {
+            "exception" => SqlState::RAISE_EXCEPTION,
+            "warning" => SqlState::WARNING,
+            _ => SqlState::SUCCESS,
+        });
+        let mut fields = Vec::new();
+        for (name, text) in &raise.options {
+            let value = self.printed(text).await?;
+            let value = value.ok_or_else(|| null("RAISE statement option cannot be null"))?;
+            match *name {
+                "message" => message = Some(value),
+                "errcode" => {
+                    state = condition(&value)?;
+                    message.get_or_insert(value);
+                }
+                _ => fields.push((*name, value)),
+            }
+        }
+        let message = message.unwrap_or_else(|| state.to_string());
+        let rank = |level: &str| {
+            LEVELS
+                .iter()
+                .position(|it| level.to_uppercase().starts_with(it))
+        };
+        let Some(level) = rank(raise.level) else {
+            return Err(fields
+                .into_iter()
+                .fold(Error::new(state, message), with_field));
+        };
+        if Some(level) >= rank(&self.session.least_message()) {
+            self.notice_bytes += size_of::<Notice>() + message.len();
+            self.session.limits.check_gathered(self.notice_bytes)?;
+            self.session.notices.push(Notice {
+                severity: LEVELS[level],
+                state,
+                message,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn assert(&mut self, condition: &str, message: Option<&str>) -> Result<()> {
+        if self.holds(condition).await? {
+            return Ok(());
+        }
+        let message = match message {
+            Some(message) => self.printed(message).await?,
+            None => None,
+        };
+        Err(Error::new(
+            SqlState::ASSERT_FAILURE,
+            message.as_deref().unwrap_or("assertion failed"),
+        ))
+    }
+
+    /// The error whose handler runs. Without one, `statement` is an error itself.
+    pub(super) fn handled(&self, statement: &str) -> Result<&Error> {
+        self.handled.as_ref().ok_or_else(|| {
+            let message = format!("{statement} cannot be used outside an exception handler");
+            Error::new(
+                SqlState::STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+                message,
+            )
+        })
+    }
+
+    pub(super) fn diagnostics(&mut self, items: &[(Target, &'static str)]) -> Result<()> {
+        for (target, item) in items {
+            let value = match *item {
+                "row_count" => (Value::Int(self.row_count as i64), Type::Int8),
+                item => {
+                    let error = self.handled("GET STACKED DIAGNOSTICS")?;
+                    (
+                        Value::text(field_of(error, item).unwrap_or_default()),
+                        Type::Text,
+                    )
+                }
+            };
+            self.store(target, value)?;
+        }
+        Ok(())
+    }
+}
+
+fn field_of(error: &Error, item: &str) -> Option<String> {
+    let report = error.report();
+    match item {
+        "returned_sqlstate" => Some(report.state.to_string()),
+        "message_text" => Some(report.message.clone()),
+        "pg_exception_detail" => report.detail.clone(),
+        "pg_exception_hint" => report.hint.clone(),
+        "column_name" => report.column.clone(),
+        "constraint_name" => report.constraint.clone(),
+        "table_name" => report.table.clone(),
+        _ => report
+            .schema
+            .clone()
+            .or(report.table.as_ref().map(|_| "public".to_owned())),
+    }
+}
+
+fn with_field(error: Error, (name, value): (&str, String)) -> Error {
+    match name {
+        "detail" => error.detail(value),
+        "hint" => error.hint(value),
+        "column" => error.column(value),
+        "constraint" => error.constraint(value),
+        "table" => error.table(value),
+        _ => error.schema(&value),
+    }
+}
