@@ -261,6 +261,10 @@ impl Replicas {
         let written = definition
             .as_ref()
             .map_or(target, |definition| definition.last_write);
+        let target = match self.catch_up_limit(member, replica) {
+            Some(limit) if limit < written => limit.max(after).min(target),
+            _ => target,
+        };
         let (entries, upto) = match written <= after {
             true => (Vec::new(), target.max(position.applied)),
             false => self.entries_after(after, target).await?,

@@ -241,8 +241,10 @@ impl Replicas {
         self.catches_up(member, now.applied);
         let target = *self.log.applied().borrow();
         let behind = self.behind(now.applied, target);
-        if more || behind > NEAR_ENTRIES {
-            return Ok(true);
+        // One that waits for the others has not shown that it can apply anything.
+        let has_moved = now.applied > position.applied;
+        if more || behind > NEAR_ENTRIES || behind > 0 && !has_moved {
+            return Ok(more || has_moved);
         }
         let succeeds = behind == 0 && self.may_succeed_the_others(member, replica);
         match self.chain_agrees(member, &now).or(succeeds.then_some(true)) {
@@ -266,6 +268,22 @@ impl Replicas {
                 Ok(back)
             }
         }
+    }
+
+    /// The last entry that a replica may get while it catches up: a later one might still be
+    /// voided. `None` if the replica is in sync, or those that are cannot go on.
+    pub(super) fn catch_up_limit(&self, member: &Member, replica: &Replica) -> Option<Index> {
+        if replica.state == ReplicaState::InSync
+            || !self.has_source(member)
+            || self.is_stalled()
+            || self.others_are_lost(member)
+            || self.may_succeed_the_others(member, replica)
+        {
+            return None;
+        }
+        let definition = self.definition()?;
+        let in_sync = definition.in_sync().filter_map(|it| self.member(it.id));
+        Some(in_sync.fold(self.stable(), |limit, it| limit.max(it.applied())))
     }
 
     /// Whether a replica that has replayed the whole log becomes in sync without a comparison:
