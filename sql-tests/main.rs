@@ -568,6 +568,14 @@ async fn no_write_is_lost_with_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn committed_requests_are_answered_by_the_next_leader() {
+    let mut group = nodes::Group::start(3).await;
+    let mut wrong = nodes::answers::reach_a_former_leader(&group).await;
+    wrong.extend(nodes::answers::reach_other_nodes(&mut group).await);
+    report(&wrong);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_outlive_their_leader() {
     let mut group = nodes::Group::start(3).await;
     let mut wrong = nodes::repeats::are_applied_once(&group).await;

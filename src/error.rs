@@ -306,6 +306,22 @@ impl Error {
         Error::new(SqlState::CANNOT_CONNECT_NOW, message)
     }
 
+    /// 57P01, for a session that cannot continue at another leader.
+    pub fn session_lost() -> Error {
+        Error::new(
+            SqlState::ADMIN_SHUTDOWN,
+            "terminating connection because the leader was lost",
+        )
+    }
+
+    /// 08007, for a request that has taken effect but cannot be answered by another leader.
+    pub fn lost_answer() -> Error {
+        Error::new(
+            SqlState::OUTCOME_UNKNOWN,
+            "the transaction was committed, but its answer was lost with the leader",
+        )
+    }
+
     pub fn detail(mut self, detail: impl Into<String>) -> Error {
         self.0.detail = Some(detail.into());
         self

@@ -33,18 +33,18 @@ pub async fn prepare(dispatch: &Arc<Dispatch>) -> Result<()> {
     if user(ADMIN.0).is_none() {
         let email = Some("admin@pyql.example");
         dispatch
-            .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1))
+            .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
             .await?;
     }
     if user(DEMO.0).is_none() {
         let email = Some("demo@pyql.example");
         dispatch
-            .create_user(DEMO.0, email, UserKind::User, password(DEMO.1))
+            .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
             .await?;
     }
     let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
     if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
-        dispatch.create_cluster(CLUSTER, demo.id).await?;
+        dispatch.create_cluster(CLUSTER, demo.id, None).await?;
     }
     let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
     // This is one transaction: if the sandbox is killed here, it has no sample

@@ -137,7 +137,7 @@ async fn check_sessions(sessions: &[Client], signal: &str, wrong: &mut Differenc
 }
 
 /// Waits until another node leads.
-async fn is_replaced(client: &Client, lost: usize) {
+pub(super) async fn is_replaced(client: &Client, lost: usize) {
     let deadline = Instant::now() + REACH_MAX;
     let leads = format!(
         "SELECT count(*) FROM pyql.nodes WHERE state = 'leader' AND id <> {}",
@@ -332,7 +332,7 @@ pub(crate) async fn waits_end(group: &Group) -> Vec<String> {
         wrong.check(
             "a sleep",
             &slept,
-            if pauses_leader { "57014" } else { "08007" },
+            if pauses_leader { "57014" } else { "57P01" },
         );
         group.is_whole().await;
     }

@@ -166,7 +166,7 @@ async fn first_admin(
     let chosen = password.as_ref().or(generated.as_ref());
     let verifier = chosen.map(|chosen| dispatch.verifier(chosen));
     dispatch
-        .create_user(ADMIN, None, UserKind::Admin, verifier)
+        .create_user(ADMIN, None, UserKind::Admin, verifier, None)
         .await?;
     Ok(generated)
 }

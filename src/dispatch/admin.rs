@@ -1,4 +1,6 @@
 //! Changes users, data clusters and access rights in the catalog.
+//!
+//! If a change is for a client of another node, the log keeps a receipt of its `request`.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use crate::leader::replica::lease::LEASE_MAX;
 use crate::log::command::Command;
 use crate::types::datetime::format::write_date;
 use crate::types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
-use crate::types::id::{ClusterId, UserId};
+use crate::types::id::{ClusterId, Index, UserId};
+use crate::types::receipt::Relayed;
 use crate::types::settings::Settings;
 
 /// The maximum time until a new data cluster is usable.
@@ -28,6 +31,7 @@ impl Dispatch {
         email: Option<&str>,
         kind: UserKind,
         verifier: Option<ScramVerifier>,
+        request: Option<Relayed>,
     ) -> Result<UserId> {
         check_user_name(name)?;
         let id = UserId(self.runtime.random_uuid());
@@ -39,7 +43,7 @@ impl Dispatch {
             kind,
             verifier,
         };
-        self.agree(command).await?;
+        self.agree_for(command, request).await?;
         Ok(id)
     }
 
@@ -57,6 +61,7 @@ impl Dispatch {
         id: UserId,
         verifier: Option<Option<ScramVerifier>>,
         kind: Option<UserKind>,
+        request: Option<Relayed>,
     ) -> Result<()> {
         let command = Command::AlterUser {
             id,
@@ -64,25 +69,37 @@ impl Dispatch {
             verifier: verifier.flatten(),
             kind,
         };
-        self.agree(command).await
+        self.agree_for(command, request).await
     }
 
     /// Renames a user. Fails with 42710 if the name is already in use.
-    pub async fn rename_user(&self, id: UserId, name: &str) -> Result<()> {
+    pub async fn rename_user(
+        &self,
+        id: UserId,
+        name: &str,
+        request: Option<Relayed>,
+    ) -> Result<()> {
         check_user_name(name)?;
         let name = name.to_owned();
-        self.agree(Command::RenameUser { id, name }).await
+        self.agree_for(Command::RenameUser { id, name }, request)
+            .await
     }
 
     /// Drops a user. Fails with 2BP01 if the user owns data clusters.
-    pub async fn drop_user(&self, id: UserId) -> Result<()> {
-        self.agree_everywhere(Command::DropUser { id }).await
+    pub async fn drop_user(&self, id: UserId, request: Option<Relayed>) -> Result<()> {
+        self.agree_everywhere(Command::DropUser { id }, request)
+            .await
     }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with
     /// 42P04 if the owner already has a data cluster with this name. The data
     /// cluster is usable when this function returns.
-    pub async fn create_cluster(&self, name: &str, owner: UserId) -> Result<ClusterId> {
+    pub async fn create_cluster(
+        &self,
+        name: &str,
+        owner: UserId,
+        request: Option<Relayed>,
+    ) -> Result<ClusterId> {
         check_cluster_name(name)?;
         let id = ClusterId(self.runtime.random_uuid());
         let catalog = self.catalog();
@@ -102,7 +119,7 @@ impl Dispatch {
             created_by: created_by.unwrap_or_default(),
             replicas: replicas.collect(),
         };
-        self.agree(command).await?;
+        self.agree_for(command, request).await?;
         if let Err(error) = self.open_clusters().await
             && self.cluster(id).is_err()
         {
@@ -120,8 +137,8 @@ impl Dispatch {
         Ok(id)
     }
 
-    pub async fn drop_cluster(&self, id: ClusterId) -> Result<()> {
-        self.agree(Command::DropCluster { id }).await?;
+    pub async fn drop_cluster(&self, id: ClusterId, request: Option<Relayed>) -> Result<()> {
+        self.agree_for(Command::DropCluster { id }, request).await?;
         // An error concerns another data cluster and was already logged.
         let _ = self.open_clusters().await;
         Ok(())
@@ -129,28 +146,50 @@ impl Dispatch {
 
     /// Renames a data cluster. Fails with 42P04 if its owner has another one
     /// with this name.
-    pub async fn rename_cluster(&self, id: ClusterId, name: &str) -> Result<()> {
+    pub async fn rename_cluster(
+        &self,
+        id: ClusterId,
+        name: &str,
+        request: Option<Relayed>,
+    ) -> Result<()> {
         check_cluster_name(name)?;
         let name = name.to_owned();
-        self.agree(Command::RenameCluster { id, name }).await
+        self.agree_for(Command::RenameCluster { id, name }, request)
+            .await
     }
 
     /// Gives data clusters to another user, all or none of them.
-    pub async fn set_owner(&self, clusters: Vec<ClusterId>, owner: UserId) -> Result<()> {
+    pub async fn set_owner(
+        &self,
+        clusters: Vec<ClusterId>,
+        owner: UserId,
+        request: Option<Relayed>,
+    ) -> Result<()> {
         let command = Command::SetOwner { clusters, owner };
-        self.agree_everywhere(command).await
+        self.agree_everywhere(command, request).await
     }
 
     /// Sets the users that have access to a data cluster.
-    pub async fn set_access(&self, cluster: ClusterId, access: Vec<UserId>) -> Result<()> {
+    pub async fn set_access(
+        &self,
+        cluster: ClusterId,
+        access: Vec<UserId>,
+        request: Option<Relayed>,
+    ) -> Result<()> {
         let command = Command::SetAccess { cluster, access };
-        self.agree_everywhere(command).await
+        self.agree_everywhere(command, request).await
     }
 
     /// Changes the rights of users. Returns when all nodes know the change, or may no
     /// longer answer reads.
-    async fn agree_everywhere(&self, command: Command) -> Result<()> {
-        self.agree(command).await?;
+    async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
+        self.agree_for(command, request).await?;
+        self.spread_catalog().await;
+        Ok(())
+    }
+
+    /// Waits until all nodes know the catalog of this one, or may no longer answer reads.
+    pub async fn spread_catalog(&self) {
         let applied = self.log.with_state(|state| state.applied);
         let known = async {
             let is_unknown = || {
@@ -163,17 +202,25 @@ impl Dispatch {
         };
         // After that, all leases have ended that were granted before the change.
         let _ = self.runtime.timeout(LEASE_MAX, known).await;
-        Ok(())
+    }
+
+    /// Logs a receipt for a request that is about to change the catalog in several steps.
+    pub async fn note_request(&self, request: Option<Relayed>) -> Result<()> {
+        match request {
+            // The floor is never lowered, so this changes nothing.
+            Some(_) => self.agree_for(Command::Floor(Index(0)), request).await,
+            None => Ok(()),
+        }
     }
 
     /// Proposes a change of the catalog. If the log refuses it, returns the
     /// reason as an error.
     pub async fn agree(&self, command: Command) -> Result<()> {
-        let proposed = self.log.propose(command).await?;
-        match proposed.answer.refused {
-            None => Ok(()),
-            Some((state, message)) => Err(Error::new(SqlState(state), message)),
-        }
+        self.agree_for(command, None).await
+    }
+
+    async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
+        self.log.propose_for(command, request).await?.answer.check()
     }
 }
 

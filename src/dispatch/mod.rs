@@ -155,6 +155,7 @@ impl Dispatch {
                 node,
                 boot,
                 logs_receipts: true,
+                logs_catalog_receipts: true,
             })
             .await?;
         let log = Arc::new(parts.log.under(opened.index));
@@ -397,12 +398,11 @@ impl Dispatch {
 
     fn data_cluster(&self, definition: &Arc<Cluster>, replicas: Arc<Replicas>) -> Arc<DataCluster> {
         DataCluster::new(
-            &self.runtime,
-            &self.log,
             replicas,
             definition,
             self.ids.clone(),
             self.space.clone(),
+            self.peers.clone(),
             self.tasks.clone(),
         )
     }

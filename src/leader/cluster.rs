@@ -20,6 +20,7 @@ use crate::error::Result;
 use crate::leader::replica::Replicas;
 use crate::limits::NodeLimits;
 use crate::log::Log;
+use crate::peer::Peers;
 use crate::plan::Plan;
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
@@ -54,6 +55,8 @@ pub struct DataCluster {
     pub counters: Arc<Counters>,
     pub ids: Arc<TransactionIds>,
     pub space: Arc<Space>,
+    /// The other nodes; `None` if this one works alone.
+    pub peers: Option<Arc<Peers>>,
     /// Owns tasks that wait for an outcome after the client has gone.
     pub tasks: TaskSet,
     /// The definition of the system cluster, which has no replicas and is not
@@ -110,14 +113,14 @@ impl TransactionIds {
 
 impl DataCluster {
     pub fn new(
-        runtime: &Runtime,
-        log: &Arc<Log>,
         replicas: Arc<Replicas>,
         definition: &Arc<Cluster>,
         ids: Arc<TransactionIds>,
         space: Arc<Space>,
+        peers: Option<Arc<Peers>>,
         tasks: TaskSet,
     ) -> Arc<DataCluster> {
+        let (runtime, log) = (replicas.runtime.clone(), replicas.log.clone());
         let counters = Arc::new(Counters::new(definition.counters.clone()));
         let id = definition.id;
         let sequencer =
@@ -125,8 +128,8 @@ impl DataCluster {
         let claims = Arc::<Claims>::default();
         let cluster = DataCluster {
             id,
-            runtime: runtime.clone(),
-            log: log.clone(),
+            runtime,
+            log,
             replicas,
             sequencer,
             advisory: AdvisoryLocks::new(claims.clone()),
@@ -136,6 +139,7 @@ impl DataCluster {
             counters,
             ids,
             space,
+            peers,
             tasks,
             rules: Mutex::default(),
             drafts: AtomicU64::new(DRAFTS),

@@ -8,6 +8,7 @@
 //! - [`cluster`] is the state of one data cluster;
 //! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
 //! - [`sequencer`] puts its writes into the log;
+//! - [`successor`] asks the next leader about those whose outcome is unknown;
 //! - [`replica`] delivers them, counts votes and repairs replicas;
 //! - [`order`], [`pieces`], [`deferral`], [`conversion`], [`claim`], [`sequence`],
 //!   [`chosen`] and [`refused`] use none of the above.
@@ -30,6 +31,7 @@ pub mod replica;
 pub mod sequence;
 pub mod sequencer;
 pub mod submit;
+pub mod successor;
 pub mod temporary;
 pub mod transaction;
 pub mod written;

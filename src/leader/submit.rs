@@ -10,7 +10,8 @@ use super::cluster::DataCluster;
 use super::order::Order;
 use super::refused::Refused;
 use super::replica::Decided;
-use crate::error::{Error, Result};
+use super::successor;
+use crate::error::{Error, Result, SqlState};
 use crate::types::id::Index;
 use crate::types::write::{Failure, Outcome};
 
@@ -24,7 +25,16 @@ pub async fn submit(
 ) -> Result<(Index, Outcome), Refused> {
     let (own, cancel) = (cluster.clone(), cancel.clone());
     let submitted = async move {
-        let decided = own.sequencer.submit(order, &cancel).await;
+        let (id, since) = (order.id, own.log.with_state(|it| it.applied));
+        let mut decided = own.sequencer.submit(order, &cancel).await;
+        if let (Err(Refused::Error(error)), Some(peers)) = (&decided, &own.peers)
+            && error.state() == SqlState::OUTCOME_UNKNOWN
+            && own.log.check_tenure().is_err()
+            && let Some(told) =
+                Box::pin(successor::ask(&own.replicas, peers, (own.id, id), since)).await
+        {
+            decided = told.map_err(Refused::from);
+        }
         // A transaction that failed has changed no key. If it was voided, the replicas have not
         // even reached its entry, so that statements would be evaluated again in vain.
         let applied = decided

@@ -16,7 +16,7 @@ use crate::types::id::{
     UserId,
 };
 use crate::types::piece::Piece;
-use crate::types::receipt::Receipt;
+use crate::types::receipt::{Receipt, Relayed};
 use crate::types::write::{Transaction, Write};
 
 /// The content of a log entry.
@@ -30,12 +30,18 @@ pub enum Command {
         /// `false` for versions that know no receipts.
         #[serde(default)]
         logs_receipts: bool,
+        /// `false` for versions that log none for changes of users and data clusters.
+        #[serde(default)]
+        logs_catalog_receipts: bool,
     },
     /// A command that has no effect once a later sequencer has started than the
     /// one that proposed it, which started with the entry `opening`.
     Under {
         opening: Index,
         command: Arc<Command>,
+        /// The request of another node's client for which it changes the catalog.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        request: Option<Relayed>,
     },
     /// Writes of one data cluster, in order.
     Batch(Arc<Batch>),

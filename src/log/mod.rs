@@ -57,6 +57,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, Runtime, TaskSet};
 use crate::types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use crate::types::piece::Pieces;
+use crate::types::receipt::Relayed;
 
 pub use apply::{LoggedReceipt, Opening, Signals, State};
 pub use leadership::Leadership;
@@ -218,8 +219,17 @@ impl Log {
     /// 53100, both without effect. A refusal is not an error here: see
     /// [`Answer`]. Dropping the future does not cancel the proposal.
     pub async fn propose(&self, command: Command) -> Result<Proposed> {
+        self.propose_for(command, None).await
+    }
+
+    /// Like [`Log::propose`], with a receipt for the request unless the command is refused.
+    pub async fn propose_for(
+        &self,
+        command: Command,
+        request: Option<Relayed>,
+    ) -> Result<Proposed> {
         self.check_tenure()?;
-        let proposal = Proposal::new(command, self.opening());
+        let proposal = Proposal::new(command, self.opening(), request);
         let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
         if proposal.size() > MAX_COMMAND_BYTES {
             return Err(Error::new(
@@ -283,6 +293,12 @@ impl Log {
         self.machine
             .with_receipts(|it| it.of_session(session, since))
             .ok_or_else(|| outcome_unknown("the log does not remember the request"))
+    }
+
+    /// Whether every request for which the catalog was changed after an entry has a receipt.
+    pub fn has_catalog_receipts_after(&self, since: Index) -> bool {
+        self.machine
+            .with_receipts(|it| it.cover_catalog_after(since))
     }
 
     /// The index of the last entry applied here, as it changes. The state is

@@ -15,6 +15,7 @@ use super::codec::{self, CodecError};
 use super::command::{Answer, Command};
 use crate::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
 use crate::types::id::Index;
+use crate::types::receipt::Relayed;
 
 openraft::declare_raft_types!(
     /// The Raft group of all nodes.
@@ -43,6 +44,8 @@ pub(super) struct Proposal {
     pub(super) command: Arc<Command>,
     /// The entry with which the sequencer of the proposer started.
     pub(super) opening: Option<Index>,
+    /// The request for which it changes the catalog. Only a command with an opening has one.
+    pub(super) request: Option<Relayed>,
     encoded: Arc<[u8]>,
     /// Set as soon as an entry may exist. After a failure the proposal may then
     /// still take effect.
@@ -50,18 +53,24 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    pub(super) fn new(command: Command, opening: Option<Index>) -> Result<Proposal, CodecError> {
+    pub(super) fn new(
+        command: Command,
+        opening: Option<Index>,
+        request: Option<Relayed>,
+    ) -> Result<Proposal, CodecError> {
         let command = Arc::new(command);
         let encoded = match opening {
             None => codec::encode_inner(&command)?,
             Some(opening) => codec::encode_inner(&Command::Under {
                 opening,
                 command: command.clone(),
+                request,
             })?,
         };
         Ok(Proposal {
             command,
             opening,
+            request: opening.and(request),
             encoded: encoded.into(),
             appended: Appended::default(),
         })
@@ -83,13 +92,18 @@ impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
         let encoded = serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec();
         let decoded = codec::decode_inner(&encoded).map_err(serde::de::Error::custom)?;
-        let (opening, command) = match decoded {
-            Command::Under { opening, command } => (Some(opening), command),
-            command => (None, Arc::new(command)),
+        let (opening, request, command) = match decoded {
+            Command::Under {
+                opening,
+                command,
+                request,
+            } => (Some(opening), request, command),
+            command => (None, None, Arc::new(command)),
         };
         Ok(Proposal {
             command,
             opening,
+            request,
             encoded: encoded.into(),
             appended: Appended::default(),
         })

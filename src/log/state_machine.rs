@@ -149,12 +149,16 @@ impl Contents {
         }
         let index = Index(entry.log_id.index);
         let term = Term(entry.log_id.leader_id.term);
-        let opening = match &entry.payload {
-            EntryPayload::Normal(proposal) => proposal.opening,
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        let (opening, request) = match &entry.payload {
+            EntryPayload::Normal(proposal) => (proposal.opening, proposal.request),
+            EntryPayload::Blank | EntryPayload::Membership(_) => (None, None),
         };
         let command = command(entry).map(Arc::as_ref);
-        self.machine.apply(index, term, opening, command)
+        let answer = self.machine.apply(index, term, opening, command);
+        if let Some(request) = request.filter(|_| answer.refused.is_none()) {
+            self.machine.receipts.note_catalog_change(index, request);
+        }
+        answer
     }
 }
 

@@ -51,6 +51,9 @@ pub const ROSTER: &str = "/roster";
 /// The path at which a node asks the leader to remove it.
 pub const LEAVE: &str = "/leave";
 
+/// The path at which a former leader asks the present one for the outcome of a transaction.
+pub const OUTCOME: &str = "/outcome";
+
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
     identity: PeerIdentity,

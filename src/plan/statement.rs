@@ -599,3 +599,33 @@ pub enum AdminStatement {
         users: Vec<String>,
     },
 }
+
+impl SessionStatement {
+    /// Whether it runs other statements, which may write.
+    pub fn has_statements(&self) -> bool {
+        matches!(
+            self,
+            SessionStatement::Do(_) | SessionStatement::CreateSchema(..)
+        )
+    }
+}
+
+impl AdminStatement {
+    /// The command tag.
+    pub fn tag(&self) -> &'static str {
+        use AdminStatement as A;
+        match self {
+            A::CreateDatabase { .. } => "CREATE DATABASE",
+            A::DropDatabase { .. } => "DROP DATABASE",
+            A::RenameDatabase { .. } | A::SetDatabaseOwner { .. } => "ALTER DATABASE",
+            A::CreateUser { .. } => "CREATE ROLE",
+            A::AlterUser { .. } | A::RenameUser { .. } => "ALTER ROLE",
+            A::DropUser { .. } => "DROP ROLE",
+            A::Grant { revoke: false, .. } => "GRANT",
+            A::Grant { revoke: true, .. } => "REVOKE",
+            A::GrantOnObjects { tag, .. } => tag,
+            A::ReassignOwned { .. } => "REASSIGN OWNED",
+            A::DropOwned { .. } => "DROP OWNED",
+        }
+    }
+}

@@ -45,8 +45,7 @@ pub(super) struct Recorded {
     pub(super) client: Option<u128>,
     pub(super) has_written: bool,
     pub(super) signal: Option<Signal>,
-    /// Whether it has begun before the current request of a relayed client.
-    pub(super) spans_requests: bool,
+    /// Those of the current request of a relayed client, or all if there is a request id.
     pub(super) results: Vec<WriteResult>,
     pub(super) bytes: usize,
     pub(super) lacks_results: bool,
@@ -54,8 +53,25 @@ pub(super) struct Recorded {
     pub(super) earlier: Option<VecDeque<WriteResult>>,
     /// Whether the client's node has sent it again, so that the client does not know.
     pub(super) is_recalled: bool,
+    /// Whether what it has sent again has changed the catalog, and no rows.
+    pub(super) is_of_catalog: bool,
+    /// The number of rows of the COPY that is being answered again.
+    pub(super) copied: Option<u64>,
     /// Whether the client has cancelled the request while there was no leader.
     pub(super) is_cancelled: bool,
+}
+
+impl Recorded {
+    /// Adds the result of a statement with its size. `None` stands for one that cannot be kept.
+    pub(super) fn add(&mut self, result: Option<(WriteResult, usize)>) {
+        match result {
+            Some((result, bytes)) => {
+                self.results.push(result);
+                self.bytes += bytes;
+            }
+            None => self.lacks_results = true,
+        }
+    }
 }
 
 /// The state of the session to which ROLLBACK TO SAVEPOINT returns. The open

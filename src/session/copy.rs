@@ -28,10 +28,7 @@ impl Session {
             let message = "cannot execute COPY FROM in a read-only transaction";
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
-        (
-            self.block.recorded.has_written,
-            self.block.recorded.lacks_results,
-        ) = (true, true);
+        self.block.recorded.has_written = true;
         self.copying = Some(Copying {
             table: table.clone(),
             columns: columns.clone(),
@@ -42,6 +39,12 @@ impl Session {
             pending: Pending::default(),
         });
         Ok(Reply::CopyIn(Arc::new(copy.clone())))
+    }
+
+    /// Returns the number of rows if an earlier leader has committed the COPY that has just begun.
+    /// The front end then skips the rows, and does not call [`Session::copy_end`].
+    pub fn take_copied(&mut self) -> Option<u64> {
+        self.block.recorded.copied.take()
     }
 
     /// Inserts rows of a COPY FROM STDIN. Each has the values of the COPY's
@@ -88,6 +91,7 @@ impl Session {
             self.fail();
             return Err(error);
         }
+        self.record_copy(copying.rows);
         Ok(copying.rows)
     }
 

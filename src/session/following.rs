@@ -49,6 +49,11 @@ impl SessionState {
         self.listens || !self.locks.is_empty()
     }
 
+    /// Removes the advisory locks and channels, for a session that is about to end.
+    pub fn drop_signals(&mut self) {
+        (self.listens, self.channels, self.locks) = Default::default();
+    }
+
     fn needs_leader(&self) -> bool {
         self.has_temporary || self.listens
     }
@@ -76,7 +81,8 @@ impl Session {
             database: self.database.clone(),
             settings: variables.values(),
             initial_settings: variables.initial_values(),
-            has_temporary: self.temporary.is_used(),
+            // One that was not restored may have had some.
+            has_temporary: self.temporary.is_used() || self.resent.only_answers,
             listens: self.inbox.is_some(),
             locks: self.held_locks(),
             channels: self.effects.state.lock().channels.clone(),
@@ -94,7 +100,8 @@ impl Session {
                 }
             )
         };
-        self.temporary.is_used()
+        self.resent.only_answers
+            || self.temporary.is_used()
             || self.inbox.is_some() && self.heard().is_none()
             || !self.prepared.is_empty()
             || self.cursors.values().any(|it| it.hold)

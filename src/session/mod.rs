@@ -29,6 +29,7 @@ mod plans;
 mod procedures;
 mod quantity;
 mod read_now;
+mod receipt;
 mod repeat;
 mod reply;
 mod script;
@@ -86,6 +87,8 @@ use effects::OwnEffects;
 pub use following::SessionState;
 use parsed::{Consistency, ParsedSettings};
 use plans::Plans;
+pub use repeat::Recalled;
+use repeat::Resent;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
 use reply::{done, reply_of};
 use variables::SessionVariables;
@@ -151,8 +154,7 @@ pub struct Session {
     hiding: Hiding,
     /// The current request, if the client is at another node.
     relayed: Option<Relayed>,
-    /// Whether an earlier leader may have received that request.
-    is_resent: bool,
+    resent: Resent,
 }
 
 /// A statement that was prepared by the SQL statement PREPARE.
@@ -241,7 +243,7 @@ impl Session {
             statements: 0,
             hiding: Hiding::default(),
             relayed: None,
-            is_resent: false,
+            resent: Resent::default(),
         }
     }
 
@@ -375,7 +377,8 @@ impl Session {
     }
 
     async fn execute_plan(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
-        match self.is_resent
+        match self.resent.is_current
+            || self.resent.only_answers
             || self.parsed.request_id.is_some()
             || self.block.recorded.client.is_some()
         {
@@ -391,11 +394,18 @@ impl Session {
     ) -> Result<Reply> {
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
+            Statement::Session(statement) if statement.has_statements() => {
+                Box::pin(self.run_as_one(plan, statement)).await
+            }
             Statement::Session(statement) => {
                 Box::pin(self.utility(statement, &plan.parameters, parameters)).await
             }
             Statement::Admin(statement) => Box::pin(self.admin(statement)).await,
-            Statement::Call(call) => Box::pin(self.call(call, &parameters)).await,
+            Statement::Call(call) => {
+                let reply = Box::pin(self.call(call, &parameters)).await;
+                self.end_part_of_request();
+                reply
+            }
             Statement::Maintenance { tag: "VACUUM" } if self.in_block() => {
                 let message = "VACUUM cannot run inside a transaction block";
                 Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))

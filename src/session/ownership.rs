@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::reply::{Reply, done};
 use crate::catalog::{Catalog, Cluster};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::ambiguous;
@@ -50,7 +49,7 @@ impl Session {
         database: &str,
         users: &[String],
         revoke: bool,
-    ) -> Result<Reply> {
+    ) -> Result<()> {
         let catalog = self.dispatch.catalog();
         let cluster = self.existing(&catalog, database)?;
         let mut access = cluster.access.clone();
@@ -68,8 +67,9 @@ impl Session {
                 access.push(user);
             }
         }
-        self.dispatch.set_access(cluster.id, access).await?;
-        Ok(done(if revoke { "REVOKE" } else { "GRANT" }))
+        self.dispatch
+            .set_access(cluster.id, access, self.relayed)
+            .await
     }
 
     /// GRANT or REVOKE on tables and schemas. It succeeds if it changes
@@ -117,7 +117,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<Reply> {
+    pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<()> {
         self.need_admin()?;
         let user = self.user_id(name)?;
         if user == self.user.id {
@@ -126,12 +126,11 @@ impl Session {
                 "session user cannot be renamed",
             ));
         }
-        self.dispatch.rename_user(user, to).await?;
-        Ok(done("ALTER ROLE"))
+        self.dispatch.rename_user(user, to, self.relayed).await
     }
 
     /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
-    pub(super) async fn rename_database(&mut self, name: &str, to: &str) -> Result<Reply> {
+    pub(super) async fn rename_database(&mut self, name: &str, to: &str) -> Result<()> {
         let catalog = self.dispatch.catalog();
         let id = self.existing(&catalog, name)?.id;
         if id == self.cluster.id {
@@ -145,23 +144,24 @@ impl Session {
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.dispatch.rename_cluster(id, to).await?;
-        Ok(done("ALTER DATABASE"))
+        self.dispatch.rename_cluster(id, to, self.relayed).await
     }
 
-    pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<Reply> {
+    pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<()> {
         let catalog = self.dispatch.catalog();
         let cluster = self.existing(&catalog, name)?;
         let owner = self.role(owner)?;
         if owner != cluster.owner {
             self.need_admin()?;
-            self.dispatch.set_owner(vec![cluster.id], owner).await?;
+            self.dispatch
+                .set_owner(vec![cluster.id], owner, self.relayed)
+                .await?;
         }
-        Ok(done("ALTER DATABASE"))
+        Ok(())
     }
 
     /// REASSIGN OWNED: gives all data clusters of these users to another one.
-    pub(super) async fn reassign_owned(&mut self, users: &[String], to: &str) -> Result<Reply> {
+    pub(super) async fn reassign_owned(&mut self, users: &[String], to: &str) -> Result<()> {
         self.need_admin()?;
         let owner = self.role(to)?;
         let from = users.iter().map(|name| self.role(name));
@@ -171,14 +171,14 @@ impl Session {
         let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
         let owned: Vec<ClusterId> = owned.map(|cluster| cluster.id).collect();
         if !owned.is_empty() {
-            self.dispatch.set_owner(owned, owner).await?;
+            self.dispatch.set_owner(owned, owner, self.relayed).await?;
         }
-        Ok(done("REASSIGN OWNED"))
+        Ok(())
     }
 
     /// DROP OWNED: takes the access to all data clusters away from these users.
     /// As in PostgreSQL, their own data clusters remain.
-    pub(super) async fn drop_owned(&mut self, users: &[String]) -> Result<Reply> {
+    pub(super) async fn drop_owned(&mut self, users: &[String]) -> Result<()> {
         self.need_admin()?;
         let users = users.iter().map(|name| self.role(name));
         let users = users.collect::<Result<Vec<_>>>()?;
@@ -190,14 +190,15 @@ impl Session {
                     .hint("Drop the tables, or run it in the database pyql."),
             );
         }
+        self.dispatch.note_request(self.relayed).await?;
         for cluster in catalog.clusters.values() {
             let mut access = cluster.access.clone();
             access.retain(|user| !users.contains(user));
             if access.len() < cluster.access.len() {
-                self.dispatch.set_access(cluster.id, access).await?;
+                self.dispatch.set_access(cluster.id, access, None).await?;
             }
         }
-        Ok(done("DROP OWNED"))
+        Ok(())
     }
 }
 

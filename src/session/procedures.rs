@@ -34,6 +34,7 @@ impl Session {
         }
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
+        self.dispatch.note_request(self.relayed).await?;
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded]) => {
                 let joining = Joining {
@@ -87,6 +88,7 @@ impl Session {
             )
         };
         let id = NodeId(u64::try_from(*id).map_err(unknown)?);
+        self.dispatch.note_request(self.relayed).await?;
         if let Some(note) = self.dispatch.remove_node(id).await? {
             self.notice(note);
         }

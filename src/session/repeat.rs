@@ -8,26 +8,46 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Session;
-use super::block::{Kind, Recorded};
+use super::block::Kind;
+use super::receipt::{fingerprint, writes};
 use super::reply::{Reply, done, reply_of};
-use crate::dispatch::{RunResult, is_answerable_again, schema_change_result};
+use crate::dispatch::{RunResult, is_answerable_again};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::{Refused, cancelled};
 use crate::leader::replica::Effect;
 use crate::leader::transaction::ReadState;
 use crate::plan::Plan;
-use crate::plan::statement::{SessionStatement, Statement};
+use crate::plan::statement::{AdminStatement, SessionStatement, Statement};
 use crate::types::Value;
-use crate::types::encode::encode_row;
 use crate::types::id::{Index, ObjectId, TableId};
-use crate::types::receipt::{Receipt, Relayed, WriteResult};
+use crate::types::receipt::{Relayed, WriteResult};
 
 /// Request ids are claimed as keys of this index of the table 0, beside advisory locks.
 const REQUEST_IDS: ObjectId = ObjectId(2);
+
+/// What a session knows of requests that an earlier leader may have received.
+#[derive(Default)]
+pub(super) struct Resent {
+    /// Whether the current request is one.
+    pub(super) is_current: bool,
+    /// Whether the session could not be restored, and serves only to answer a committed request.
+    pub(super) only_answers: bool,
+    /// Whether the log would have a receipt if they had changed users or data clusters.
+    covers_catalog: bool,
+}
+
+/// What the log knows of a request that is sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recalled {
+    Committed,
+    /// It has changed nothing.
+    Nothing,
+    /// It has changed no rows or tables. Older versions do not tell more.
+    NoRows,
+}
 
 impl Session {
     /// Names the next request of a client of another node. `is_resent`: an earlier leader may
@@ -38,61 +58,68 @@ impl Session {
             request,
             is_first: true,
         });
-        self.is_resent = is_resent;
-        self.block.recorded.is_cancelled = false;
-        self.block.recorded.spans_requests = self.in_block();
+        self.resent.is_current = is_resent;
+        let recorded = &mut self.block.recorded;
+        recorded.is_cancelled = false;
+        if recorded.client.is_none() {
+            recorded.results.clear();
+            (recorded.bytes, recorded.lacks_results) = (0, false);
+        }
+    }
+
+    /// Lets the session run nothing but the request that [`Session::recall`] finds committed.
+    pub fn only_answer(&mut self) {
+        self.resent.only_answers = true;
     }
 
     /// Prepares for the request of [`Session::begin_relayed`], which was first sent after the
     /// entry `since`. That attempt must no longer be able to enter the log. Fails with 08007 if the
     /// request cannot be answered.
-    pub async fn recall(&mut self, since: Index) -> Result<()> {
+    pub async fn recall(&mut self, since: Index) -> Result<Recalled> {
+        let log = &self.cluster.log;
+        self.resent.covers_catalog = log.has_catalog_receipts_after(since);
+        let nothing = match self.resent.covers_catalog {
+            true => Recalled::Nothing,
+            false => Recalled::NoRows,
+        };
         let Some(own) = self.relayed else {
-            return Ok(());
+            return Ok(nothing);
         };
-        let found = self.cluster.log.session_receipt(own.session, since)?;
-        let Some(logged) = found.filter(|it| {
-            it.receipt
-                .relayed
-                .is_some_and(|it| it.request >= own.request)
-        }) else {
-            return Ok(());
-        };
-        let unknown = |why: &str| {
-            Error::new(
-                SqlState::OUTCOME_UNKNOWN,
-                format!("the leader was lost, and {why}"),
-            )
+        let is_recent = |it: Relayed| it.request >= own.request;
+        let found = log.session_receipt(own.session, since)?;
+        let Some(logged) = found.filter(|it| it.receipt.relayed.is_some_and(is_recent)) else {
+            return Ok(nothing);
         };
         if logged.receipt.relayed != Some(own) {
             return Err(unknown("with it the answers to several transactions"));
         }
-        let rows = match self
-            .cluster
-            .replicas
-            .effect_of(logged.index, logged.transaction)
-            .await?
-        {
-            Effect::Wrote(rows) => rows,
-            Effect::Nothing => return Ok(()),
-            Effect::Forgotten => {
-                return Err(unknown("the outcome of the request is no longer stored"));
-            }
-        };
-        // The results of an open transaction begin with those of earlier requests.
-        let results = logged
-            .receipt
-            .results
-            .iter()
-            .filter(|_| self.block.kind == Kind::None);
-        let results = results.map(|it| WriteResult {
-            rows: it.rows.or(Some(rows)),
-            ..it.clone()
-        });
-        self.block.recorded.earlier = Some(results.collect());
+        if logged.is_of_catalog() {
+            self.dispatch.spread_catalog().await;
+            self.block.recorded.is_of_catalog = true;
+        } else {
+            let effect = self
+                .cluster
+                .replicas
+                .effect_of(logged.index, logged.transaction);
+            let rows = match effect.await? {
+                Effect::Wrote(rows) => rows,
+                Effect::Nothing => return Ok(nothing),
+                Effect::Forgotten => {
+                    return Err(unknown("the outcome of the request is no longer stored"));
+                }
+            };
+            // With a request id, the results of an open transaction begin with those of earlier requests.
+            let are_own = self.block.kind == Kind::None || logged.receipt.client.is_none();
+            let results = logged.receipt.results.iter().filter(|_| are_own);
+            let results = results.map(|it| WriteResult {
+                rows: it.rows.or(Some(rows)),
+                ..it.clone()
+            });
+            self.block.recorded.earlier = Some(results.collect());
+        }
         self.block.recorded.is_recalled = true;
         self.block.revoked = None;
-        Ok(())
+        Ok(Recalled::Committed)
     }
 
     /// Returns a plan without effect for a schema change that the request has committed at an
@@ -113,8 +140,11 @@ impl Session {
     /// Returns the error for the client if the real cause of this one is the change of the leader.
     pub fn explain_by_failover(&mut self, error: &Error) -> Option<Error> {
         if self.block.recorded.is_recalled {
-            self.block.recorded = Recorded::default();
-            return Some(lost_answer());
+            let is_of_catalog = std::mem::take(&mut self.block.recorded).is_of_catalog;
+            return Some(match is_of_catalog {
+                true => unknown_change(),
+                false => Error::lost_answer(),
+            });
         }
         // Savepoints and portals were lost with their transaction.
         let is_missing = matches!(
@@ -126,7 +156,8 @@ impl Session {
 
     /// Cancels the request that is sent again, unless it was committed.
     pub fn cancel_resent(&mut self) {
-        self.block.recorded.is_cancelled = self.is_resent && !self.block.recorded.is_recalled;
+        self.block.recorded.is_cancelled =
+            self.resent.is_current && !self.block.recorded.is_recalled;
     }
 
     /// Fails if a request id was set after the writes that it should name.
@@ -146,11 +177,13 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         match &plan.statement {
-            Statement::Admin(_) | Statement::Call(_) if self.is_resent => {
-                return Err(Error::new(
-                    SqlState::OUTCOME_UNKNOWN,
-                    "the leader was lost while it ran the statement",
-                ));
+            _ if self.resent.only_answers && !self.block.recorded.is_recalled => {
+                return Err(Error::session_lost());
+            }
+            // It changes nothing.
+            Statement::Admin(AdminStatement::GrantOnObjects { .. }) => {}
+            Statement::Admin(_) | Statement::Call(_) if self.resent.is_current => {
+                return self.change_catalog_once(plan, parameters).await;
             }
             Statement::Transaction(_)
             | Statement::Empty
@@ -161,18 +194,23 @@ impl Session {
             ) => {}
             _ if self.block.recorded.is_cancelled => return Err(cancelled()),
             _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
-            Statement::Nothing { .. } if self.block.recorded.is_recalled => {
+            Statement::Nothing { .. }
+            | Statement::Session(SessionStatement::Do(_) | SessionStatement::CreateSchema(..))
+                if self.block.recorded.is_recalled =>
+            {
                 let is_alone = self.begin_if_alone();
-                let result = self
-                    .block
-                    .recorded
-                    .earlier
-                    .as_mut()
-                    .and_then(VecDeque::pop_front);
-                let reply = result.and_then(|it| it.tag_of(&plan.text).map(done));
+                let reply = self
+                    .next_result()
+                    .and_then(|it| it.tag_of(&plan.text).map(done));
                 return self
-                    .end_if_alone(is_alone, reply.ok_or_else(lost_answer))
+                    .end_if_alone(is_alone, reply.ok_or_else(Error::lost_answer))
                     .await;
+            }
+            Statement::Copy(copy) if copy.is_in() && self.block.recorded.is_recalled => {
+                self.begin_implicit();
+                let copied = self.next_result().and_then(|it| it.copied());
+                self.block.recorded.copied = Some(copied.ok_or_else(Error::lost_answer)?);
+                return Ok(Reply::CopyIn(Arc::new(copy.clone())));
             }
             statement if writes(statement) => {
                 let is_alone = self.begin_if_alone();
@@ -181,8 +219,41 @@ impl Session {
                 return self.end_if_alone(is_alone && is_complete, reply).await;
             }
             // A query would see the later writes of its own transaction.
-            _ if self.block.recorded.is_recalled => return Err(lost_answer()),
+            _ if self.block.recorded.is_recalled => return Err(Error::lost_answer()),
             _ => {}
+        }
+        self.execute_statement(plan, parameters).await
+    }
+
+    fn next_result(&mut self) -> Option<WriteResult> {
+        self.block
+            .recorded
+            .earlier
+            .as_mut()
+            .and_then(VecDeque::pop_front)
+    }
+
+    /// Runs a statement about users, data clusters or replicas, unless an earlier leader has.
+    async fn change_catalog_once(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply> {
+        let recorded = &mut self.block.recorded;
+        match &plan.statement {
+            _ if !self.resent.covers_catalog => return Err(unknown_change()),
+            _ if !recorded.is_recalled && recorded.is_cancelled => return Err(cancelled()),
+            _ if !recorded.is_recalled => {}
+            // Its receipt comes before its steps, each of which can be repeated.
+            Statement::Admin(AdminStatement::DropOwned { .. }) if recorded.is_of_catalog => {
+                *recorded = Default::default();
+            }
+            Statement::Admin(statement) if recorded.is_of_catalog => {
+                *recorded = Default::default();
+                self.end_part_of_request();
+                return Ok(done(statement.tag()));
+            }
+            _ => return Err(unknown_change()),
         }
         self.execute_statement(plan, parameters).await
     }
@@ -220,7 +291,7 @@ impl Session {
                     },
                 ))
             }
-            None if recorded.is_recalled => Err(lost_answer()),
+            None if recorded.is_recalled => Err(Error::lost_answer()),
             None => Err(Error::new(
                 SqlState::DUPLICATE_OBJECT,
                 "a transaction with this request id was already committed",
@@ -281,90 +352,17 @@ impl Session {
         }
         Ok(())
     }
-
-    /// Notes a write for the receipt of the transaction block.
-    pub(super) fn record(&mut self, plan: &Plan, parameters: &[Value], ran: &RunResult) {
-        let is_write = writes(&plan.statement);
-        if !self.in_block() || !(is_write || matches!(plan.statement, Statement::Nothing { .. })) {
-            return;
-        }
-        let recorded = &mut self.block.recorded;
-        let is_wanted =
-            recorded.client.is_some() || self.relayed.is_some() && !recorded.spans_requests;
-        recorded.has_written |= is_write && !plan.writes_only_temporary();
-        let (rows, returning) = ran.written();
-        let kept = || {
-            let (result, bytes) = WriteResult::beside(recorded.bytes, Some(rows), returning)?;
-            if !is_answerable_again(plan) {
-                let result = schema_change_result(plan, rows).filter(|_| !self.temporary.is_used());
-                return Some((result?, bytes));
-            }
-            let statement = recorded.client.map(|_| fingerprint(plan, parameters));
-            Some((
-                WriteResult {
-                    statement,
-                    ..result
-                },
-                bytes,
-            ))
-        };
-        match (is_wanted && !recorded.lacks_results).then(kept).flatten() {
-            Some((result, bytes)) => {
-                recorded.results.push(result);
-                recorded.bytes += bytes;
-            }
-            None => recorded.lacks_results |= is_write || is_wanted,
-        }
-    }
-
-    /// Returns the receipt of a transaction block that ends, if it needs one.
-    pub(super) fn receipt(&mut self, recorded: Recorded) -> Option<Arc<Receipt>> {
-        let (relayed, client, signal) = (self.relayed, recorded.client, recorded.signal);
-        self.relayed = relayed.map(|it| Relayed {
-            is_first: false,
-            ..it
-        });
-        let results = if recorded.lacks_results {
-            Vec::new()
-        } else {
-            recorded.results
-        };
-        (relayed.is_some() || client.is_some() || signal.is_some()).then(|| {
-            Arc::new(Receipt {
-                relayed,
-                client,
-                results,
-                signal,
-            })
-        })
-    }
 }
 
-fn writes(statement: &Statement) -> bool {
-    match statement {
-        Statement::Insert(_)
-        | Statement::Update(_)
-        | Statement::Delete(_)
-        | Statement::Compound(_)
-        | Statement::Truncate { .. }
-        | Statement::Schema(_) => true,
-        Statement::Copy(copy) => copy.is_in(),
-        Statement::Explain { plan, analyze, .. } => *analyze && writes(&plan.statement),
-        _ => false,
-    }
-}
-
-fn fingerprint(plan: &Plan, parameters: &[Value]) -> u64 {
-    let mut bytes = plan.text.as_bytes().to_vec();
-    encode_row(parameters, &mut bytes);
-    xxh3_64(&bytes)
-}
-
-fn lost_answer() -> Error {
+fn unknown(why: &str) -> Error {
     Error::new(
         SqlState::OUTCOME_UNKNOWN,
-        "the transaction was committed, but its answer was lost with the leader",
+        format!("the leader was lost, and {why}"),
     )
+}
+
+fn unknown_change() -> Error {
+    unknown("may have run the statement")
 }
 
 fn late_request_id() -> Error {

@@ -215,9 +215,7 @@ impl Session {
     }
 
     pub(super) fn end_rolled_back(&mut self) {
-        if let Some(relayed) = &mut self.relayed {
-            relayed.is_first = false;
-        }
+        self.end_part_of_request();
         let outside = self.block.outside.take();
         self.block.abandon();
         self.effects.end_transaction();

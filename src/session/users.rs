@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::reply::{Reply, done};
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
 use crate::catalog::{ScramVerifier, User, UserKind};
 use crate::dispatch::Dispatch;
@@ -80,16 +79,16 @@ impl Session {
         name: &str,
         password: Option<&NewPassword>,
         admin: bool,
-    ) -> Result<Reply> {
+    ) -> Result<()> {
         self.need_admin()?;
         let verifier = match password {
             Some(password) => self.verifier(password).await?,
             None => None,
         };
         self.dispatch
-            .create_user(name, None, kind(admin), verifier)
-            .await?;
-        Ok(done("CREATE ROLE"))
+            .create_user(name, None, kind(admin), verifier, self.relayed)
+            .await
+            .map(drop)
     }
 
     /// ALTER ROLE. Without a name, it changes the session's own user.
@@ -98,7 +97,7 @@ impl Session {
         name: Option<&str>,
         password: Option<&NewPassword>,
         admin: Option<bool>,
-    ) -> Result<Reply> {
+    ) -> Result<()> {
         let id = match name {
             Some(name) if *name != self.user.name => {
                 self.need_admin()?;
@@ -114,25 +113,24 @@ impl Session {
             None => None,
         };
         self.dispatch
-            .alter_user(id, verifier, admin.map(kind))
-            .await?;
-        Ok(done("ALTER ROLE"))
+            .alter_user(id, verifier, admin.map(kind), self.relayed)
+            .await
     }
 
-    pub(super) async fn drop_user(&mut self, name: &str, if_exists: bool) -> Result<Reply> {
+    pub(super) async fn drop_user(&mut self, name: &str, if_exists: bool) -> Result<()> {
         self.need_admin()?;
         match self.user_id(name) {
             Ok(id) if id == self.user.id => {
                 let message = "current user cannot be dropped";
                 return Err(Error::new(SqlState::OBJECT_IN_USE, message));
             }
-            Ok(id) => self.dispatch.drop_user(id).await?,
+            Ok(id) => self.dispatch.drop_user(id, self.relayed).await?,
             Err(_) if if_exists => {
                 self.notice(format!("role \"{name}\" does not exist, skipping"));
             }
             Err(error) => return Err(error),
         }
-        Ok(done("DROP ROLE"))
+        Ok(())
     }
 
     /// Creates the SCRAM verifier of a password. Returns `None` if the user is

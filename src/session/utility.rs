@@ -295,7 +295,7 @@ impl Session {
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let dispatch = self.dispatch.clone();
-        match statement {
+        let changed = match statement {
             A::CreateDatabase { name, owner } => {
                 let owner = match owner {
                     Some(owner) if *owner != self.user.name => {
@@ -304,8 +304,10 @@ impl Session {
                     }
                     _ => self.user.id,
                 };
-                dispatch.create_cluster(name, owner).await?;
-                Ok(done("CREATE DATABASE"))
+                dispatch
+                    .create_cluster(name, owner, self.relayed)
+                    .await
+                    .map(drop)
             }
             A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
             A::CreateUser {
@@ -328,28 +330,30 @@ impl Session {
                 revoke,
             } => self.grant(database, users, *revoke).await,
             A::GrantOnObjects {
-                tag,
                 schemas,
                 relations,
                 users,
                 revoke,
-            } => self
-                .grant_on_objects(schemas, relations, users, *revoke)
-                .map(|()| done(*tag)),
+                ..
+            } => self.grant_on_objects(schemas, relations, users, *revoke),
             A::RenameUser { name, to } => self.rename_user(name, to).await,
             A::RenameDatabase { name, to } => self.rename_database(name, to).await,
             A::SetDatabaseOwner { name, owner } => self.set_database_owner(name, owner).await,
             A::ReassignOwned { users, owner } => self.reassign_owned(users, owner).await,
             A::DropOwned { users } => self.drop_owned(users).await,
+        };
+        if changes {
+            self.end_part_of_request();
         }
+        changed.map(|()| done(statement.tag()))
     }
 
-    async fn drop_database(&mut self, name: &str, if_exists: bool) -> Result<Reply> {
+    async fn drop_database(&mut self, name: &str, if_exists: bool) -> Result<()> {
         let catalog = self.dispatch.catalog();
         let Some(found) = self.administered(&catalog, name)? else {
             if if_exists {
                 self.notice(format!("database \"{name}\" does not exist, skipping"));
-                return Ok(done("DROP DATABASE"));
+                return Ok(());
             }
             let message = format!("database \"{name}\" does not exist");
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
@@ -358,8 +362,7 @@ impl Session {
             let message = "cannot drop the currently open database";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
         }
-        self.dispatch.drop_cluster(found.id).await?;
-        Ok(done("DROP DATABASE"))
+        self.dispatch.drop_cluster(found.id, self.relayed).await
     }
 }
 

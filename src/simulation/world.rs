@@ -288,9 +288,9 @@ impl World {
             dispatch.register(NodeId(node), &record).await?;
         }
         let owner = dispatch
-            .create_user(NAME, None, UserKind::User, None)
+            .create_user(NAME, None, UserKind::User, None, None)
             .await?;
-        dispatch.create_cluster(NAME, owner).await?;
+        dispatch.create_cluster(NAME, owner, None).await?;
         let session = &mut session(&dispatch);
         self.session.get_or_init(|| session.state());
         sql(

@@ -10,6 +10,8 @@ use super::{Row, row_bytes};
 /// The maximum size of the results in a receipt, in bytes.
 const RESULT_BYTES_MAX: usize = 64 << 10;
 
+const COPY: &str = "COPY";
+
 /// The request that a transaction belongs to, and the results of its writes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Receipt {
@@ -55,7 +57,7 @@ pub struct WriteResult {
     pub rows: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub returning: Vec<Row>,
-    /// The whole answer to a schema change, which cannot be planned a second time.
+    /// The whole answer to a schema change or DO, which cannot be planned a second time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<Box<str>>,
 }
@@ -68,6 +70,19 @@ impl WriteResult {
             tag: Some(tag.into()),
             ..WriteResult::default()
         }
+    }
+
+    /// Marks this as the result of a COPY FROM.
+    pub fn of_copy(self) -> WriteResult {
+        WriteResult {
+            tag: Some(COPY.into()),
+            ..self
+        }
+    }
+
+    /// The number of rows, if this is the result of a COPY FROM.
+    pub fn copied(&self) -> Option<u64> {
+        self.rows.filter(|_| self.tag.as_deref() == Some(COPY))
     }
 
     /// The answer, if this is the result of the schema change with this text.

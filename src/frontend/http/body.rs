@@ -13,7 +13,7 @@ use crate::plan::pyql::Json;
 use crate::types::settings::{Io, Settings};
 
 /// The maximum length of a request's body.
-const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
+pub(super) const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 /// The time limit for receiving a body.
 const BODY_LIMIT: Duration = Duration::from_secs(30);
 /// The share of threads for parsing large bodies, which all REST clients have in

@@ -11,13 +11,14 @@ use serde_json::{Map, json};
 
 use super::body::Body;
 use super::error::{Failure, answer, ok};
-use super::request::{Caller, NamedCluster};
+use super::request::{Caller, Creation, NamedCluster};
 use super::{Http, views, write};
 use crate::catalog::SYSTEM_CLUSTER;
 use crate::catalog::schema::Namespace;
 use crate::error::SqlState;
 use crate::plan::pyql;
 use crate::types::id::ClusterId;
+use crate::types::receipt::Relayed;
 
 /// The maximum length of a data cluster's name, which is PostgreSQL's limit for
 /// names.
@@ -32,9 +33,12 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 async fn create(
     State(http): State<Arc<Http>>,
     caller: Caller,
+    creation: Creation,
     Path(name): Path<String>,
 ) -> Result<Response, Failure> {
-    create_named(&http, &caller, &name).await?;
+    if let Creation::Due(request) = creation {
+        create_named(&http, &caller, &name, request).await?;
+    }
     let message = json!({"message": format!("cluster {name} created successfully")});
     Ok(answer(StatusCode::CREATED, &message))
 }
@@ -43,6 +47,7 @@ pub(super) async fn create_named(
     http: &Http,
     caller: &Caller,
     name: &str,
+    request: Option<Relayed>,
 ) -> Result<ClusterId, Failure> {
     let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
     let forbidden = |c: char| c == '/' || c.is_control();
@@ -54,7 +59,10 @@ pub(super) async fn create_named(
     if name == SYSTEM_CLUSTER {
         return Err(wrong(format!("cluster name {name} is reserved")));
     }
-    let created = http.dispatch.create_cluster(name, caller.user.id).await;
+    let created = http
+        .dispatch
+        .create_cluster(name, caller.user.id, request)
+        .await;
     created.map_err(|error| Failure::request(&error))
 }
 
@@ -96,7 +104,9 @@ pub(super) async fn create_table(
     };
     let body = body.json_or_error()?;
     let (table, sql) = pyql::create_table(&body).map_err(|error| Failure::request(&error))?;
-    if pyql::table(&cluster.schema, &table).is_ok() {
+    // An earlier attempt of this request may have created it.
+    let is_resent = caller.attempt.is_some_and(|it| it.lost.is_some());
+    if !is_resent && pyql::table(&cluster.schema, &table).is_ok() {
         let text = format!("table {table} exists in cluster {name}");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use hyper::Request;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +34,8 @@ pub struct Front {
     leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
     /// The routes about the state of this node while it does not lead.
     following: Router,
+    /// Limits the bodies that are kept while the leader answers their requests.
+    room: Semaphore,
 }
 
 impl Front {
@@ -44,6 +47,7 @@ impl Front {
             local_key,
             leading: Mutex::default(),
             following,
+            room: Semaphore::new(relay::SHARED_BYTES),
         })
     }
 
@@ -58,6 +62,7 @@ impl Front {
             peer::NODE,
             peer::ROSTER,
             peer::LEAVE,
+            peer::OUTCOME,
             host::PATH,
             DETOUR,
         ]
@@ -121,7 +126,7 @@ impl Front {
         };
         match role {
             Role::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
-            _ => Box::pin(relay::pass_on(&self.serving, request)).await,
+            _ => Box::pin(relay::pass_on(&self.serving, &self.room, request)).await,
         }
     }
 }

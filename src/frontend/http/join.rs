@@ -198,7 +198,7 @@ async fn join(
         Ok(NamedCluster::Data(cluster)) => (cluster, false),
         Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
         _ => {
-            let id = create_named(&http, &caller, &name).await?;
+            let id = create_named(&http, &caller, &name, None).await?;
             let created = http.dispatch.catalog().cluster(id).cloned();
             (created.ok_or_else(|| Failure::request(&dropped()))?, true)
         }
@@ -208,7 +208,7 @@ async fn join(
         let current = http.dispatch.catalog().cluster(cluster.id).cloned();
         // If the join can be resumed, the data cluster has hidden tables.
         if is_new && current.is_some_and(|it| it.schema.tables.is_empty()) {
-            let _ = http.dispatch.drop_cluster(cluster.id).await;
+            let _ = http.dispatch.drop_cluster(cluster.id, None).await;
         }
         return Err(Failure::request(&error));
     }

@@ -8,13 +8,18 @@ use axum::http::header::{CONNECTION, EXPECT, TRANSFER_ENCODING};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use http_body_util::BodyExt;
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::Request;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::{Frame, Incoming};
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::body::MAX_BODY_BYTES;
 use crate::dispatch::serving::Serving;
 use crate::error::{Error, Result, SqlState};
+use crate::log::Opening;
 use crate::peer;
 use crate::types::id::{Index, NodeId};
 
@@ -33,10 +38,13 @@ const OF_CONNECTION: [HeaderName; 4] = [
     HeaderName::from_static("keep-alive"),
 ];
 
-/// Longer bodies, and those of unknown length, are not kept for another attempt.
-const KEPT_BYTES_MAX: u64 = 64 << 10;
+/// So many bytes of each body are kept for another attempt.
+const OWN_BYTES: usize = 64 << 10;
 
-/// The time limit for a client to send such a body.
+/// Longer bodies are kept while they have at most so many further bytes together.
+pub(super) const SHARED_BYTES: usize = 64 << 20;
+
+/// The time limit for a client to send its body.
 const BODY_MAX: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts, and the time limit for all after the first.
@@ -79,30 +87,28 @@ pub(super) fn refusal(opening: Option<Index>) -> Response {
 }
 
 /// Returns the leader's answer. Fails with 08007 if the request may have changed something, and
-/// otherwise with 57P03.
-pub(super) async fn pass_on(serving: &Serving, request: Request<Incoming>) -> Result<Response> {
+/// otherwise with 57P03. `room` has a permit for each of the [`SHARED_BYTES`].
+pub(super) async fn pass_on(
+    serving: &Serving,
+    room: &Semaphore,
+    request: Request<Incoming>,
+) -> Result<Response> {
     let (mut parts, body) = request.into_parts();
     remove_connection_headers(&mut parts.headers);
-    if body
-        .size_hint()
-        .exact()
-        .is_none_or(|bytes| bytes > KEPT_BYTES_MAX)
-    {
-        let request = Request::from_parts(parts, peer::Body::new(body.map_err(Into::into)));
-        let sent = send(serving, serving.known_leader().await?, request).await;
-        return sent.map_err(|it| {
-            if matches!(it, Failed::Lost) {
-                lost()
-            } else {
-                unreachable()
-            }
-        });
-    }
-    let Ok(Ok(body)) = tokio::time::timeout(BODY_MAX, body.collect()).await else {
-        return Err(Error::new(
-            SqlState::PROTOCOL_VIOLATION,
-            "the body of the request is incomplete",
-        ));
+    let (body, _share) = match tokio::time::timeout(BODY_MAX, receive(body, room)).await {
+        Ok(Some(Received::Kept(body, share))) => (body, share),
+        Ok(Some(Received::TooLong(body))) => {
+            let request = Request::from_parts(parts, body);
+            let sent = send(serving, serving.known_leader().await?, request).await;
+            return sent.map_err(|failed| match failed {
+                Failed::Lost => lost(),
+                Failed::Refused(_) => unreachable(),
+            });
+        }
+        Ok(None) | Err(_) => {
+            let message = "the body of the request is incomplete";
+            return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
+        }
     };
     let since = serving.parts().log.state().applied;
     let mut attempt = Attempt {
@@ -111,7 +117,7 @@ pub(super) async fn pass_on(serving: &Serving, request: Request<Incoming>) -> Re
         opening: Index(0),
         lost: None,
     };
-    let answer = send_until_answered(serving, &parts, &body.to_bytes(), &mut attempt).await;
+    let answer = send_until_answered(serving, &parts, &body, &mut attempt).await;
     match answer {
         // Only an error of the statement itself shows that the earlier attempt has failed, too.
         Ok(answer)
@@ -126,6 +132,32 @@ pub(super) async fn pass_on(serving: &Serving, request: Request<Incoming>) -> Re
     }
 }
 
+/// The body of a request.
+enum Received<'a> {
+    /// All of it, with its share of the room.
+    Kept(Bytes, SemaphorePermit<'a>),
+    /// It is passed on as it arrives.
+    TooLong(peer::Body),
+}
+
+/// Receives a body as far as there is room for it. `None` if it breaks off.
+async fn receive(mut body: Incoming, room: &Semaphore) -> Option<Received<'_>> {
+    let (mut bytes, mut share) = (BytesMut::new(), room.try_acquire_many(0).ok()?);
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(frame.ok()?.data_ref().map_or(&[], |it| it));
+        let lacking = bytes.len().saturating_sub(OWN_BYTES + share.num_permits());
+        match room.try_acquire_many(lacking as u32) {
+            Ok(more) if bytes.len() <= MAX_BODY_BYTES => share.merge(more),
+            _ => {
+                let begun = stream::iter([Ok(Frame::data(bytes.freeze()))]);
+                let all = StreamBody::new(begun.chain(BodyStream::new(body)));
+                return Some(Received::TooLong(peer::Body::new(all.map_err(Into::into))));
+            }
+        }
+    }
+    Some(Received::Kept(bytes.freeze(), share))
+}
+
 async fn send_until_answered(
     serving: &Serving,
     parts: &Parts,
@@ -135,14 +167,25 @@ async fn send_until_answered(
     let (log, runtime) = (&serving.parts().log, &serving.parts().runtime);
     let path: Vec<&str> = parts.uri.path().split('/').collect();
     let only_reads = parts.method == Method::GET;
-    let has_receipt = matches!(path[..], ["", "cluster", _, "table", _] | ["", "cluster", _, "table", _, _] if path.last() != Some(&"create"));
+    let creates = matches!(
+        path[..],
+        ["", "cluster", _, "create"]
+            | ["", "cluster", _, "table", "create"]
+            | ["", "auth", _, "register"]
+    );
+    let has_receipt = creates
+        || matches!(
+            path[..],
+            ["", "cluster", _, "table", _] | ["", "cluster", _, "table", _, _]
+        );
     let mut deadline = None;
     while deadline.is_none_or(|it| runtime.now() < it) {
         let (leader, opening) = (serving.known_leader().await?, log.state().opening);
         attempt.opening = attempt.opening.max(opening.map_or(Index(0), |it| it.index));
         // Only a later opening keeps a lost attempt out of the log.
         let is_settled = |lost| {
-            opening.is_some_and(|it| it.index > lost && it.node == leader && it.logs_receipts)
+            let knows = |it: Opening| it.logs_receipts && (it.logs_catalog_receipts || !creates);
+            opening.is_some_and(|it| it.index > lost && it.node == leader && knows(it))
         };
         if attempt.lost.is_none_or(is_settled) {
             let mut request = Request::from_parts(parts.clone(), peer::body(body.to_vec()));
@@ -207,7 +250,7 @@ fn remove_connection_headers(headers: &mut HeaderMap) {
     }
 }
 
-fn lost() -> Error {
+pub(super) fn lost() -> Error {
     Error::new(
         SqlState::OUTCOME_UNKNOWN,
         "the leader was lost, and may have run the request",

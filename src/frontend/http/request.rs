@@ -11,13 +11,14 @@ use uuid::Uuid;
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::quorum::quorum_json;
-use super::relay::Attempt;
+use super::relay::{Attempt, lost};
 use super::{Http, now};
 use crate::auth::header::Credentials;
 use crate::auth::token::{Purpose, TokenError};
 use crate::auth::{rights, token};
 use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
 use crate::types::id::{ClusterId, UserId};
+use crate::types::receipt::Relayed;
 
 /// The headers in which a client may name a write, so that a repetition is applied once.
 const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
@@ -49,6 +50,13 @@ pub(super) struct Operator;
 
 /// Any user that this node knows, even if it is not in quorum.
 pub(super) struct Observer(pub(super) Arc<User>);
+
+/// A request that creates a user or a data cluster, and that another node may send again.
+pub(super) enum Creation {
+    /// An earlier leader has done it.
+    Done,
+    Due(Option<Relayed>),
+}
 
 /// The data cluster in a path, as the user sees it.
 pub(super) enum NamedCluster {
@@ -130,6 +138,31 @@ impl FromRequestParts<Arc<Http>> for Local {
         }
         authenticate(http, &parts.headers).await?;
         Err(Failure::unauthorized())
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Creation {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Creation, Failure> {
+        let Some(attempt) = Attempt::of(&parts.headers) else {
+            return Ok(Creation::Due(None));
+        };
+        if attempt.lost.is_some() {
+            let log = &http.dispatch.log;
+            let found = log.session_receipt(attempt.key, attempt.since);
+            if found.map_err(|error| Failure::read(&error))?.is_some() {
+                return Ok(Creation::Done);
+            }
+            if !log.has_catalog_receipts_after(attempt.since) {
+                return Err(Failure::read(&lost()));
+            }
+        }
+        Ok(Creation::Due(Some(Relayed {
+            session: attempt.key,
+            request: 0,
+            is_first: true,
+        })))
     }
 }
 

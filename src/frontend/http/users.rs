@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::body::Body;
 use super::error::{Failure, answer, ok};
-use super::request::{Admin, Caller, Operator, token_key};
+use super::request::{Admin, Caller, Creation, Operator, token_key};
 use super::{Http, now};
 use crate::auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use crate::auth::{rights, token};
@@ -38,9 +38,14 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 async fn register(
     State(http): State<Arc<Http>>,
     _: Admin,
+    creation: Creation,
     Path(kind): Path<String>,
     body: Body,
 ) -> Result<Response, Failure> {
+    let message = json!({"message": "user created successfully"});
+    let Creation::Due(request) = creation else {
+        return Ok(answer(StatusCode::CREATED, &message));
+    };
     let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
     let kind = match kind.as_str() {
         "user" => UserKind::User,
@@ -83,10 +88,9 @@ async fn register(
     }
     let verifier = http.dispatch.verifier(password);
     http.dispatch
-        .create_user(name, Some(email), kind, Some(verifier))
+        .create_user(name, Some(email), kind, Some(verifier), request)
         .await
         .map_err(|error| Failure::request(&error))?;
-    let message = json!({"message": "user created successfully"});
     Ok(answer(StatusCode::CREATED, &message))
 }
 

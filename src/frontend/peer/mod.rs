@@ -34,6 +34,8 @@ use crate::dispatch::detour::DETOUR;
 use crate::dispatch::members::NodeRecord;
 use crate::error::Error;
 use crate::host::PATH;
+use crate::leader::successor::Question;
+use crate::peer::OUTCOME;
 use crate::peer::multiplex::{Multiplexer, Side};
 use crate::peer::{LEAVE, LOG, NODE, Protocol};
 use crate::runtime::Threads;
@@ -206,6 +208,7 @@ impl Server {
             LOG => self.parts.log.receive(&bytes).await,
             PATH => self.parts.host.receive(&bytes).await,
             LEAVE => self.dismiss(caller).await,
+            OUTCOME => self.outcome(&bytes).await,
             _ => self.register(&bytes, caller, path == NODE).await,
         };
         match answer {
@@ -232,6 +235,16 @@ impl Server {
         let mut roster = peers.roster();
         roster.nodes.retain(|it| !roster.removed.contains(&it.id));
         serde_json::to_vec(&roster).ok()
+    }
+
+    /// Tells a former leader what has become of a transaction.
+    async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let question: Question = rmp_serde::from_slice(bytes).ok()?;
+        let cluster = self.http.dispatch()?.cluster(question.cluster).ok()?;
+        let stored = cluster
+            .replicas
+            .outcome_of(question.index, question.transaction);
+        rmp_serde::to_vec_named(&stored.await.ok()?).ok()
     }
 
     /// Begins the removal of a node that asks for it. Returns why not, or nothing.

@@ -138,6 +138,12 @@ impl Connection {
         });
     }
 
+    /// Lets a resumed session answer one committed request, and then ends it.
+    pub(super) fn end_after_answer(&mut self) {
+        self.session.only_answer();
+        self.leaving.cancel();
+    }
+
     /// Creates a connection for the reads of a client whose session is at another node.
     /// It has no stream of its own.
     pub(super) fn for_reads(

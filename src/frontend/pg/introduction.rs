@@ -32,6 +32,10 @@ pub(super) const LEADS: u8 = b'L';
 pub(super) const DOES_NOT_LEAD: u8 = b'N';
 /// It has accepted a [`Resumption`]. One that cannot resume the session answers that it leads.
 pub(super) const RESUMES: u8 = b'R';
+/// It has found the request of a resumption that only asks for an answer committed, and expects it.
+pub(super) const COMMITTED: u8 = b'C';
+/// It has found that such a request has changed nothing.
+pub(super) const NOT_COMMITTED: u8 = b'0';
 
 /// What the client's node must know to answer the next read itself.
 #[derive(Serialize, Deserialize)]
@@ -116,6 +120,10 @@ pub(super) struct Resumption {
     /// How far the client's node had applied the log before it sent them.
     pub(super) since: Index,
     pub(super) heard: Option<Turn>,
+    /// Whether they must not run again. The first one is then answered if it was committed, and the
+    /// session ends.
+    #[serde(default)]
+    pub(super) only_answers: bool,
 }
 
 /// What the leader must know about a client of another node.
@@ -167,7 +175,17 @@ pub(super) async fn open(
     introduction: &Introduction,
     startup: &[u8],
 ) -> io::Result<SessionStream> {
-    let resumes = introduction.resumes;
+    let (_, stream) = offer(peers, leader, introduction, startup).await?;
+    Ok(stream)
+}
+
+/// Like [`open`], but also returns the byte with which the leader has accepted the session.
+pub(super) async fn offer(
+    peers: &Peers,
+    leader: NodeId,
+    introduction: &Introduction,
+    startup: &[u8],
+) -> io::Result<(u8, SessionStream)> {
     let connected = async {
         let mut stream = peers.connect(leader).await?;
         let introduction = rmp_serde::to_vec_named(introduction).map_err(io::Error::other)?;
@@ -179,8 +197,7 @@ pub(super) async fn open(
         stream.write_all(&out).await?;
         stream.flush().await?;
         match stream.read_u8().await? {
-            LEADS if resumes => Err(io::ErrorKind::Unsupported.into()),
-            LEADS | RESUMES => Ok(stream),
+            answer @ (LEADS | RESUMES | COMMITTED | NOT_COMMITTED) => Ok((answer, stream)),
             _ => Err(io::Error::other("it does not lead")),
         }
     };

@@ -10,12 +10,13 @@ use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
-use super::introduction::{Introduction, LEADS, RESUMES, Resumption};
+use super::introduction::{COMMITTED, Introduction, LEADS, NOT_COMMITTED, RESUMES, Resumption};
 use super::startup::session_permit;
 use super::wire::Wire;
 use crate::dispatch::Dispatch;
 use crate::error::{Error, SqlState};
-use crate::session::{Session, TransactionStatus};
+use crate::session::{Recalled, Session, TransactionStatus};
+use crate::types::id::Index;
 
 /// The maximum size of a [`Resumption`] in bytes.
 const RESUMPTION_BYTES_MAX: usize = 16 << 20;
@@ -52,7 +53,9 @@ pub(super) async fn serve(
         registration,
     ));
     for (name, statement) in resumption.statements {
-        if let Err(error) = connection.restore(&name, statement) {
+        if let Err(error) = connection.restore(&name, statement)
+            && !resumption.only_answers
+        {
             return refuse(&mut connection.wire, &error).await;
         }
     }
@@ -61,6 +64,12 @@ pub(super) async fn serve(
     connection
         .attach(server, introduction, resumption.unanswered.clone())
         .await;
+    if resumption.only_answers {
+        if tell_outcome(&mut connection, dispatch, resumption.since).await {
+            connection.run(server, client).await;
+        }
+        return;
+    }
     // The node sends requests only now, so a connection that it has given up before has none.
     connection.wire.out.push(RESUMES);
     if connection.wire.flush().await.is_err() {
@@ -81,6 +90,20 @@ pub(super) async fn serve(
         connection.session.cancel_resent();
     }
     connection.run(server, client).await;
+}
+
+/// Tells the client's node whether the unanswered request was committed. Returns whether it was.
+async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: Index) -> bool {
+    connection.end_after_answer();
+    let outcome = match connection.session.recall(since).await {
+        Ok(Recalled::Committed) => COMMITTED,
+        Ok(Recalled::Nothing) => NOT_COMMITTED,
+        // The next leader may know more.
+        Err(_) if dispatch.check_term().is_err() => return false,
+        Ok(Recalled::NoRows) | Err(_) => LEADS,
+    };
+    connection.wire.out.push(outcome);
+    connection.wire.flush().await.is_ok() && outcome == COMMITTED
 }
 
 async fn open(

@@ -42,7 +42,7 @@ use crate::types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
 use crate::types::write::Outcome;
 use agreed::Agreed;
 use lease::Leadership;
-pub use outcome::Effect;
+pub use outcome::{Effect, Stored};
 pub use progress::{Pace, Progress};
 use tally::{Tally, Voter};
 

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::Replicas;
 use crate::endpoint::{Apply, Queries};
 use crate::error::{Error, Result, SqlState};
 use crate::host::delivery::delivery;
 use crate::types::id::{Index, TransactionId};
+use crate::types::write::Outcome;
 
 /// The time limit for all replicas in sync to apply the transaction.
 const STABLE_MAX: Duration = Duration::from_secs(10);
@@ -25,9 +28,30 @@ pub enum Effect {
     Forgotten,
 }
 
+/// What the log and the replicas know of a transaction.
+#[derive(Serialize, Deserialize)]
+pub enum Stored {
+    Outcome(Outcome),
+    /// It was refused or voided.
+    Skipped,
+    Forgotten,
+}
+
 impl Replicas {
-    /// Waits until a transaction may be acknowledged. Fails with 08007 if that takes too long.
+    /// Like [`Replicas::outcome_of`], without the details.
     pub async fn effect_of(&self, index: Index, id: TransactionId) -> Result<Effect> {
+        Ok(match self.outcome_of(index, id).await? {
+            Stored::Outcome(Outcome {
+                result: Ok(applied),
+                ..
+            }) => Effect::Wrote(applied.rows.iter().sum()),
+            Stored::Outcome(_) | Stored::Skipped => Effect::Nothing,
+            Stored::Forgotten => Effect::Forgotten,
+        })
+    }
+
+    /// Waits until a transaction may be acknowledged. Fails with 08007 if that takes too long.
+    pub async fn outcome_of(&self, index: Index, id: TransactionId) -> Result<Stored> {
         let mut stable = self.stable_watch();
         let applied = self.runtime.timeout(STABLE_MAX, async {
             stable.wait_for(|it| *it >= index).await.is_ok()
@@ -41,17 +65,14 @@ impl Replicas {
                 "the request is in the log, but the replicas have not applied it yet",
             ));
         }
-        Ok(self
-            .stored_effect(index, id)
-            .await
-            .unwrap_or(Effect::Forgotten))
+        Ok(self.stored(index, id).await.unwrap_or(Stored::Forgotten))
     }
 
     /// Delivers an entry again, which a replica answers with the outcomes that it has stored.
-    async fn stored_effect(&self, index: Index, id: TransactionId) -> Option<Effect> {
+    async fn stored(&self, index: Index, id: TransactionId) -> Option<Stored> {
         let entry = self.log.entries(index, 1).await.ok()?.into_iter().next()?;
         if entry.skip.contains(&id) {
-            return Some(Effect::Nothing);
+            return Some(Stored::Skipped);
         }
         let definition = self.definition()?;
         let in_sync = definition.in_sync().filter_map(|it| self.member(it.id));
@@ -75,11 +96,7 @@ impl Replicas {
             .await
             .ok()?
             .ok()?;
-        let outcome = applied.outcomes.into_iter().find(|it| it.id == id)?;
-        Some(
-            outcome
-                .result
-                .map_or(Effect::Nothing, |it| Effect::Wrote(it.rows.iter().sum())),
-        )
+        let outcome = applied.outcomes.into_iter().find(|it| it.id == id);
+        outcome.map(Stored::Outcome)
     }
 }

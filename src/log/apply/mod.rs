@@ -53,6 +53,8 @@ pub struct Opening {
     pub term: Term,
     #[serde(default)]
     pub logs_receipts: bool,
+    #[serde(default)]
+    pub logs_catalog_receipts: bool,
 }
 
 /// The complete replicated state, including data that are needed only to apply
@@ -108,8 +110,16 @@ impl Machine {
                 node,
                 boot,
                 logs_receipts,
+                logs_catalog_receipts,
             }) => {
-                self.open(*node, *boot, *logs_receipts);
+                self.open(Opening {
+                    node: *node,
+                    boot: *boot,
+                    index,
+                    term,
+                    logs_receipts: *logs_receipts,
+                    logs_catalog_receipts: *logs_catalog_receipts,
+                });
                 Ok(Answer::default())
             }
             Some(Command::Void {
@@ -170,20 +180,18 @@ impl Machine {
         voided.is_some_and(|voided| voided.contains(&entry.id))
     }
 
-    fn open(&mut self, node: NodeId, boot: Boot, logs_receipts: bool) {
-        self.receipts.open(self.applied, logs_receipts);
-        self.opening = Some(Opening {
-            logs_receipts,
-            node,
-            boot,
-            index: self.applied,
-            term: self.term,
-        });
+    fn open(&mut self, opening: Opening) {
+        self.receipts.open(
+            opening.index,
+            opening.logs_receipts,
+            opening.logs_catalog_receipts,
+        );
+        self.opening = Some(opening);
         // The transactions of these pieces ended with the previous sequencer.
         self.parts.clear();
         let catalog = Arc::make_mut(&mut self.catalog);
-        if let Some(node) = catalog.nodes.get_mut(&node) {
-            node.boot = Some(boot);
+        if let Some(node) = catalog.nodes.get_mut(&opening.node) {
+            node.boot = Some(opening.boot);
         }
     }
 

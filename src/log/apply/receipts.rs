@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::signals::Signals;
-use crate::types::id::{ClusterId, Index, TransactionId};
-use crate::types::receipt::Receipt;
+use crate::types::id::{Boot, ClusterId, Index, NodeId, TransactionId};
+use crate::types::receipt::{Receipt, Relayed};
 
 /// The number of relayed sessions whose last receipt is kept.
 const SESSIONS_MAX: usize = 16_384;
@@ -18,12 +18,26 @@ const REQUESTS_MAX: usize = 65_536;
 /// Fewer are kept if their results have more bytes than this.
 const BYTES_MAX: usize = 16 << 20;
 
+/// Stands for the transaction of an entry that changes the catalog. No node has the id 0.
+const NO_TRANSACTION: TransactionId = TransactionId {
+    node: NodeId(0),
+    boot: Boot(0),
+    number: 0,
+};
+
 /// A receipt with the place of its transaction in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LoggedReceipt {
     pub index: Index,
     pub transaction: TransactionId,
     pub receipt: Arc<Receipt>,
+}
+
+impl LoggedReceipt {
+    /// Whether its entry has changed users or data clusters, and no rows.
+    pub fn is_of_catalog(&self) -> bool {
+        self.transaction == NO_TRANSACTION
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +49,9 @@ pub(in crate::log) struct Receipts {
     /// The opening since which all leaders have.
     #[serde(default)]
     logged_since: Index,
+    /// The opening since which all leaders have also logged those of changes of the catalog.
+    #[serde(default)]
+    catalog_since: Option<Index>,
     #[serde(default)]
     signals: BTreeMap<ClusterId, Signals>,
 }
@@ -68,6 +85,11 @@ impl Receipts {
         (self.are_logged && (found.is_some() || since >= self.sessions.forgotten)).then_some(found)
     }
 
+    /// Whether every request for which the catalog was changed after an entry has a receipt.
+    pub(in crate::log) fn cover_catalog_after(&self, since: Index) -> bool {
+        self.catalog_since.is_some_and(|it| it <= since)
+    }
+
     pub(in crate::log) fn with_signals<T>(
         &self,
         cluster: ClusterId,
@@ -81,7 +103,8 @@ impl Receipts {
     }
 
     /// Notes the opening of a leader.
-    pub(super) fn open(&mut self, index: Index, are_logged: bool) {
+    pub(super) fn open(&mut self, index: Index, are_logged: bool, cover_catalog: bool) {
+        self.catalog_since = cover_catalog.then(|| self.catalog_since.unwrap_or(index));
         if !std::mem::replace(&mut self.are_logged, are_logged) {
             self.logged_since = index;
             self.signals.clear();
@@ -120,6 +143,18 @@ impl Receipts {
                 .or_default()
                 .insert(request, logged(), REQUESTS_MAX);
         }
+    }
+
+    pub(in crate::log) fn note_catalog_change(&mut self, index: Index, request: Relayed) {
+        let logged = LoggedReceipt {
+            index,
+            transaction: NO_TRANSACTION,
+            receipt: Arc::new(Receipt {
+                relayed: Some(request),
+                ..Receipt::default()
+            }),
+        };
+        self.sessions.insert(request.session, logged, SESSIONS_MAX);
     }
 
     /// Frees the request id of a transaction that has no effect.
@@ -174,13 +209,21 @@ impl<K: Ord + Copy> Newest<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::id::{Boot, NodeId};
-    use crate::types::receipt::Relayed;
+
+    #[test]
+    fn changes_of_the_catalog_are_known_only_since_the_last_leader_of_an_older_version() {
+        let mut receipts = Receipts::default();
+        for (index, cover_catalog) in [(1, true), (5, false), (9, true), (12, true)] {
+            receipts.open(Index(index), true, cover_catalog);
+        }
+        assert!(!receipts.cover_catalog_after(Index(8)));
+        assert!(receipts.cover_catalog_after(Index(9)));
+    }
 
     #[test]
     fn a_forgotten_receipt_is_not_taken_for_a_missing_one() {
         let mut receipts = Receipts::default();
-        receipts.open(Index(1), true);
+        receipts.open(Index(1), true, true);
         for number in 0..=SESSIONS_MAX as u64 {
             let relayed = Relayed {
                 session: number,
@@ -203,8 +246,8 @@ mod tests {
         assert_eq!(receipts.of_session(0, Index(2)), Some(None));
         assert!(matches!(receipts.of_session(1, Index(1)), Some(Some(_))));
         // A leader of an older version may have logged a later request.
-        receipts.open(Index(20_000), false);
-        receipts.open(Index(20_010), true);
+        receipts.open(Index(20_000), false, false);
+        receipts.open(Index(20_010), true, true);
         assert_eq!(receipts.of_session(1, Index(20_005)), None);
     }
 }

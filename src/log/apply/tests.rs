@@ -385,6 +385,7 @@ fn pieces_apply_only_with_their_last_entry_and_sequencer() {
         node: NodeId(1),
         boot: Boot(7),
         logs_receipts: true,
+        logs_catalog_receipts: true,
     };
     let mut run = Run::ready();
     assert_eq!(run.apply(&part(1)), Answer::default());
@@ -497,6 +498,7 @@ fn commands_of_an_earlier_sequencer_have_no_effect() {
         node: NodeId(1),
         boot: Boot(boot),
         logs_receipts: true,
+        logs_catalog_receipts: true,
     };
     run.apply(&open(1));
     let opening = run.0.applied;
@@ -537,6 +539,7 @@ fn node_ids_and_names_are_unique() {
         node: NodeId(1),
         boot: Boot(3),
         logs_receipts: true,
+        logs_catalog_receipts: true,
     });
     assert_eq!(run.refusal(&add(1, "two", "a:1")), "42710");
     assert_eq!(run.refusal(&add(2, "one", "a:1")), "42710");
@@ -562,7 +565,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             transaction: id(number),
         }),
         1 => (0..60u64).prop_map(|floor| Command::Floor(Index(floor))),
-        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), logs_receipts: true }),
+        1 => Just(Command::Opened { node: NodeId(1), boot: Boot(7), logs_receipts: true, logs_catalog_receipts: true }),
         2 => (0..5u64, prop::bool::ANY).prop_map(|(number, fine)| {
             replica(number, if fine { ReplicaState::InSync } else { ReplicaState::OutOfSync })
         }),

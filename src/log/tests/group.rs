@@ -243,6 +243,7 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
                     node,
                     boot,
                     logs_receipts: true,
+                    logs_catalog_receipts: true,
                 })
                 .await;
             log.under(opened.expect("it leads").index)

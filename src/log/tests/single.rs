@@ -38,6 +38,7 @@ fn a_single_node_leads_and_restores_its_state() {
                 node,
                 boot,
                 logs_receipts: true,
+                logs_catalog_receipts: true,
             })
             .await;
         let done = done.expect("it leads");

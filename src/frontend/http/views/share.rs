@@ -33,7 +33,7 @@ pub(in crate::frontend::http) async fn write(
     let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
     for (cluster, access) in shared {
         http.dispatch
-            .set_access(cluster, access)
+            .set_access(cluster, access, None)
             .await
             .map_err(|error| Failure::request(&error))?;
     }

@@ -46,6 +46,10 @@ impl Connection {
         let response = CopyInResponse::new(format, formats.len() as i16, formats);
         self.wire.put(&response)?;
         self.wire.flush().await?;
+        if let Some(rows) = self.session.take_copied() {
+            while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
+            return Ok(rows);
+        }
         let mut input = Input::new(copy, columns);
         let failure = match self.receive(&mut input).await {
             Ok(End::Done) => return Ok(self.copy_end(None).await?),

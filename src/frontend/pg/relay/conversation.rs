@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use bytes::BytesMut;
 
 use super::frames::{Frames, HEADER_BYTES, Part};
-use super::journal::Journal;
+use super::journal::{Journal, Rewound};
 use crate::error::{Error, SqlState};
 use crate::frontend::pg::error::too_many_clients;
 use crate::frontend::pg::introduction::{NEWS, News, Progress, Resumption};
@@ -129,15 +129,25 @@ impl Conversation {
         conversation
     }
 
-    /// Returns what another leader needs, and the requests to send to it. `None` if the session
-    /// cannot be resumed.
-    pub(super) fn resumption(&mut self) -> Option<(Resumption, BytesMut)> {
+    /// Returns what another leader needs, and the requests to send to it if they were kept. `None`
+    /// if the session cannot be resumed and its client waits for nothing.
+    pub(super) fn resumption(&mut self) -> Option<(Resumption, Option<BytesMut>)> {
+        let is_waiting = self.may_have_run() && !self.explained;
         let journal = &mut self.journal;
-        let requests = journal
-            .rewind()
-            .filter(|_| !self.has_left && !self.from_leader.is_within())?;
+        let (requests, only_answers) = match journal.rewind() {
+            _ if self.has_left || self.from_leader.is_within() => return None,
+            Rewound::ToRun(requests) => (Some(requests), false),
+            _ if !is_waiting => return None,
+            Rewound::ToAnswer(requests) => (Some(requests), true),
+            Rewound::Lost => (None, true),
+        };
+        let mut state = self.state.clone()?;
+        if only_answers {
+            state.drop_signals();
+        }
         let resumption = Resumption {
-            state: self.state.clone()?,
+            state,
+            only_answers,
             status: self.status,
             cancel_key: self.cancel_key.clone()?,
             statements: journal.statements.clone(),
@@ -161,7 +171,8 @@ impl Conversation {
         // The other messages are those of the authentication.
         let is_request = part.tag != b'p';
         if is_request {
-            self.journal.note_request(&bytes[part.range.clone()]);
+            self.journal
+                .note_request(part.tag, &bytes[part.range.clone()]);
         }
         self.has_left |= part.tag == b'X';
         self.may_have_ended_copy |= matches!(part.tag, b'c' | b'f');
@@ -280,7 +291,7 @@ impl Conversation {
         self.progress = news.as_mut().and_then(|it| it.progress.take());
         self.heard = news.as_ref().and_then(|it| it.heard);
         if self.heard.is_some() && self.progress.is_none() {
-            self.journal.note_notified();
+            self.journal.begin_answer();
         }
         self.stable = news.as_ref().map(|news| news.stable);
         if news.as_ref().is_none_or(|news| news.state.is_some()) {
@@ -302,7 +313,7 @@ impl Conversation {
     /// Notes that the leader gets a Parse message and Sync which the client has not
     /// sent. It is not told of the answer, even if that is an error.
     pub(super) fn hide_parse(&mut self, messages: &[u8]) {
-        self.journal.note_request(messages);
+        self.journal.note_request(b'P', messages);
         self.is_hidden = true;
     }
 
@@ -320,6 +331,10 @@ impl Conversation {
         self.ready > 0 && (self.is_waiting() || self.is_open)
     }
 
+    pub(super) fn may_have_committed(&self) -> bool {
+        self.may_have_run() && !self.awaits_rows
+    }
+
     /// Whether nothing is under way and no transaction is open, so that the next
     /// request need not go to the leader.
     pub(super) fn is_idle(&self) -> bool {
@@ -331,9 +346,9 @@ impl Conversation {
     /// an answer was cut off, after which nothing can be said.
     pub(super) fn error(&self, ended: Ended) -> Option<Error> {
         let explained = ended == Ended::Leader && self.explained;
-        let may_have_committed = self.may_have_run() && !self.awaits_rows;
+        let may_have_committed = self.may_have_committed();
         match () {
-            () if ended == Ended::Full => Some(too_many_clients()),
+            () if ended == Ended::Full && !may_have_committed => Some(too_many_clients()),
             () if self.from_leader.is_within() || explained => None,
             () if ended == Ended::Here && !may_have_committed => Some(Error::new(
                 SqlState::ADMIN_SHUTDOWN,
@@ -345,15 +360,13 @@ impl Conversation {
                     SqlState::OUTCOME_UNKNOWN,
                     match ended {
                         Ended::Leader => "the leader was lost while it ran the statement",
-                        Ended::Here | Ended::Full => "the node has stopped while the statement ran",
+                        Ended::Here => "the node has stopped while the statement ran",
+                        Ended::Full => "the node has too many clients to wait for the statement",
                     },
                 )
                 .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
             ),
-            () => Some(Error::new(
-                SqlState::ADMIN_SHUTDOWN,
-                "terminating connection because the leader was lost",
-            )),
+            () => Some(Error::session_lost()),
         }
     }
 }
@@ -413,6 +426,16 @@ mod tests {
         assert_eq!(here, Some(SqlState::ADMIN_SHUTDOWN));
         receive(&mut conversation, 9, &[ERROR]);
         assert_eq!(told(&conversation), None, "the leader has said why");
+    }
+
+    #[test]
+    fn a_statement_that_was_sent_with_the_login_may_have_run() {
+        let mut conversation = Conversation::default();
+        receive(&mut conversation, 9, &[READY]);
+        let told = |conversation: &Conversation| state(conversation, Ended::Full);
+        assert_eq!(told(&conversation), Some(SqlState::TOO_MANY_CONNECTIONS));
+        conversation.sent(QUERY);
+        assert_eq!(told(&conversation), Some(SqlState::OUTCOME_UNKNOWN));
     }
 
     #[test]

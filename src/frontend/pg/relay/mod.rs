@@ -30,10 +30,11 @@ use super::Server;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
-use super::introduction::{self, Introduction, Resumption};
+use super::introduction::{self, COMMITTED, Introduction, NOT_COMMITTED, RESUMES, Resumption};
 use super::wire::{Stream, Wire};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::waiting::Place;
+use crate::limits::{Kept, Limits};
 use crate::peer::SessionStream;
 use crate::types::id::NodeId;
 use conversation::{Conversation, Ended};
@@ -116,14 +117,17 @@ impl Relay {
         socket: ClientSocket,
         standing: Standing,
     ) -> Relay {
-        client.open(server.serving.parts().space.limits.clone());
+        let limits = &server.serving.parts().space.limits;
+        client.open(limits.clone());
         client.watch(socket.clone());
+        let mut conversation = Conversation::default();
+        conversation.journal.memory = Some(Kept::new(&Arc::new(Limits::shared(limits))));
         Relay {
             server: server.clone(),
             client,
             standing,
             reads: Reads::new(server.clone(), socket),
-            conversation: Mutex::default(),
+            conversation: Mutex::new(conversation),
             session: Some(rand::random()),
             leader: None,
             shutdown: server.shutdown.child_token(),
@@ -161,7 +165,7 @@ impl Relay {
             connection.progress(),
         );
         conversation.heard = connection.session.heard();
-        let relay = Relay::new(
+        let mut relay = Relay::new(
             server,
             connection.wire,
             socket,
@@ -169,10 +173,9 @@ impl Relay {
                 _permit: connection.permit?,
             },
         );
-        Some(Box::new(Relay {
-            conversation: Mutex::new(conversation),
-            ..relay
-        }))
+        conversation.journal.memory = relay.conversation.get_mut().journal.memory.take();
+        relay.conversation = Mutex::new(conversation);
+        Some(Box::new(relay))
     }
 
     /// Serves the client until the session ends, and tells it why if the leader has not.
@@ -221,37 +224,43 @@ impl Relay {
 
     /// Connects to the next leader as soon as the client needs one.
     async fn resume(&mut self) -> Result<(), End> {
-        let (resumption, unsent) = self
-            .conversation
-            .get_mut()
-            .resumption()
-            .ok_or(Some(Ended::Leader))?;
-        if unsent.is_empty() && !resumption.state.has_signals() && self.client.received().is_empty()
-        {
+        let conversation = self.conversation.get_mut();
+        let (resumption, unsent) = conversation.resumption().ok_or(Some(Ended::Leader))?;
+        let (is_idle, only_answers) = (resumption.unanswered.is_empty(), resumption.only_answers);
+        if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
             tokio::select! {
                 filled = self.client.fill() => filled.map_err(|_| None)?,
                 () = self.shutdown.cancelled() => return Err(Some(Ended::Here)),
             }
         }
-        let found = tokio::time::timeout(
-            RESUME_MAX,
-            Leader::find(
-                &self.server,
-                self.session,
-                resumption,
-                self.conversation.get_mut().journal.cancels,
-            ),
-        )
-        .await;
-        let error = match found
-            .unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
-        {
-            Ok(leader) => {
+        let cancels = conversation.journal.cancels;
+        let found = Leader::find(&self.server, self.session, resumption, cancels);
+        let found = tokio::time::timeout(RESUME_MAX, found).await;
+        let found =
+            found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")));
+        let is_harmless = is_idle
+            || !conversation.may_have_committed()
+            || unsent
+                .as_ref()
+                .is_some_and(|it| self.reads.is_last_plain(it));
+        // An older version would run requests that it is only to answer.
+        let accepted = if only_answers { COMMITTED } else { RESUMES };
+        let error = match (found, unsent) {
+            (Ok((answer, leader)), Some(unsent)) if answer == accepted => {
                 self.leader = Some(Leader { unsent, ..leader });
                 return Ok(());
             }
-            Err(error) if unsent.is_empty() || self.reads.is_last_plain(&unsent) => error,
-            Err(error) => Error::new(
+            (Ok((COMMITTED, _)), _) => Error::lost_answer(),
+            (Ok((NOT_COMMITTED, _)), _) => Error::session_lost().detail("Nothing was committed."),
+            (Ok(_), _) if is_harmless => Error::session_lost(),
+            (Ok(_), _) if !only_answers => {
+                // The session was refused, but the outcome can still be asked for.
+                conversation.journal.bind();
+                return Ok(());
+            }
+            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Err(error), _) if is_harmless => error,
+            (Err(error), _) => Error::new(
                 SqlState::OUTCOME_UNKNOWN,
                 format!("the outcome is unknown: {}", error.message()),
             ),
@@ -363,21 +372,16 @@ impl Leader {
         }
     }
 
-    /// Offers a session to the leader, which may be this node, until one accepts it.
+    /// Offers a session to the leader, which may be this node, until one answers. Returns its
+    /// answer, too.
     async fn find(
         server: &Server,
         session: Option<u64>,
         mut resumption: Resumption,
         cancels: u64,
-    ) -> Result<Leader> {
+    ) -> Result<(u8, Leader)> {
         let (serving, parts) = (&server.serving, server.serving.parts());
-        let ended = || {
-            Error::new(
-                SqlState::ADMIN_SHUTDOWN,
-                "terminating connection because the leader was lost",
-            )
-        };
-        let peers = parts.peers.as_ref().ok_or_else(ended)?;
+        let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
         let introduction = Introduction {
             reader: Some(parts.log.node()),
             session,
@@ -392,12 +396,11 @@ impl Leader {
             let packet = rmp_serde::to_vec_named(&resumption)
                 .map_err(|error| Error::internal(error.to_string()))?;
             let opened = tokio::select! {
-                opened = introduction::open(peers, node, &introduction, &packet) => opened,
+                opened = introduction::offer(peers, node, &introduction, &packet) => opened,
                 () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
             };
             match opened {
-                Ok(stream) => return Ok(Leader::new(server, node, stream)),
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => return Err(ended()),
+                Ok((answer, stream)) => return Ok((answer, Leader::new(server, node, stream))),
                 Err(_) => tokio::time::sleep(RESUME_RETRY).await,
             }
         }

@@ -256,6 +256,7 @@ impl Bench {
                 node,
                 boot,
                 logs_receipts: true,
+                logs_catalog_receipts: true,
             })
             .await;
         leadership.opened(opened.expect("it leads").index);

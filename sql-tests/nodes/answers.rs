@@ -1,0 +1,238 @@
+//! Requests that are in the log but not answered when the leader is lost.
+//!
+//! A paused node keeps the leader from acknowledging them. Each has a data cluster of its own, so
+//! that none waits for another. On a slow machine some are not committed in time, which changes
+//! nothing for a client that can be resumed.
+
+use std::time::{Duration, Instant};
+
+use futures::SinkExt;
+use futures::future::join_all;
+use serde_json::json;
+use tokio_postgres::Client;
+
+use super::failover::is_replaced;
+use super::repeats::answer;
+use super::{Differences, Group, PASSWORD, REACH_MAX, leader, values};
+use crate::cluster::{Sandbox, http};
+
+/// The time for requests to reach the log. It is shorter than the lease of the paused node.
+const LOG_TIME: Duration = Duration::from_millis(400);
+
+/// More bytes than a node keeps of the rows of a COPY.
+const LARGE: usize = 1_200_000;
+
+/// A way to insert one row into the table `t`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Way {
+    Script,
+    LastOfTransaction,
+    LargeRequest,
+    Copy,
+    LargeCopy,
+    BesideTemporaryTable,
+    LargeBody,
+}
+
+const WAYS: [Way; 7] = [
+    Way::Script,
+    Way::LastOfTransaction,
+    Way::LargeRequest,
+    Way::Copy,
+    Way::LargeCopy,
+    Way::BesideTemporaryTable,
+    Way::LargeBody,
+];
+
+/// Clients of a follower get their answers after the leader was killed.
+pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
+    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let (own, paused) = (&group.nodes[(lost + 1) % 3], &group.nodes[(lost + 2) % 3]);
+    let (admin, watcher) = (group.admin((lost + 1) % 3).await, own.client().await);
+    let clients = join_all(WAYS.map(|way| prepare(&admin, own, way))).await;
+    values(&admin, "CREATE USER dropped").await;
+    let all = (3 * (WAYS.len() + 1)).to_string();
+    let deadline = Instant::now() + REACH_MAX;
+    while values(
+        &admin,
+        "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'",
+    )
+    .await
+        != all
+    {
+        assert!(
+            Instant::now() < deadline,
+            "the new data clusters lack replicas"
+        );
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    paused.signal("-STOP");
+    let inserts = WAYS
+        .iter()
+        .zip(&clients)
+        .map(|(way, client)| insert(client, own, *way));
+    let table = json!({"made": {"columns": [{"name": "id", "type": "int", "mods": ""}], "primary_key": "id"}});
+    let (inserted, dropped, created, ()) = tokio::join!(
+        join_all(inserts),
+        answer(&admin, "DROP USER dropped"),
+        post(own, "company/table/create", &table),
+        async {
+            tokio::time::sleep(LOG_TIME).await;
+            group.nodes[lost].signal("-KILL");
+            paused.signal("-CONT");
+            is_replaced(&watcher, lost).await;
+        }
+    );
+    wrong.check("DROP USER", &dropped, "");
+    wrong.check("a table over REST", &created, "1");
+    for (way, inserted) in WAYS.into_iter().zip(inserted) {
+        println!("{way:?}: {inserted}");
+        let may_end = matches!(way, Way::LargeCopy | Way::BesideTemporaryTable);
+        let expected = match inserted.as_str() {
+            "57P01" if may_end => "0",
+            "40001" if way == Way::LastOfTransaction => "0",
+            rows => rows,
+        };
+        let rows = values(&connect(own, way).await, "SELECT count(*) FROM t").await;
+        wrong.check(&format!("{way:?}"), &rows, expected);
+    }
+    wrong.check(
+        "a new data cluster",
+        &survives_its_leader(group, lost).await,
+        "1",
+    );
+    wrong.0
+}
+
+/// Kills the leader as soon as it has created a data cluster, and returns a row of that.
+async fn survives_its_leader(group: &mut Group, stopped: usize) -> String {
+    group.nodes[stopped].kill();
+    group.nodes[stopped].restart();
+    group.is_whole().await;
+    let lost = leader(group).await;
+    let (own, admin) = (
+        &group.nodes[(lost + 1) % 3],
+        group.admin((lost + 1) % 3).await,
+    );
+    values(&admin, "CREATE DATABASE young OWNER demo").await;
+    group.nodes[lost].signal("-KILL");
+    is_replaced(&own.client().await, lost).await;
+    let mut found = String::new();
+    for _ in 0..100 {
+        found = match own.client_as("demo", "demo1234", "young").await {
+            Ok(client) => answer(&client, "CREATE TABLE t AS SELECT 1; TABLE t").await,
+            Err(error) => format!("{error:?}"),
+        };
+        if found == "1" {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    found
+}
+
+/// A client of a leader that is paused and replaced learns the outcome of its write.
+pub(crate) async fn reach_a_former_leader(group: &Group) -> Vec<String> {
+    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let node = |number: usize| &group.nodes[(lost + number) % 3];
+    let (client, watcher) = (node(0).client().await, node(1).client().await);
+    values(&client, "CREATE TABLE t (a int PRIMARY KEY)").await;
+    node(2).signal("-STOP");
+    let (inserted, ()) = tokio::join!(
+        answer(&client, "INSERT INTO t VALUES (1) RETURNING a"),
+        async {
+            tokio::time::sleep(LOG_TIME).await;
+            node(0).signal("-STOP");
+            node(2).signal("-CONT");
+            is_replaced(&watcher, lost).await;
+            node(0).signal("-CONT");
+        }
+    );
+    group.is_whole().await;
+    println!("on the former leader: {inserted}");
+    let is_refused = ["40001", "57P03"].contains(&inserted.as_str());
+    let expected = if is_refused { "0" } else { &inserted };
+    wrong.check(
+        "the former leader",
+        &values(&watcher, "SELECT count(*) FROM t").await,
+        expected,
+    );
+    wrong.0
+}
+
+fn database(way: Way) -> String {
+    format!("{way:?}").to_lowercase()
+}
+
+async fn connect(node: &Sandbox, way: Way) -> Client {
+    let client = node.client_as("admin", PASSWORD, &database(way)).await;
+    client.expect("the admin owns it")
+}
+
+async fn prepare(admin: &Client, node: &Sandbox, way: Way) -> Client {
+    values(admin, &format!("CREATE DATABASE {}", database(way))).await;
+    let client = connect(node, way).await;
+    values(&client, "CREATE TABLE t (a text)").await;
+    match way {
+        Way::LastOfTransaction => values(&client, "BEGIN; DELETE FROM t").await,
+        Way::BesideTemporaryTable => values(&client, "CREATE TEMP TABLE own (a int)").await,
+        _ => String::new(),
+    };
+    client
+}
+
+/// Returns the number of inserted rows, or the error.
+async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
+    let (insert, large) = ("INSERT INTO t VALUES ('') RETURNING 1", " ".repeat(LARGE));
+    match way {
+        Way::Script => {
+            let script = "DO $$ BEGIN IF NOT EXISTS (TABLE t) THEN CREATE INDEX ON t (a); END IF; INSERT INTO t VALUES (''); END $$";
+            let error = answer(client, script).await;
+            if error.is_empty() {
+                "1".to_owned()
+            } else {
+                error
+            }
+        }
+        Way::LastOfTransaction => answer(client, &format!("{insert}; COMMIT")).await,
+        Way::LargeRequest => answer(client, &format!("{insert}{large}")).await,
+        Way::BesideTemporaryTable => answer(client, insert).await,
+        Way::Copy => copy(client, "row\n".to_owned()).await,
+        Way::LargeCopy => copy(client, format!("{large}\n")).await,
+        Way::LargeBody => {
+            let row = json!({"a": &large[..LARGE / 10]});
+            post(node, &format!("{}/table/t", database(way)), &row).await
+        }
+    }
+}
+
+async fn copy(client: &Client, row: String) -> String {
+    let copied = async {
+        let mut sink = std::pin::pin!(client.copy_in("COPY t FROM STDIN").await?);
+        sink.send(bytes::Bytes::from(row)).await?;
+        sink.finish().await
+    };
+    match copied.await {
+        Ok(rows) => rows.to_string(),
+        // The driver does not show an error that ends the connection while it sends.
+        Err(error) => error.code().map_or("57P01", |it| it.code()).to_owned(),
+    }
+}
+
+/// Returns 1 after a success, and otherwise the status.
+async fn post(node: &Sandbox, path: &str, body: &serde_json::Value) -> String {
+    let (user, password) = match path.starts_with("company") {
+        true => ("demo", "demo1234"),
+        false => ("admin", PASSWORD),
+    };
+    let request = http().post(format!("{}/cluster/{path}", node.url()));
+    let sent = request
+        .basic_auth(user, Some(password))
+        .json(body)
+        .send()
+        .await;
+    match sent.expect("the node answers").status().as_u16() {
+        200 => "1".to_owned(),
+        status => status.to_string(),
+    }
+}

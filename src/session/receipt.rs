@@ -1,0 +1,134 @@
+//! Collects the results of a transaction for its [`Receipt`], from which a request that is sent
+//! again is answered.
+
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Session;
+use super::block::Recorded;
+use super::reply::{Reply, Tag};
+use crate::dispatch::{RunResult, is_answerable_again, schema_change_result};
+use crate::error::Result;
+use crate::plan::Plan;
+use crate::plan::statement::{SessionStatement, Statement};
+use crate::types::Value;
+use crate::types::encode::encode_row;
+use crate::types::receipt::{Receipt, WriteResult};
+
+impl Session {
+    /// Notes a write for the receipt of the transaction block.
+    pub(super) fn record(&mut self, plan: &Plan, parameters: &[Value], ran: &RunResult) {
+        let is_write = writes(&plan.statement);
+        if !self.in_block() || !(is_write || matches!(plan.statement, Statement::Nothing { .. })) {
+            return;
+        }
+        let recorded = &mut self.block.recorded;
+        let is_wanted = recorded.client.is_some() || self.relayed.is_some();
+        recorded.has_written |= is_write && !plan.writes_only_temporary();
+        let (rows, returning) = ran.written();
+        let kept = || {
+            let (result, bytes) = WriteResult::beside(recorded.bytes, Some(rows), returning)?;
+            if !is_answerable_again(plan) {
+                let result = schema_change_result(plan, rows).filter(|_| !self.temporary.is_used());
+                return Some((result?, bytes));
+            }
+            let statement = recorded.client.map(|_| fingerprint(plan, parameters));
+            Some((
+                WriteResult {
+                    statement,
+                    ..result
+                },
+                bytes,
+            ))
+        };
+        let result = (is_wanted && !recorded.lacks_results).then(kept).flatten();
+        if is_write || is_wanted {
+            recorded.add(result);
+        }
+    }
+
+    /// Notes the end of a COPY FROM. Its rows are not compared, so only a node may repeat it.
+    pub(super) fn record_copy(&mut self, rows: u64) {
+        let recorded = &mut self.block.recorded;
+        let result = WriteResult::beside(recorded.bytes, Some(rows), &[])
+            .filter(|_| recorded.client.is_none() && !self.temporary.is_used());
+        recorded.add(result.map(|(result, bytes)| (result.of_copy(), bytes)));
+    }
+
+    /// Runs a statement that consists of others. A node that sends it again gets its tag, unless
+    /// it has changed the session, too.
+    pub(super) async fn run_as_one(
+        &mut self,
+        plan: &Plan,
+        statement: &SessionStatement,
+    ) -> Result<Reply> {
+        let is_alone = self.begin_if_alone();
+        let (variables, before) = (self.variables.clone(), &self.block.recorded);
+        let (count, bytes, lacked) = (before.results.len(), before.bytes, before.lacks_results);
+        let reply = self.utility(statement, &[], Arc::default()).await;
+        if self.relayed.is_some() && self.block.recorded.client.is_none() {
+            let is_plain = self.variables == variables && !self.is_bound();
+            let result = match &reply {
+                Ok(Reply::Done {
+                    tag: Tag::Complete(tag),
+                }) if is_plain => {
+                    let result = WriteResult::of_schema_change(&plan.text, tag);
+                    WriteResult::beside(bytes, None, &[]).map(|(_, bytes)| (result, bytes))
+                }
+                _ => None,
+            };
+            let recorded = &mut self.block.recorded;
+            recorded.results.truncate(count);
+            (recorded.bytes, recorded.lacks_results) = (bytes, lacked);
+            recorded.add(result);
+        }
+        self.end_if_alone(is_alone, reply).await
+    }
+
+    /// Notes that a receipt that follows in this request may not be its only one.
+    pub(super) fn end_part_of_request(&mut self) {
+        if let Some(relayed) = &mut self.relayed {
+            relayed.is_first = false;
+        }
+    }
+
+    /// Returns the receipt of a transaction block that ends, if it needs one.
+    pub(super) fn receipt(&mut self, recorded: Recorded) -> Option<Arc<Receipt>> {
+        let (relayed, client, signal) = (self.relayed, recorded.client, recorded.signal);
+        self.end_part_of_request();
+        let results = if recorded.lacks_results {
+            Vec::new()
+        } else {
+            recorded.results
+        };
+        (relayed.is_some() || client.is_some() || signal.is_some()).then(|| {
+            Arc::new(Receipt {
+                relayed,
+                client,
+                results,
+                signal,
+            })
+        })
+    }
+}
+
+pub(super) fn writes(statement: &Statement) -> bool {
+    match statement {
+        Statement::Insert(_)
+        | Statement::Update(_)
+        | Statement::Delete(_)
+        | Statement::Compound(_)
+        | Statement::Truncate { .. }
+        | Statement::Schema(_) => true,
+        Statement::Copy(copy) => copy.is_in(),
+        Statement::Explain { plan, analyze, .. } => *analyze && writes(&plan.statement),
+        _ => false,
+    }
+}
+
+pub(super) fn fingerprint(plan: &Plan, parameters: &[Value]) -> u64 {
+    let mut bytes = plan.text.as_bytes().to_vec();
+    encode_row(parameters, &mut bytes);
+    xxh3_64(&bytes)
+}
