@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::SinkExt;
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
@@ -155,6 +156,7 @@ pub(crate) async fn long_functions_stop_nobody() -> Vec<String> {
     }
     planned(&sandbox, &mut wrong).await;
     cancelled(&sandbox, &mut wrong).await;
+    revoked(&sandbox, &mut wrong).await;
     others.end(&mut wrong).await;
     wrong
 }
@@ -168,6 +170,63 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let found = state(&client, &long).await;
     if found != "57014" {
         wrong.push(format!("a long statement: {found}, not 57014"));
+    }
+    let numbers = format!("{{{}1}}", "1e130000,".repeat(50_000));
+    let nested = format!("SELECT {}'a b'{}", "ROW(".repeat(28), ")".repeat(28));
+    let padded = "SELECT array_fill('a'::text, ARRAY[90])::char(10000000)[]";
+    let timed = "SET statement_timeout = '300ms'";
+    for (limit, sql, expected) in [
+        (timed, format!("SELECT '{numbers}'::numeric[]"), "57014"),
+        ("RESET ALL", nested, "54000"),
+        ("RESET ALL", padded.to_owned(), "54000"),
+    ] {
+        client.batch_execute(limit).await.expect("a limit is set");
+        let found = state(&client, &sql).await;
+        if found != expected {
+            wrong.push(format!("{sql:.40}: {found}, not {expected}"));
+        }
+    }
+    let prepare = format!("CREATE TABLE numbers (a numeric[]); {timed}");
+    client.batch_execute(&prepare).await.expect("it is new");
+    for (table, row) in [("numbers", numbers), ("checked", "a".to_owned())] {
+        let copied = async {
+            let sink = client.copy_in(&format!("COPY {table} FROM STDIN")).await?;
+            let mut sink = std::pin::pin!(sink);
+            sink.send(bytes::Bytes::from(row)).await?;
+            sink.finish().await
+        };
+        let found = tokio::time::timeout(ANSWER_MAX, copied).await;
+        if !format!("{found:?}").contains("57014") {
+            wrong.push(format!("COPY to {table}: {found:?}, not 57014"));
+        }
+    }
+}
+
+/// An endless script ends, and releases its locks, when its user loses access.
+async fn revoked(sandbox: &Sandbox, wrong: &mut Vec<String>) {
+    let admin = sandbox
+        .client_as("admin", "abcd1234", "pyql")
+        .await
+        .expect("it exists");
+    let owner = sandbox.client().await;
+    admin
+        .batch_execute("CREATE USER guest PASSWORD 'guest1234'")
+        .await
+        .expect("it is new");
+    owner
+        .batch_execute("GRANT CONNECT ON DATABASE company TO guest")
+        .await
+        .expect("it owns it");
+    let guest = sandbox
+        .client_as("guest", "guest1234", "company")
+        .await
+        .expect("it has access");
+    let (found, _) = tokio::join!(state(&guest, "DO $$ BEGIN LOOP END LOOP; END $$"), async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        state(&owner, "REVOKE CONNECT ON DATABASE company FROM guest").await
+    });
+    if found != "42501" {
+        wrong.push(format!("a script without access: {found}, not 42501"));
     }
 }
 
@@ -218,6 +277,7 @@ const LARGE: &[&str] = &[
     "SELECT jsonb_array_length(('[' || repeat('1,', 10000000) || '1]')::jsonb)",
     "INSERT INTO wide SELECT g, repeat('x', 1000000) FROM generate_series(1, 900) g RETURNING a",
     "INSERT INTO wide VALUES (1, repeat('x', 500000000) || repeat('y', 500000000))",
+    "INSERT INTO wide VALUES (1, array_replace(array_fill('a'::text, ARRAY[900]), 'a', repeat('x', 1000000)))",
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {

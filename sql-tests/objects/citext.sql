@@ -14,6 +14,13 @@ SELECT name, name = 'Ann'::text, name IN ('ANN', 'x'), name LIKE 'b%', name !~ '
 SELECT a.name, b.name FROM account a JOIN account b ON a.boss = b.name ORDER BY 1;
 SELECT count(DISTINCT n), lower(max(n)) FROM (SELECT name FROM account UNION ALL SELECT boss FROM account) AS s (n);
 SELECT strpos(mail, 'EX'), replace(mail, 'E.', '-'), split_part(mail, 'X', 2), translate(mail, 'a', 'o'), regexp_match(mail, 'a.'), regexp_replace(mail, 'a', '', 'g'), 1::citext::int FROM account WHERE name = 'ANN';
+CREATE TABLE spelled (name citext PRIMARY KEY, price numeric UNIQUE);
+CREATE TABLE follows (name citext REFERENCES spelled ON UPDATE CASCADE, price numeric REFERENCES spelled (price) ON UPDATE SET NULL);
+INSERT INTO spelled VALUES ('ab', 1.0);
+INSERT INTO follows VALUES ('AB', 1);
+UPDATE spelled SET name = 'Ab', price = 1.00;
+SELECT * FROM follows;
+DROP TABLE follows, spelled;
 CREATE TABLE plain (v varchar(9) UNIQUE);
 INSERT INTO plain VALUES ('a'), ('A');
 DELETE FROM plain WHERE v = 'a';

@@ -140,6 +140,9 @@ pub struct View {
     pub keys: BTreeSet<ObjectId>,
     /// The relation to which writes go, or the reason why there is none.
     pub base: Result<ViewBase, String>,
+    /// For a temporary view, the names that `uses` had. Other sessions cannot rewrite its query.
+    #[serde(skip)]
+    pub names: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -6,13 +6,14 @@
 //! Other sessions may change the stored objects that they use. Views and types are then
 //! hidden, as if dropped by CASCADE, and tables can only be altered or dropped.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::SchemaChange;
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
 use crate::error::{Error, Result};
 use crate::types::Type;
-use crate::types::id::{ObjectId, SchemaVersion, TableId};
+use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 /// What happens to a temporary table at the end of each transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,7 +84,13 @@ impl Schema {
 
     fn has_all_used_by(&self, view: &View) -> bool {
         let has_types = view.types.iter().all(|oid| self.type_with(*oid).is_some());
+        // Under an old name, the query might find another table or column.
+        let has_names = view
+            .names
+            .as_ref()
+            .is_none_or(|it| *it == self.names_of(&view.uses));
         has_types
+            && has_names
             && view
                 .uses
                 .iter()
@@ -91,6 +98,22 @@ impl Schema {
                     Some(table) => columns.iter().all(|id| table.column(*id).is_some()),
                     None => self.relations().any(|it| it.oid == *oid),
                 })
+    }
+
+    /// The names of tables and views, each followed by those of some columns.
+    pub fn names_of(&self, uses: &BTreeMap<u32, BTreeSet<ColumnId>>) -> Vec<String> {
+        let mut names = Vec::new();
+        for (oid, columns) in uses {
+            if let Some(table) = self.heading(TableId(*oid)) {
+                names.push(table.name.clone());
+                names.extend(
+                    columns
+                        .iter()
+                        .filter_map(|id| Some(table.column(*id)?.name.clone())),
+                );
+            }
+        }
+        names
     }
 
     /// Whether a type and its parts are defined as the schema defines them now.

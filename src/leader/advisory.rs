@@ -93,7 +93,7 @@ impl AdvisoryLocks {
         match holder.counts.get_mut(&lock) {
             None => return false,
             Some(count) if *count > 1 && !lock.is_of_transaction => *count -= 1,
-            Some(_) => self.remove(owner, holder, lock),
+            Some(_) => self.remove(owner, holder, vec![lock]),
         }
         true
     }
@@ -101,14 +101,20 @@ impl AdvisoryLocks {
     /// Releases the locks of a session, but not those of its transaction.
     pub fn unlock_all(&self, owner: Owner) {
         if let Some(holder) = self.holders.lock().get_mut(&owner) {
-            for lock in holder
+            let locks = holder
                 .counts
-                .clone()
-                .into_keys()
+                .keys()
                 .filter(|it| !it.is_of_transaction)
-            {
-                self.remove(owner, holder, lock);
-            }
+                .copied()
+                .collect();
+            self.remove(owner, holder, locks);
+        }
+    }
+
+    /// Releases locks of a transaction.
+    pub fn unlock_each(&self, owner: Owner, locks: Vec<AdvisoryLock>) {
+        if let Some(holder) = self.holders.lock().get_mut(&owner) {
+            self.remove(owner, holder, locks);
         }
     }
 
@@ -157,14 +163,13 @@ impl AdvisoryLocks {
             counts(told).collect::<BTreeMap<_, _>>(),
         );
         let holder = holders.entry(owner).or_default();
-        for lock in holder
+        let untold = holder
             .counts
-            .clone()
-            .into_keys()
+            .keys()
             .filter(|it| !told.contains_key(it))
-        {
-            self.remove(owner, holder, lock);
-        }
+            .copied()
+            .collect();
+        self.remove(owner, holder, untold);
         let has_all = holder.counts.len() == told.len();
         if has_all {
             holder.counts = told;
@@ -201,15 +206,18 @@ impl AdvisoryLocks {
         views
     }
 
-    fn remove(&self, owner: Owner, holder: &mut Holder, lock: AdvisoryLock) {
-        holder.counts.remove(&lock);
-        let twin = AdvisoryLock {
-            is_of_transaction: !lock.is_of_transaction,
-            ..lock
-        };
-        if !holder.counts.contains_key(&twin) {
-            self.claims.release_one(owner, key(lock), mode(lock));
+    fn remove(&self, owner: Owner, holder: &mut Holder, locks: Vec<AdvisoryLock>) {
+        let mut released = Vec::new();
+        for lock in locks {
+            let twin = AdvisoryLock {
+                is_of_transaction: !lock.is_of_transaction,
+                ..lock
+            };
+            if holder.counts.remove(&lock).is_some() && !holder.counts.contains_key(&twin) {
+                released.push((key(lock), mode(lock)));
+            }
         }
+        self.claims.release_some(owner, &released);
     }
 }
 

@@ -290,6 +290,14 @@ impl Limits {
                 return done;
             }
         }
+        self.run_long(&work)
+    }
+
+    /// Runs work that cannot be started again on a thread of its own.
+    pub fn run_long<T: Send>(
+        self: &Arc<Limits>,
+        work: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<T> {
         let long = || {
             let entered = self.enter(None);
             let done = work();

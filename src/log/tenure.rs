@@ -110,9 +110,12 @@ impl Log {
         };
         match answer {
             Ok(Ok(_)) => Ok(asked),
-            Ok(Err(error)) => Err(Error::unavailable(format!(
-                "leadership was not confirmed: {error}"
-            ))),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "leadership was not confirmed");
+                Err(Error::unavailable(
+                    "no majority of the nodes confirms that this one leads",
+                ))
+            }
             Err(_) => Err(Error::unavailable("no majority of the nodes responds")),
         }
     }

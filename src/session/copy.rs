@@ -22,6 +22,7 @@ impl Session {
         else {
             return Err(Error::internal("COPY TO is a query"));
         };
+        self.copy_deadline = None;
         self.begin_implicit();
         self.enter_transaction(&Statement::Copy(copy.clone()), false)?;
         if self.block.is_read_only(&self.parsed) && !table.id.is_temporary() {
@@ -47,14 +48,27 @@ impl Session {
         self.block.recorded.copied.take()
     }
 
+    /// Reads rows of a COPY FROM STDIN on a thread of their own, within its limits.
+    pub fn read_copied<T: Send>(&self, read: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        self.limits.set_deadline(self.copy_deadline);
+        let read = self.limits.run_long(read);
+        self.limits.set_deadline(None);
+        read
+    }
+
     /// Inserts rows of a COPY FROM STDIN. Each has the values of the COPY's
     /// columns in order.
     pub async fn copy_rows(&mut self, rows: Vec<Row>) -> Result<()> {
         let mut copying = self.copying.take().ok_or_else(no_copy)?;
         let taken = match self.check_access() {
             Ok(()) => {
-                self.with_evaluator(async |evaluator| evaluator.copy_rows(&mut copying, rows).await)
-                    .await
+                self.limits.set_deadline(self.copy_deadline);
+                let take = async |evaluator: &mut Evaluator<'_>| {
+                    evaluator.copy_rows(&mut copying, rows).await
+                };
+                let taken = self.with_evaluator(take).await;
+                self.limits.set_deadline(None);
+                taken
             }
             Err(error) => Err(error),
         };

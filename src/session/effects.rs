@@ -175,10 +175,13 @@ impl SessionEffects {
     pub(super) fn roll_back(&self, savepoint: usize) {
         let mut state = self.state.lock();
         let kept = savepoint.min(state.pending.len());
-        for pending in state.pending.split_off(kept) {
-            if let Pending::Unlock(lock) = pending {
-                self.cluster.advisory.unlock(self.owner, lock);
-            }
+        let locks = state.pending.drain(kept..).filter_map(|it| match it {
+            Pending::Unlock(lock) => Some(lock),
+            Pending::Commit { .. } => None,
+        });
+        let locks: Vec<_> = locks.collect();
+        if !locks.is_empty() {
+            self.cluster.advisory.unlock_each(self.owner, locks);
         }
     }
 

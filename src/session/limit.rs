@@ -74,10 +74,10 @@ impl Session {
 
     /// Completes with the error for a COPY FROM STDIN that is cancelled or
     /// exceeds its time limit while its client sends nothing.
-    pub fn copy_stopped(&mut self) -> impl Future<Output = Error> + use<> {
+    pub fn copy_stopped(&self) -> impl Future<Output = Error> + use<> {
         let runtime = self.dispatch.runtime().clone();
         let token = self.token();
-        let deadline = self.copy_deadline.take();
+        let deadline = self.copy_deadline;
         async move {
             let Some(deadline) = deadline else {
                 token.cancelled().await;

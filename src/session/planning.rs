@@ -58,13 +58,29 @@ impl Session {
         sql: &str,
         work: impl Fn() -> Result<T> + Sync,
     ) -> Result<T> {
+        self.with_deadline(|| self.limits.run_on(sql.len(), work))
+    }
+
+    /// The same for reading values of these types.
+    pub fn read_values<T: Send>(
+        &self,
+        types: &[Type],
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
+        match types.iter().any(Type::is_costly_to_read) {
+            true => self.with_deadline(|| self.limits.run(work)),
+            false => work(),
+        }
+    }
+
+    fn with_deadline<T>(&self, work: impl FnOnce() -> T) -> T {
         let limit = self.parsed.statement_timeout;
         let limit = limit.filter(|_| !self.limits.has_deadline());
         if let Some(limit) = limit {
             let deadline = self.dispatch.runtime().now() + limit;
             self.limits.set_deadline(Some(deadline));
         }
-        let done = self.limits.run_on(sql.len(), work);
+        let done = work();
         if limit.is_some() {
             self.limits.set_deadline(None);
         }
@@ -175,7 +191,9 @@ impl Session {
             },
         };
         if let Some(plan) = plan
-            && let Some(values) = self.literal_values(read, &plan.parameters)
+            && let Some(values) = self.read_values(&plan.parameters, || {
+                Ok(self.literal_values(read, &plan.parameters))
+            })?
         {
             return Ok((plan, values));
         }

@@ -26,7 +26,8 @@ impl Session {
             // This level has to ask a majority of the voters.
             Consistency::Quorum => return None,
         };
-        if self.resent.is_current || self.resent.only_answers
+        if self.resent.is_current
+            || self.resent.only_answers
             || !self.block.reads_newest()
             || self.cluster.is_system()
             || self.cancel.is_cancelled()

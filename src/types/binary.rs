@@ -37,7 +37,7 @@ pub fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
     let mut input = bytes;
     let value = receive_from(&mut input, ty)?;
     if input.is_empty() {
-        Ok(value)
+        super::nested::checked(value, ty)
     } else {
         Err(Error::new(
             SqlState::INVALID_BINARY_REPRESENTATION,

@@ -103,14 +103,12 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
         (Value::Array(array), Type::Array(element)) if element.modifier() >= 0 => {
             let values = array.values.iter().cloned();
             let values = values.map(|value| fit(value, element, explicit));
-            Ok(Value::Array(
-                Array {
-                    element: (**element).clone(),
-                    dimensions: array.dimensions.clone(),
-                    values: values.collect::<Result<_>>()?,
-                }
-                .into(),
-            ))
+            let fitted = Array {
+                element: (**element).clone(),
+                dimensions: array.dimensions.clone(),
+                values: values.collect::<Result<_>>()?,
+            };
+            super::nested::checked(Value::Array(fitted.into()), to)
         }
         _ => Ok(value),
     }

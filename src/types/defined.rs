@@ -101,6 +101,11 @@ impl Type {
         self.oid() == oid || self.parts().iter().any(|part| part.contains(oid))
     }
 
+    /// Whether a short text may take long to read as a value of this type.
+    pub fn is_costly_to_read(&self) -> bool {
+        matches!(self, Type::Numeric(_) | Type::Jsonb | Type::Array(_)) || self.is_composite()
+    }
+
     /// Whether its values have no equality and order.
     pub fn lacks_order(&self) -> bool {
         self.contains(Type::Json.oid())

@@ -22,7 +22,7 @@ use crate::types::datetime::timetz::Timetz;
 /// The version of the encoding described above.
 pub const VERSION: u8 = 1;
 /// The maximum nesting depth of arrays and records; deeper input is refused.
-const MAXIMUM_DEPTH: usize = 32;
+pub(super) const MAXIMUM_DEPTH: usize = 32;
 
 mod tag {
     pub(super) const NULL: u8 = 0;

@@ -20,6 +20,7 @@ mod invalid_input;
 pub mod json;
 pub mod label;
 pub mod name;
+pub mod nested;
 pub mod numeric;
 pub mod ordered;
 pub mod overlay;

@@ -72,7 +72,7 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             _ => Err(Error::unsupported(format_args!("a name as {ty} here"))),
         },
         Type::Array(element) => {
-            array::parse(text, element, io).map(|array| Value::Array(array.into()))
+            super::nested::checked(Value::Array(array::parse(text, element, io)?.into()), ty)
         }
         Type::Int2Vector => input_vector(text, &Type::Int2, io),
         Type::OidVector => input_vector(text, &Type::Oid, io),
@@ -416,6 +416,10 @@ fn write_record(values: &[Value], ty: &Type, io: Io<'_>, out: &mut String) {
             Some((_, ty)) => to_text(value, ty, io),
             None => to_text(value, &natural_type(value), io),
         };
+        // After an error the caller discards the text.
+        if crate::limits::spend(printed.len()).is_err() {
+            return;
+        }
         let special = |c: char| {
             matches!(c, '"' | '\\' | '(' | ')' | ',') || c.is_ascii_whitespace() || c == '\x0b'
         };

@@ -13,6 +13,7 @@ use crate::leader::transaction::ReadState;
 use crate::plan::bind::{self, Binding};
 use crate::plan::constraints::{Reference, Rules};
 use crate::plan::evaluate::{NoScope, evaluate};
+use crate::types::encode::encode_row;
 use crate::types::id::Index;
 use crate::types::{Row, Value, cast};
 
@@ -58,16 +59,18 @@ impl Evaluator<'_> {
                 continue;
             }
             let gained = new.map(|new| reference.parent_values(new));
-            if gained
-                .as_ref()
-                .is_some_and(|gained| same_values(gained, &values))
-            {
-                continue;
-            }
             let action = match new {
                 None => reference.key.on_delete,
                 Some(_) => reference.key.on_update,
             };
+            // As in PostgreSQL, actions also follow a change to an equal value, such as 1.0 to 1.00.
+            let is_kept = |gained: &Vec<Value>| {
+                same_values(gained, &values)
+                    && (action == Action::NoAction || are_identical(gained, &values))
+            };
+            if gained.as_ref().is_some_and(is_kept) {
+                continue;
+            }
             match action {
                 Action::NoAction => self.remember(reference.clone(), values, End::Parent),
                 Action::Restrict => {
@@ -185,4 +188,11 @@ impl Evaluator<'_> {
         rows.extend(written.rows_equal(reference.child.id, &reference.child_places, values)?);
         Ok((index, rows))
     }
+}
+
+fn are_identical(a: &[Value], b: &[Value]) -> bool {
+    let (mut left, mut right) = (Vec::new(), Vec::new());
+    encode_row(a, &mut left);
+    encode_row(b, &mut right);
+    left == right
 }

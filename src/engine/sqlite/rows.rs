@@ -1,4 +1,4 @@
-//! `pyql_rows`: the table-valued function for functions in FROM, LATERAL and `=
+//! `_pyql_rows`: the table-valued function for functions in FROM, LATERAL and `=
 //! ANY (array)`.
 //!
 //! Its first argument is the index of a [`Source`] of the running query.
@@ -31,7 +31,7 @@ const ESTIMATED_ROWS: i64 = 100;
 pub fn register(connection: &Connection) -> rusqlite::Result<()> {
     table_function::register::<RowsTable<NARROW_COLUMNS>, RowsTable<WIDE_COLUMNS>>(
         connection,
-        "pyql_rows",
+        "_pyql_rows",
     )
 }
 

@@ -12,7 +12,8 @@ use rusqlite::vtab::{Module, VTab};
 use super::dialect::Source;
 use super::execution::Execution;
 
-/// Registers a function as `name`, and with more columns as `name_wide`.
+/// Registers a function as `name`, and with more columns as `name_wide`. A table would hide it,
+/// so the name begins with `_pyql_`, which no table of a user does.
 pub(super) fn register<Narrow: VTab<'static> + 'static, Wide: VTab<'static> + 'static>(
     connection: &Connection,
     name: &str,

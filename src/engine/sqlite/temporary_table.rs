@@ -1,4 +1,4 @@
-//! `pyql_temporary`: the table-valued function that returns the rows of a temporary table.
+//! `_pyql_temporary`: the table-valued function that returns the rows of a temporary table.
 //!
 //! Its argument is the index of a [`Source::Overlay`] of the running query. SQLite plans
 //! without knowing the table, so the first column of the primary key is offered once more
@@ -32,7 +32,7 @@ const ESTIMATED_EQUAL: i64 = 10;
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     table_function::register::<Table<NARROW_COLUMNS>, Table<WIDE_COLUMNS>>(
         connection,
-        "pyql_temporary",
+        "_pyql_temporary",
     )
 }
 

@@ -1,4 +1,4 @@
-//! `pyql_written`: the table-valued function that returns the rows that a
+//! `_pyql_written`: the table-valued function that returns the rows that a
 //! transaction has written, from memory or a scratch file, or rows that are
 //! passed in the overlay.
 //!
@@ -38,7 +38,7 @@ const ESTIMATED_FOUND: i64 = 2;
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     table_function::register::<Written<NARROW_COLUMNS>, Written<WIDE_COLUMNS>>(
         connection,
-        "pyql_written",
+        "_pyql_written",
     )
 }
 

@@ -106,15 +106,21 @@ impl Connection {
         }
         let names = self.session.naming(&mut types.iter())?;
         let io = self.session.io_for(types);
-        let pairs = message.parameters.clone().zip(types);
-        pairs
-            .enumerate()
-            .map(|(place, (bytes, ty))| match bytes {
-                None => Ok(Value::Null),
-                Some(bytes) => parameter(bytes, ty, formats.of(place), io, names.as_deref())
-                    .map_err(|error| of_parameter(error, message.portal, place, formats.of(place))),
-            })
-            .collect()
+        self.session.read_values(types, || {
+            message
+                .parameters
+                .clone()
+                .zip(types)
+                .enumerate()
+                .map(|(place, (bytes, ty))| match bytes {
+                    None => Ok(Value::Null),
+                    Some(bytes) => parameter(bytes, ty, formats.of(place), io, names.as_deref())
+                        .map_err(|error| {
+                            of_parameter(error, message.portal, place, formats.of(place))
+                        }),
+                })
+                .collect()
+        })
     }
 
     /// Handles Execute.

@@ -171,19 +171,32 @@ impl Claims {
 
     /// Releases one claim that protects no change, if the owner has it.
     pub fn release_one(&self, owner: Owner, key: ClaimKey, mode: Mode) {
+        self.release_some(owner, &[(key, mode)]);
+    }
+
+    /// The same for several claims, in a time that grows with their number only once.
+    pub fn release_some(&self, owner: Owner, claims: &[(ClaimKey, Mode)]) {
+        let mut released: HashMap<ClaimKey, Modes, KeyHash> = HashMap::default();
+        for (key, mode) in claims {
+            released.entry(*key).or_default().add(*mode);
+        }
         let mut state = self.state.lock();
         if let Some(holding) = state.owners.get_mut(&owner) {
-            holding.keys.retain(|held| *held != (key, mode));
+            let stays = |(key, mode): &(ClaimKey, Mode)| {
+                released
+                    .get(key)
+                    .is_none_or(|it| it.0 & Modes::of(*mode).0 == 0)
+            };
+            holding.keys.retain(stays);
             if holding.keys.is_empty() {
                 state.owners.remove(&owner);
             }
         }
-        let held = state.slots.get(&key).map(|slot| slot.modes_of(owner));
-        state.weaken(
-            owner,
-            key,
-            Modes(held.unwrap_or_default().0 & !Modes::of(mode).0),
-        );
+        for (key, mode) in claims {
+            let held = state.slots.get(key).map(|slot| slot.modes_of(owner));
+            let left = Modes(held.unwrap_or_default().0 & !Modes::of(*mode).0);
+            state.weaken(owner, *key, left);
+        }
     }
 
     fn attempt(

@@ -21,6 +21,7 @@ use super::query::RelationId;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::types::compare::{compare, is_equal};
+use crate::types::nested;
 use crate::types::{Array, Type, Value};
 
 /// Provides the values of columns and parameters to an expression.
@@ -199,7 +200,8 @@ fn value_of(
         Kind::Cast { operand, explicit } => {
             let value = value_of(operand, scope, context)?;
             limits::spend(handled_units(&value))?;
-            cast::cast(value, &operand.ty, &expression.ty, *explicit, context)
+            let value = cast::cast(value, &operand.ty, &expression.ty, *explicit, context)?;
+            nested::checked(value, &expression.ty)
         }
         _ => evaluator.construct(expression),
     }
@@ -257,7 +259,7 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
     match function.body {
         FunctionBody::Scalar(body) => {
             limits::spend(CALL_UNITS + values.iter().map(handled_units).sum::<usize>())?;
-            body(call, values)
+            nested::checked(body(call, values)?, call.result_type)
         }
         _ => Err(Error::unsupported(format!(
             "the function {} at this place",
@@ -389,10 +391,15 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
                 let value = self.value(operand)?;
                 guard.check(&value, self.context).map(|()| value)
             }
-            Kind::Array(elements) => self.array(elements, &expression.ty),
+            Kind::Array(elements) => {
+                nested::checked(self.array(elements, &expression.ty)?, &expression.ty)
+            }
             Kind::Record(fields) => {
                 let values = fields.iter().map(|field| self.value(field));
-                Ok(Value::Record(values.collect::<Result<Vec<_>>>()?.into()))
+                nested::checked(
+                    Value::Record(values.collect::<Result<Vec<_>>>()?.into()),
+                    &expression.ty,
+                )
             }
             Kind::Subscript { array, indexes } => {
                 let array = self.value(array)?;
@@ -558,10 +565,10 @@ impl<S: Scope + ?Sized> Evaluator<'_, S> {
             Type::Array(element) => (**element).clone(),
             _ => return Err(Error::internal("an array's type is no array")),
         };
-        let nested = elements.first().is_some_and(|it| {
+        let is_nested = elements.first().is_some_and(|it| {
             matches!(it.ty, Type::Array(_)) && !it.ty.same_base(element.by_itself())
         });
-        if nested {
+        if is_nested {
             return subscript::stack(element, values);
         }
         Ok(Value::Array(Arc::new(Array::one_dimensional(

@@ -43,6 +43,9 @@ impl Script<'_> {
                 .position(|it| level.to_uppercase().starts_with(it))
         };
         let Some(level) = rank(raise.level) else {
+            if state == SqlState::SUCCESS {
+                state = SqlState::RAISE_EXCEPTION;
+            }
             return Err(fields
                 .into_iter()
                 .fold(Error::new(state, message), with_field));

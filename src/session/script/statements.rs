@@ -198,9 +198,11 @@ impl Script<'_> {
     }
 
     /// Lets other tasks run. Statements that never wait would keep cancel requests and the time
-    /// limit from being noticed.
-    pub(super) async fn pause(&self) -> Result<()> {
+    /// limit from being noticed. A script also ends with the rights of its user.
+    pub(super) async fn pause(&mut self) -> Result<()> {
         tokio::task::yield_now().await;
+        self.session.check_access()?;
+        self.session.definition()?;
         check_cancel(&self.session.token())
     }
 

@@ -220,6 +220,9 @@ fn assemble(negative: bool, integer: &str, fraction: &str, exponent: i64) -> Res
             digits => BigInt::from_str(digits).map_err(|_| overflow())?,
         }
     };
+    // A few characters can stand for a number whose digits take milliseconds to compute.
+    let zeros = (-scale).clamp(0, MAXIMUM_INTEGER_DIGITS) as usize;
+    crate::limits::spend((zeros * zeros) >> 12)?;
     Numeric::finite(if negative { -digits } else { digits }, scale)
 }
 

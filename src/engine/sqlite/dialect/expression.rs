@@ -409,7 +409,7 @@ impl Renderer<'_> {
         self.out.sources.push(Source::Elements((**element).clone()));
         let operand = self.collated(operand)?;
         let array = self.expression(array)?;
-        let rows = super::compute::call("pyql_rows", number, &[array]);
+        let rows = super::compute::call("_pyql_rows", number, &[array]);
         Ok(format!(
             "({operand}{} IN (SELECT c0 FROM {rows}))",
             not(negated)

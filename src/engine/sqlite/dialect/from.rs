@@ -13,7 +13,7 @@ use crate::plan::query::{From, JoinKind, Query, RelationId};
 use crate::plan::visit;
 use crate::types::Type;
 
-/// The number of columns of `pyql_rows`. Wider rows use `pyql_rows_wide`.
+/// The number of columns of `_pyql_rows`. Wider rows use `_pyql_rows_wide`.
 pub(crate) const NARROW_COLUMNS: usize = 32;
 
 /// The maximum number of columns, as in PostgreSQL.
@@ -185,8 +185,8 @@ impl Renderer<'_> {
             return Ok(temporary_rows(table, number));
         }
         let rows = match names.len() {
-            columns if columns <= NARROW_COLUMNS => format!("pyql_written({number})"),
-            columns if columns <= WIDE_COLUMNS => format!("pyql_written_wide({number})"),
+            columns if columns <= NARROW_COLUMNS => format!("_pyql_written({number})"),
+            columns if columns <= WIDE_COLUMNS => format!("_pyql_written_wide({number})"),
             _ => return Err(Error::unsupported("rows of so many columns")),
         };
         let renamed: Vec<String> = names
@@ -275,8 +275,8 @@ fn temporary_rows(table: &Table, number: usize) -> String {
     });
     let columns = columns.collect::<Vec<_>>().join(", ");
     match table.columns.len() <= NARROW_COLUMNS {
-        true => format!("(SELECT {columns} FROM pyql_temporary({number}))"),
-        false => format!("(SELECT {columns} FROM pyql_temporary_wide({number}))"),
+        true => format!("(SELECT {columns} FROM _pyql_temporary({number}))"),
+        false => format!("(SELECT {columns} FROM _pyql_temporary_wide({number}))"),
     }
 }
 
@@ -294,8 +294,8 @@ pub(super) fn rows_call(number: usize, arguments: &[String], columns: usize) -> 
         )));
     }
     let name = match columns {
-        columns if columns <= NARROW_COLUMNS => "pyql_rows",
-        columns if columns <= WIDE_COLUMNS => "pyql_rows_wide",
+        columns if columns <= NARROW_COLUMNS => "_pyql_rows",
+        columns if columns <= WIDE_COLUMNS => "_pyql_rows_wide",
         _ => return Err(Error::unsupported("rows of so many columns")),
     };
     Ok(call(name, number, arguments))

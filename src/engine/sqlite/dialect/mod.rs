@@ -5,7 +5,7 @@
 //! window functions. Every other expression becomes one call of `pyql_compute`,
 //! which evaluates the whole expression with the planner's evaluator and gets
 //! the values of its columns as arguments. Other aggregates become `pyql_fold`.
-//! Functions in FROM and LATERAL become the table-valued function `pyql_rows`.
+//! Functions in FROM and LATERAL become the table-valued function `_pyql_rows`.
 //! These calls contain indexes into the lists of [`Rendered`], so that the SQL
 //! text of a query is always the same and can identify prepared statements.
 //!
@@ -132,7 +132,7 @@ pub struct FoldKey {
     pub nulls_first: bool,
 }
 
-/// The source of the rows that a `pyql_rows` call returns.
+/// The source of the rows that a `_pyql_rows` call returns.
 #[derive(Debug)]
 pub enum Source {
     /// Functions in one item of FROM, over the columns of [`ARGUMENTS`].

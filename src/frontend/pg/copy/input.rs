@@ -98,6 +98,11 @@ impl Input {
         self.pending.len()
     }
 
+    /// Whether the waiting bytes may take long to read even if they are few.
+    pub(super) fn may_take_long(&self) -> bool {
+        self.waiting() > 0 && self.columns.iter().any(|it| it.ty.is_costly_to_read())
+    }
+
     /// Whether there are enough bytes for a batch. If a long row is incomplete,
     /// it is searched again only after its length has grown by half.
     pub(super) fn is_due(&self) -> bool {

@@ -124,7 +124,12 @@ impl Connection {
                 settings: &settings,
                 transaction_time: self.session.transaction_time(),
             };
-            let rows = apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??;
+            let rows = match input.may_take_long() {
+                true => self.session.read_copied(|| input.rows(BATCH_ROWS, io))?,
+                false => {
+                    apart_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
+                }
+            };
             if rows.is_empty() {
                 return Ok(());
             }

@@ -137,12 +137,17 @@ impl Definer<'_> {
             .map(|it| (it.rule, it.options.clone()));
         let (rule, options) = old.unwrap_or_else(|| (self.object(), Vec::new()));
         let base = self.base_of(&query);
+        let uses = query.notes.uses();
         Ok(View {
+            names: heading
+                .id
+                .is_temporary()
+                .then(|| self.schema.names_of(&uses)),
             id: heading.id,
             rule,
             kind,
             options,
-            uses: query.notes.uses(),
+            uses,
             types: query.notes.user_types(&self.schema),
             keys: query.notes.keys(),
             attributes: query.notes.attributes.clone(),

@@ -176,9 +176,19 @@ impl Written {
         &mut self,
         names: impl IntoIterator<Item = &'n Name>,
     ) -> Result<()> {
+        let mut assigned: Vec<(usize, &str)> = Vec::new();
         for name in names.into_iter().filter(|_| self.is_view) {
             if let Some(column) = self.item.visible().find(|it| it.name == name.text) {
                 let at = position(column).ok_or_else(|| self.computed(column))?;
+                if assigned
+                    .iter()
+                    .any(|(place, it)| *place == at && *it != name.text)
+                {
+                    let column = &self.table.columns[at].name;
+                    let message = format!("multiple assignments to same column \"{column}\"");
+                    return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+                }
+                assigned.push((at, &name.text));
                 Arc::make_mut(&mut self.named).columns[at]
                     .name
                     .clone_from(&name.text);

@@ -1,0 +1,115 @@
+//! Limits on arrays and records.
+//!
+//! Their parts may share memory or lack the padding of `char(n)`, and each level doubles the quotes
+//! in the text of those below it. So a small value can be huge once it is stored or printed, where nothing can fail any more.
+
+use super::encode::MAXIMUM_DEPTH;
+use super::{MAXIMUM_BYTES, Type, Value};
+use crate::error::{Error, Result, SqlState};
+use crate::limits::check_allocation;
+
+/// Quotes up to this depth are not counted. They grow a text at most fourfold.
+const UNCOUNTED_DEPTH: usize = 2;
+
+/// Quotes and padding may add so many bytes to the text of a value, and this multiple of its size.
+/// Work on values is judged by their size, so more could occupy a thread that others need.
+const ADDED_BYTES_MAX: usize = 4 << 20;
+const ADDED_FACTOR_MAX: usize = 8;
+
+/// What each part counts as beside its own text.
+const PART_BYTES: usize = 8;
+
+/// The approximate size of a text in bytes.
+#[derive(Default)]
+struct Size {
+    own: usize,
+    /// What quotes and padding add.
+    added: usize,
+}
+
+/// Returns a value that was just made. Fails with 54000 if it is too deep or too large for a
+/// replica or a client, and with 53200 if the statement has no memory for its text.
+#[inline]
+pub fn checked(value: Value, ty: &Type) -> Result<Value> {
+    if matches!(value, Value::Array(_) | Value::Record(_)) {
+        let mut size = Size::default();
+        size.add(&value, Some(ty), 0)?;
+        if size.added > ADDED_BYTES_MAX + ADDED_FACTOR_MAX * size.own {
+            return Err(too_large());
+        }
+        check_allocation(size.own + size.added)?;
+    }
+    Ok(value)
+}
+
+impl Size {
+    /// Adds a part at some depth.
+    fn add(&mut self, value: &Value, ty: Option<&Type>, depth: usize) -> Result<()> {
+        let quoted = |text: &str| 2 + text.bytes().filter(|it| b"\"\\".contains(it)).count();
+        let (parts, own, quotes): (&[Value], _, _) = match value {
+            Value::Array(array) => (&array.values, 0, 2),
+            Value::Record(fields) => (fields, 0, 2),
+            _ if depth <= UNCOUNTED_DEPTH => (&[], value.heap_bytes(), 0),
+            Value::Text(text)
+            | Value::Citext(text)
+            | Value::Enum(text)
+            | Value::Json(text)
+            | Value::Jsonb(text) => (&[], text.len(), quoted(text)),
+            _ => (&[], value.heap_bytes(), 2),
+        };
+        let padding = match ty {
+            Some(Type::Char(Some(length))) if !value.is_null() => {
+                (*length as usize).saturating_sub(own)
+            }
+            _ => 0,
+        };
+        self.own += PART_BYTES + own;
+        self.added += padding + ((quotes << depth) >> 1);
+        if depth > MAXIMUM_DEPTH || self.own + self.added >= MAXIMUM_BYTES {
+            return Err(too_large());
+        }
+        parts.iter().enumerate().try_for_each(|(place, part)| {
+            let ty = match value {
+                Value::Array(array) => Some(ty.map_or(&array.element, |it| array.element_in(it))),
+                _ => ty.and_then(|it| it.field(place)).map(|(_, ty)| ty),
+            };
+            self.add(part, ty, depth + 1)
+        })
+    }
+}
+
+fn too_large() -> Error {
+    let message = "an array or composite value is too large or nested too deeply";
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nested(mut value: Value, levels: usize, copies: usize) -> Result<Value> {
+        for _ in 0..levels {
+            value = checked(Value::Record(vec![value; copies].into()), &Type::Record)?;
+        }
+        Ok(value)
+    }
+
+    #[test]
+    fn small_values_with_huge_texts_are_refused() {
+        let quotes = Value::text("\"".repeat(1 << 16));
+        assert!(nested(Value::Int(1), 16, 1).is_ok());
+        assert!(nested(quotes.clone(), 4, 2).is_ok());
+        for (value, levels, copies) in [
+            (Value::Null, 40, 1),
+            (quotes.clone(), 20, 1),
+            (quotes, 1, 1 << 14),
+        ] {
+            let state = nested(value, levels, copies).err().map(|it| it.state());
+            assert_eq!(
+                state,
+                Some(SqlState::PROGRAM_LIMIT_EXCEEDED),
+                "{levels} of {copies}"
+            );
+        }
+    }
+}
