@@ -174,10 +174,12 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let numbers = format!("{{{}1}}", "1e130000,".repeat(50_000));
     let nested = format!("SELECT {}'a b'{}", "ROW(".repeat(28), ")".repeat(28));
     let padded = "SELECT array_fill('a'::text, ARRAY[90])::char(10000000)[]";
+    let growing = "DO $$ DECLARE r record; BEGIN SELECT 1 INTO r; LOOP SELECT r a, r b INTO r; END LOOP; END $$";
     let timed = "SET statement_timeout = '300ms'";
     for (limit, sql, expected) in [
         (timed, format!("SELECT '{numbers}'::numeric[]"), "57014"),
         ("RESET ALL", nested, "54000"),
+        ("RESET ALL", growing.to_owned(), "54001"),
         ("RESET ALL", padded.to_owned(), "54000"),
     ] {
         client.batch_execute(limit).await.expect("a limit is set");
@@ -278,6 +280,7 @@ const LARGE: &[&str] = &[
     "INSERT INTO wide SELECT g, repeat('x', 1000000) FROM generate_series(1, 900) g RETURNING a",
     "INSERT INTO wide VALUES (1, repeat('x', 500000000) || repeat('y', 500000000))",
     "INSERT INTO wide VALUES (1, array_replace(array_fill('a'::text, ARRAY[900]), 'a', repeat('x', 1000000)))",
+    "INSERT INTO wide SELECT generate_series(1, 900); UPDATE wide SET id = -id, a = repeat('x', 1000000) || id",
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {

@@ -87,6 +87,7 @@ use crate::types::datetime::parse::names_current_time;
 use crate::types::id::TableId;
 use crate::types::settings::Io;
 use crate::types::{Type, Value};
+pub use composite::row_type;
 use scope::{CommonEntry, Scope};
 pub use variable::plan_in_script;
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Done, Evaluator};
-use super::found::Seen;
+use super::found::{PORTION_BYTES, Seen};
 use super::scope::Relations;
 use super::writing::Change;
 use crate::error::Result;
@@ -16,7 +16,7 @@ use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
 use crate::plan::visit::is_volatile;
 use crate::types::id::Index;
-use crate::types::{Row, Value};
+use crate::types::{Row, Value, row_bytes};
 
 impl Evaluator<'_> {
     pub(super) async fn change(&mut self, change: &Change<'_>) -> Attempt<Done> {
@@ -33,25 +33,34 @@ impl Evaluator<'_> {
             }
             let mut rows = seen.first(&rules, rows);
             self.drop_changed(&rules, &mut rows);
-            self.change_found(change, &rules, found.index, rows, &mut done)
+            let mut rows = rows.into_iter();
+            while rows.len() > 0 {
+                self.change_found(
+                    change,
+                    &rules,
+                    (found.index, &mut rows),
+                    portions,
+                    &mut done,
+                )
                 .await?;
+            }
         }
         self.finish_returning(change.returning, &mut done).await?;
         Ok(done)
     }
 
     /// Changes rows that were read at `index`. Each comes with further values
-    /// that the query returned for it.
+    /// that the query returned for it. If the new rows become large and `portions`
+    /// allows it, the rest is left for another call.
     async fn change_found(
         &mut self,
         change: &Change<'_>,
         rules: &Arc<Rules>,
-        index: Index,
-        found: Vec<(Row, Row)>,
+        (index, found): (Index, &mut impl Iterator<Item = (Row, Row)>),
+        portions: bool,
         done: &mut Done,
     ) -> Attempt<()> {
-        let mut changes = Vec::with_capacity(found.len());
-        let mut beside = Vec::with_capacity(found.len());
+        let (mut changes, mut beside, mut growth) = (Vec::new(), Vec::new(), 0);
         // Volatile functions are called for one row after the other.
         let returned = change.returning.iter().flat_map(|it| &it.expressions);
         let at_once = change.set.is_some() && { returned }.any(is_volatile);
@@ -70,11 +79,16 @@ impl Evaluator<'_> {
                         let others = others(&change.evaluation, &rest);
                         self.return_row(change.returning, change.relation, &new, &others, done)?;
                     }
+                    growth += row_bytes(&new).saturating_sub(row_bytes(&old));
+                    self.context.limits.check_gathered(growth)?;
                     Some(new)
                 }
             };
             changes.push((old, new));
             beside.push(rest);
+            if portions && growth >= PORTION_BYTES {
+                break;
+            }
         }
         self.change_rows(rules, &changes, ReadState::Read(index))
             .await?;

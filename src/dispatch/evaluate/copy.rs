@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
+use super::found::PORTION_BYTES;
 use super::queries::CHILD;
 use crate::catalog::schema::Table;
 use crate::error::Result;
@@ -19,7 +20,7 @@ use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
-use crate::types::{Array, Row, Type, Value};
+use crate::types::{Array, Row, Type, Value, row_bytes};
 
 /// The state of a COPY.
 pub struct Copying {
@@ -45,20 +46,32 @@ impl Evaluator<'_> {
     ) -> Result<(), Refused> {
         self.load_converted_tables(&[copying.table.id]).await?;
         std::mem::swap(&mut self.pending, &mut copying.pending);
-        let taken = self.take_rows(copying, rows).await;
+        let (mut rows, mut taken) = (rows.into_iter(), Ok(()));
+        while rows.len() > 0 && taken.is_ok() {
+            taken = self.take_rows(copying, &mut rows).await;
+        }
         std::mem::swap(&mut self.pending, &mut copying.pending);
         taken
     }
 
-    async fn take_rows(&mut self, copying: &mut Copying, rows: Vec<Row>) -> Result<(), Refused> {
+    /// Inserts a portion of the rows. Defaults may make them much larger than they were sent.
+    async fn take_rows(
+        &mut self,
+        copying: &mut Copying,
+        sent: &mut impl Iterator<Item = Row>,
+    ) -> Result<(), Refused> {
         if copying.empty.is_none() {
             copying.empty = Some(self.claim_empty(&copying.table).await?);
         }
         let rules = self.rules(&copying.table)?;
-        let complete = rows.into_iter().map(|row| self.complete(copying, row));
-        let mut rows: Vec<Row> = complete.collect::<Result<_>>()?;
-        for row in &mut rows {
-            rules.generated.fill(row, &self.context)?;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while bytes < PORTION_BYTES
+            && let Some(row) = sent.next()
+        {
+            let mut row = self.complete(copying, row)?;
+            rules.generated.fill(&mut row, &self.context)?;
+            bytes += row_bytes(&row);
+            rows.push(row);
         }
         let rows = self.filtered(copying, rows)?;
         let empty = copying.empty == Some(true) && !rules.has_deferrable();

@@ -15,7 +15,7 @@ const PORTION_ROWS: usize = 1000;
 
 /// The size in bytes from which on a portion gets no further rows, so that a
 /// portion of large values does not need much memory.
-const PORTION_BYTES: usize = 4 << 20;
+pub(super) const PORTION_BYTES: usize = 4 << 20;
 
 /// The rows that a statement's query finds, read all at once or in portions.
 pub(super) struct Found {

@@ -15,7 +15,7 @@ use crate::plan::constraints::{Reference, Rules};
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::types::encode::encode_row;
 use crate::types::id::Index;
-use crate::types::{Row, Value, cast};
+use crate::types::{Row, Value, cast, row_bytes};
 
 impl Evaluator<'_> {
     /// Claims the rows that a row newly references, and schedules the checks
@@ -103,7 +103,7 @@ impl Evaluator<'_> {
             return Ok(());
         }
         let rules = self.rules(&reference.child)?;
-        let mut changes = Vec::with_capacity(children.len());
+        let (mut changes, mut growth) = (Vec::with_capacity(children.len()), 0);
         for child in children {
             let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
@@ -127,6 +127,8 @@ impl Evaluator<'_> {
             if let Some(new) = &mut new {
                 rules.generated.fill(new, &self.context)?;
                 rules.check(new, &self.context)?;
+                growth += row_bytes(new).saturating_sub(row_bytes(&child));
+                self.context.limits.check_gathered(growth)?;
             }
             changes.push((child, new));
         }

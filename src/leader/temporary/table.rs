@@ -95,6 +95,7 @@ impl TemporaryTable {
                 Some(it) => it.row(&row?, number)?,
                 None => row?,
             };
+            crate::limits::scope::spend(crate::types::row_bytes(&row) / 8)?;
             if let Some(key) = altered.taken_key(&row)? {
                 return Err(rules.duplicate(&key, context));
             }

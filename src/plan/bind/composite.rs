@@ -154,16 +154,7 @@ impl Binder<'_> {
 
     /// Returns the type of a row with these fields.
     pub(super) fn row_type(&self, fields: Fields, place: Place) -> Result<Type> {
-        let mut left = MAX_ROW_FIELDS;
-        if row_depth(&fields, &mut left) > MAX_ROW_DEPTH {
-            let message = format!("rows nest more than {MAX_ROW_DEPTH} deep");
-            return Err(self.error(SqlState::STATEMENT_TOO_COMPLEX, place, message));
-        }
-        if left == 0 {
-            let message = format!("a row has more than {MAX_ROW_FIELDS} fields");
-            return Err(self.error(SqlState::STATEMENT_TOO_COMPLEX, place, message));
-        }
-        Ok(Type::Row(fields))
+        row_type(fields).map_err(|error| self.error(error.state(), place, error.message()))
     }
 
     pub(super) fn field_at(
@@ -510,4 +501,15 @@ fn row_depth(fields: &[(String, Type)], left: &mut usize) -> usize {
         }
     }
     deepest + 1
+}
+
+/// Returns the type of a row with these fields. Fails with 54001 if it is too large.
+pub fn row_type(fields: Fields) -> Result<Type> {
+    let mut left = MAX_ROW_FIELDS;
+    let message = match row_depth(&fields, &mut left) {
+        depth if depth > MAX_ROW_DEPTH => format!("rows nest more than {MAX_ROW_DEPTH} deep"),
+        _ if left == 0 => format!("a row has more than {MAX_ROW_FIELDS} fields"),
+        _ => return Ok(Type::Row(fields)),
+    };
+    Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message))
 }

@@ -3,7 +3,7 @@
 use super::variables::{Typed, Variable, field_at, fields};
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::bind::Binding;
+use crate::plan::bind::{Binding, row_type};
 use crate::plan::coerce::{Strength, can_coerce, coerce};
 use crate::plan::evaluate::cast::prints_names;
 use crate::plan::evaluate::evaluate;
@@ -128,10 +128,10 @@ impl Script<'_> {
     fn set(&mut self, (at, field): (usize, Option<usize>), (value, from): Typed) -> Result<()> {
         let variable = &self.variables.0[at];
         let takes_type = variable.is_record && field.is_none();
-        let ty = if takes_type && from.is_record() {
-            from.clone()
-        } else {
-            variable.ty.clone()
+        let ty = match &from {
+            Type::Row(fields) if takes_type => row_type(fields.clone())?,
+            _ if takes_type && from.is_record() => from.clone(),
+            _ => variable.ty.clone(),
         };
         let value = match field {
             None if takes_type && !from.is_record() && !value.is_null() => {
