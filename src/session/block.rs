@@ -74,6 +74,17 @@ impl Recorded {
     }
 }
 
+/// What a session knows of requests that an earlier leader may have received.
+#[derive(Default)]
+pub(super) struct Resent {
+    /// Whether the current request is one.
+    pub(super) is_current: bool,
+    /// Whether the session could not be restored, and serves only to answer a committed request.
+    pub(super) only_answers: bool,
+    /// Whether the log would have a receipt if they had changed users or data clusters.
+    pub(super) covers_catalog: bool,
+}
+
 /// The state of the session to which ROLLBACK TO SAVEPOINT returns. The open
 /// transaction, if there is one, has its own list of the same savepoints for
 /// rows and claims.

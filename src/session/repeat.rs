@@ -28,17 +28,6 @@ use crate::types::receipt::{Relayed, WriteResult};
 /// Request ids are claimed as keys of this index of the table 0, beside advisory locks.
 const REQUEST_IDS: ObjectId = ObjectId(2);
 
-/// What a session knows of requests that an earlier leader may have received.
-#[derive(Default)]
-pub(super) struct Resent {
-    /// Whether the current request is one.
-    pub(super) is_current: bool,
-    /// Whether the session could not be restored, and serves only to answer a committed request.
-    pub(super) only_answers: bool,
-    /// Whether the log would have a receipt if they had changed users or data clusters.
-    covers_catalog: bool,
-}
-
 /// What the log knows of a request that is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recalled {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use num_bigint::{BigInt, Sign};
 
+use super::nested::MAXIMUM_DEPTH;
 use super::write::RowHash;
 use super::{Array, Interval, Numeric, Row, Type, Value, json};
 use crate::error::{Error, Result, SqlState};
@@ -21,8 +22,6 @@ use crate::types::datetime::timetz::Timetz;
 
 /// The version of the encoding described above.
 pub const VERSION: u8 = 1;
-/// The maximum nesting depth of arrays and records; deeper input is refused.
-pub(super) const MAXIMUM_DEPTH: usize = 32;
 
 mod tag {
     pub(super) const NULL: u8 = 0;

@@ -1,12 +1,15 @@
 //! Limits on arrays and records.
 //!
 //! Their parts may share memory or lack the padding of `char(n)`, and each level doubles the quotes
-//! in the text of those below it. So a small value can be huge once it is stored or printed, where nothing can fail any more.
+//! in the text of those below it. So a small value can be huge once it is stored or printed, where
+//! nothing can fail any more.
 
-use super::encode::MAXIMUM_DEPTH;
 use super::{MAXIMUM_BYTES, Type, Value};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::check_allocation;
+
+/// The maximum nesting depth of arrays and records.
+pub(super) const MAXIMUM_DEPTH: usize = 32;
 
 /// Quotes up to this depth are not counted. They grow a text at most fourfold.
 const UNCOUNTED_DEPTH: usize = 2;
