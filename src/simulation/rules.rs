@@ -70,6 +70,7 @@ fn a_transaction_of_an_earlier_term_is_fenced() {
     needs(Rule::Fence, "two holders of a lock", |world| async move {
         world.found(3).await?;
         let (serving, process) = (world.serving(1), world.process(1));
+        let before = world.definition(1).last_write;
         let committed = process.run(async move {
             let old = &mut session(&serving.dispatch().unwrap());
             for text in ["BEGIN", LOCK, "UPDATE lists SET items = '1' WHERE id = 0"] {
@@ -80,12 +81,15 @@ fn a_transaction_of_an_earlier_term_is_fenced() {
             sql(new, LOCK).await.unwrap();
             sql(old, "COMMIT").await
         });
+        // Without the rule, the earlier term may never hear of the outcome.
+        let answer = world.runtime.timeout(ANSWER_MAX, committed).await;
         require(
-            committed
-                .await
-                .unwrap()
-                .is_err_and(|it| it.state().as_str() == "40001"),
+            world.definition(1).last_write == before,
             "two holders of a lock",
+        )?;
+        require(
+            matches!(answer, Ok(Some(Err(error))) if error.state().as_str() == "40001"),
+            "not refused",
         )
     });
 }
