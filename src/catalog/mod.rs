@@ -22,6 +22,7 @@ pub mod user_type;
 mod view;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -181,6 +182,10 @@ pub struct Cluster {
     /// Transactions that every replica skips, by the index of their entry. Kept
     /// while a replica may still have to apply that entry.
     pub voids: BTreeMap<Index, Vec<TransactionId>>,
+    /// For each void, from the voided entry to the entry with the void, in the order of the
+    /// latter. They outlast the floor, since a replica may be away for any time.
+    #[serde(default)]
+    pub void_spans: Vec<Range<Index>>,
     /// How to revert the last schema change if no replica is able to apply it.
     #[serde(default)]
     pub undo: Option<SchemaUndo>,
@@ -446,6 +451,7 @@ impl Catalog {
             no_embedded: false,
             settled: None,
             voids: BTreeMap::new(),
+            void_spans: Vec::new(),
             undo: None,
             voided_versions: Vec::new(),
             created_at: Index(0),

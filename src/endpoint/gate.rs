@@ -121,6 +121,10 @@ impl Gate {
 
     /// Notes a delivery that is about to be applied. Fails if a later one came first.
     pub(super) fn check_attempt(&self, request: &Apply) -> Result<(), Fault> {
+        #[cfg(test)]
+        if crate::runtime::Rule::Attempt.is_off() {
+            return Ok(());
+        }
         let Some(own) = request.attempt.map(|it| (request.term, it)) else {
             return Ok(());
         };

@@ -19,6 +19,12 @@ pub(crate) enum Rule {
     Receipt,
     /// A node applies a delivery with the voids that the leader knew.
     Voids,
+    /// A replica refuses a delivery that a later one has overtaken.
+    Attempt,
+    /// A replica that catches up gets no entry before those in sync have applied it.
+    CatchUpLimit,
+    /// A replica that has stopped between a voided entry and its void is copied.
+    VoidSpan,
     /// A new leader waits for the leases of replicas that its predecessor took out.
     EarlierLease,
     /// It also waits for its predecessor's leases when it takes a replica out itself.

@@ -1,5 +1,7 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
+mod voids;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -254,55 +256,6 @@ fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
         )?;
         world.judge().await
     });
-}
-
-/// No replica can apply a write. They recover just when it is voided, of which node 3 hears late.
-#[test]
-fn a_node_does_not_apply_what_the_leader_has_voided() {
-    needs(Rule::Voids, "refused but applied", |world| async move {
-        world.found(3).await?;
-        (1..=3).for_each(|node| world.process(node).pid.fail());
-        let write = begin_write(&world, 1, Way::Point);
-        world.sleep(250).await;
-        world.cut(|it| it.is_log && it.to == 3);
-        require(matches!(write.await, Ok(Effect::Refused(_))), "not voided")?;
-        (1..=3).for_each(|node| world.process(node).pid.recover());
-        world.sleep(150).await;
-        require(
-            world.read_at(3, true).await.unwrap()[0].is_empty(),
-            "refused but applied",
-        )?;
-        world.judge().await
-    });
-}
-
-#[test]
-fn a_voided_write_conflicts_with_no_other() {
-    let run = simulate(0, None, |world| async move {
-        world.found(3).await?;
-        (1..=3).for_each(|node| world.process(node).pid.fail());
-        let voided = begin_write(&world, 1, Way::Point);
-        world.sleep(20).await;
-        let waiting = begin_write(&world, 1, Way::Snapshot);
-        require(matches!(voided.await, Ok(Effect::Refused(_))), "not voided")?;
-        world.calm().await;
-        acknowledged(&world, waiting).await
-    });
-    assert_eq!(run.verdict, Ok(()));
-}
-
-#[test]
-fn writes_are_voided_one_after_the_other() {
-    let run = simulate(0, None, |world| async move {
-        world.found(3).await?;
-        (1..=3).for_each(|node| world.process(node).pid.fail());
-        for write in [(); 3].map(|()| begin_write(&world, 1, Way::Point)) {
-            let answer = world.runtime.timeout(ANSWER_MAX, write).await;
-            require(matches!(answer, Ok(Ok(Effect::Refused(_)))), "not voided")?;
-        }
-        world.judge().await
-    });
-    assert_eq!(run.verdict, Ok(()));
 }
 
 /// Node 3 is cut off with a lease. The leader restarts at once and knows nothing of that lease.

@@ -248,9 +248,8 @@ impl Writer {
         let mut outcomes = Vec::new();
         for entry in repeated {
             let stored = self.session.load_outcomes(entry.index).await?;
-            outcomes.extend(unpack::<Vec<Outcome>>(
-                &stored.ok_or(StorageError::WrongPosition)?,
-            )?);
+            let stored = stored.map(|it| unpack(&it)).transpose()?;
+            outcomes.extend(entry.check_stored(stored)?);
         }
         let mut parts = new.chunk_by(|one, next| !one.is_schema() && !next.is_schema());
         let last = parts.next_back().unwrap_or_default();

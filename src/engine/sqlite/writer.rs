@@ -270,7 +270,7 @@ impl Writer {
         let mut outcomes = Vec::new();
         for entry in entries {
             let stored = position::load_outcomes(self.database.connection(), entry.index)?;
-            outcomes.extend(stored.ok_or(StorageError::WrongPosition)?);
+            outcomes.extend(entry.check_stored(stored)?);
         }
         Ok(outcomes)
     }

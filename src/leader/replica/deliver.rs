@@ -219,6 +219,10 @@ impl Replicas {
                 return false;
             }
         };
+        // This must follow the request, so that it covers every void that the request passes.
+        if replica.state != ReplicaState::InSync && self.may_contain_voided(position) {
+            return self.failed_for_good(member, VOIDED.to_owned(), true).await;
+        }
         member.update(|status| status.poisoned = None);
         let mut wait = RETRY_WAIT;
         let began = self.runtime.now();
@@ -276,7 +280,11 @@ impl Replicas {
             .flat_map(|definition| definition.in_sync())
             .map(|other| other.since);
         let opening = self.leadership.opening().unwrap_or_default();
-        let must_reach = joined.fold(opening.max(replica.since), Index::max);
+        // One that stayed before a void would have to be copied if it were taken out.
+        let voids = definition.iter().filter_map(|it| it.void_spans.last());
+        let must_reach = joined
+            .chain(voids.map(|span| span.end))
+            .fold(opening.max(replica.since), Index::max);
         let idle = entries.is_empty()
             && position.applied >= must_reach
             && upto.0.saturating_sub(position.applied.0) < IDLE_ENTRIES_MAX;
@@ -551,7 +559,10 @@ impl Replicas {
                 Poison::Everywhere if self.is_acknowledged(index, is_locked) => {
                     self.failed_for_good(member, fault.to_string(), false).await
                 }
-                Poison::Everywhere => self.void(index, transaction, is_locked, message).await,
+                Poison::Everywhere => {
+                    self.void_poison(index, transaction, is_locked, message)
+                        .await
+                }
                 Poison::Unknown => true,
                 Poison::Here => {
                     // Something in the user's own database is in the way of the
@@ -633,3 +644,4 @@ fn last_entry(request: &Apply) -> Index {
 
 const SILENT: &str = "it was silent for too long";
 const SLOW: &str = "it was much slower than the others";
+const VOIDED: &str = "it may have applied a transaction that was voided";

@@ -62,6 +62,9 @@ pub struct Replicas {
     stable: SharedIndex,
     settled: Mutex<Option<Settled>>,
     agreed: Mutex<Agreed>,
+    /// Held from the decision to void a transaction, or to put a replica back in sync, until
+    /// the log has it. Each of the two depends on the other.
+    deciding: tokio::sync::Mutex<()>,
     /// The comparison of the replicas in the background.
     pub comparison: Recurring,
     /// Whether the last in-sync replica fails. No new write may enter the log
@@ -231,6 +234,7 @@ impl Replicas {
             stable: SharedIndex::new(Index(0)),
             settled: Mutex::default(),
             agreed: Mutex::default(),
+            deciding: tokio::sync::Mutex::default(),
             comparison: Recurring::default(),
             stalled: watch::Sender::new(false),
             stall_reason: Mutex::default(),

@@ -135,13 +135,13 @@ impl Replicas {
         definition.is_some_and(|it| it.in_sync().any(|replica| replica.id != member.id))
     }
 
-    /// Whether the log contains the entries after a position, and the
-    /// position's chain hash is not known to be wrong.
+    /// Whether the log contains the entries after a position, and nothing suggests that
+    /// the position's rows are wrong.
     fn can_replay(&self, position: &Position) -> bool {
         let differs = self.settled().is_some_and(|settled| {
             settled.index == position.applied && settled.chain != position.chain
         });
-        self.reaches(position) && !differs
+        self.reaches(position) && !differs && !self.may_contain_voided(position)
     }
 
     /// Whether the log contains every write that a position lacks.
@@ -255,24 +255,33 @@ impl Replicas {
             // the next entry or delivery.
             None => Ok(false),
             Some(true) if !succeeds && !self.rows_agree(member)? => Ok(false),
-            Some(true) => {
-                let back = self.log_in_sync(member, &now).await;
-                if back {
-                    tracing::info!(cluster = %self.cluster, replica = %member.id, "in sync again");
-                    member.update(|status| {
-                        status.progress = None;
-                        status.row_check = RowCheck::Unneeded;
-                        status.failed_copies = 0;
-                    });
-                }
-                Ok(back)
-            }
+            Some(true) => Ok(self.put_back(member, &now).await),
         }
     }
 
+    /// Logs that a replica which has caught up is in sync. Returns `false` if it is not.
+    async fn put_back(&self, member: &Member, position: &Position) -> bool {
+        let _deciding = self.deciding.lock().await;
+        let back = !self.may_contain_voided(position) && self.log_in_sync(member, position).await;
+        if back {
+            tracing::info!(cluster = %self.cluster, replica = %member.id, "in sync again");
+            member.update(|status| {
+                status.progress = None;
+                status.row_check = RowCheck::Unneeded;
+                status.failed_copies = 0;
+            });
+        }
+        back
+    }
+
     /// The last entry that a replica may get while it catches up: a later one might still be
-    /// voided. `None` if the replica is in sync, or those that are cannot go on.
+    /// voided, and then the replica could not take the place of the others. `None` if it is in
+    /// sync, or those that are cannot go on.
     pub(super) fn catch_up_limit(&self, member: &Member, replica: &Replica) -> Option<Index> {
+        #[cfg(test)]
+        if crate::runtime::Rule::CatchUpLimit.is_off() {
+            return None;
+        }
         if replica.state == ReplicaState::InSync
             || !self.has_source(member)
             || self.is_stalled()

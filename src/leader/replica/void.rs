@@ -1,10 +1,14 @@
 //! Voids transactions that no replica can apply, so that they do not stop all later
 //! ones. Their clients get an error.
+//!
+//! Only the replicas in sync are asked. Any other may have applied the transaction, even
+//! without the leader's knowledge. Its applied index then lies between the voided entry
+//! and the void. No leader delivers to it from there or puts it back in sync: it is copied.
 
 use std::time::Duration;
 
 use super::{Member, Replicas};
-use crate::endpoint::{Apply, DeliveryContent};
+use crate::endpoint::{Apply, DeliveryContent, Position};
 use crate::error::SqlState;
 use crate::log::command::Command;
 use crate::types::id::{Index, TransactionId};
@@ -17,8 +21,34 @@ const REFUSALS_MAX: u32 = 4;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Replicas {
+    /// Voids a transaction, unless a replica has come back in sync that has not failed at it.
+    /// Returns `false` if the log refuses.
+    pub(super) async fn void_poison(
+        &self,
+        index: Index,
+        id: TransactionId,
+        is_locked: bool,
+        message: &str,
+    ) -> bool {
+        let _deciding = self.deciding.lock().await;
+        self.poison(index, id) != Poison::Everywhere
+            || self.void(index, id, is_locked, message).await
+    }
+
+    /// Whether a replica that is not in sync may have applied a transaction before it was
+    /// voided. Rarely, it has only stopped there after it skipped the transaction.
+    pub(super) fn may_contain_voided(&self, position: &Position) -> bool {
+        #[cfg(test)]
+        if crate::runtime::Rule::VoidSpan.is_off() {
+            return false;
+        }
+        let definition = self.definition();
+        let mut spans = definition.iter().flat_map(|it| &it.void_spans);
+        spans.any(|span| span.contains(&position.applied))
+    }
+
     /// Returns `false` if the log refuses. `is_locked`: another program's lock is the reason.
-    pub(super) async fn void(
+    async fn void(
         &self,
         index: Index,
         transaction: TransactionId,
@@ -58,6 +88,7 @@ impl Replicas {
         });
         let mut indexes = request.entries.iter().map(|it| it.index);
         let is_new = indexes.all(|index| index > applied && !self.is_acknowledged(index, true));
+        let _deciding = self.deciding.lock().await;
         if refusals < REFUSALS_MAX || !is_new || self.has_source(member) {
             return;
         }

@@ -359,6 +359,7 @@ impl Machine {
             no_embedded: false,
             settled: None,
             voids: BTreeMap::new(),
+            void_spans: Vec::new(),
             undo: None,
             voided_versions: Vec::new(),
             created_at: index,

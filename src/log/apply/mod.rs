@@ -12,6 +12,7 @@ mod recent;
 mod signals;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,9 @@ use crate::types::piece::Piece;
 /// The number of reverted schema versions that are stored for each data
 /// cluster. Entries that were written with such a version follow it closely.
 const VOIDED_VERSIONS_MAX: usize = 64;
+
+/// The number of spans of voids that are stored for each data cluster.
+const VOID_SPANS_MAX: usize = 64;
 
 /// An immutable snapshot of the replicated state on a node.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -349,13 +353,14 @@ impl Machine {
         }
         self.cluster(cluster)?;
         self.receipts.void(cluster, transaction);
-        let above = at > self.floor;
+        let (above, span) = (at > self.floor, at..self.applied);
         if let (Some(cluster), true) = (self.cluster_mut(cluster), above) {
             let voided = cluster.voids.entry(at).or_default();
             if voided.contains(&transaction) {
                 return Ok(Answer::default());
             }
             voided.push(transaction);
+            store_void_span(&mut cluster.void_spans, span);
             revert_schema_change(cluster, at, transaction);
         }
         Ok(Answer::default())
@@ -441,6 +446,15 @@ fn store_agreed_chain(cluster: &mut Cluster, settled: Option<Settled>) {
         && cluster.settled.is_none_or(|old| old.index < new.index)
     {
         cluster.settled = Some(new);
+    }
+}
+
+/// Adds a span. If there are too many, the oldest two become one that covers both.
+fn store_void_span(spans: &mut Vec<Range<Index>>, span: Range<Index>) {
+    spans.push(span);
+    if spans.len() > VOID_SPANS_MAX {
+        let oldest = spans.remove(0);
+        spans[0].start = spans[0].start.min(oldest.start);
     }
 }
 

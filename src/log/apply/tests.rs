@@ -459,6 +459,24 @@ fn a_voided_schema_change_is_reverted() {
 }
 
 #[test]
+fn old_spans_of_voids_are_merged() {
+    let mut run = Run::ready();
+    for number in 1..=100 {
+        run.apply(&write(batch(&[number])));
+        run.apply(&Command::Void {
+            cluster: CLUSTER,
+            index: run.0.applied,
+            transaction: id(number),
+        });
+    }
+    let spans = run.cluster().void_spans.clone();
+    assert_eq!(spans.len(), super::VOID_SPANS_MAX);
+    let is_covered = |index| spans.iter().any(|it| it.contains(&Index(index)));
+    assert!((1..=100).all(|number| is_covered(1 + 2 * number)));
+    assert!(!is_covered(2) && !is_covered(202));
+}
+
+#[test]
 fn the_floor_stays_below_pieces_that_are_needed() {
     let mut run = Run::ready();
     let one = write(batch(&[1]));
@@ -483,6 +501,7 @@ fn the_floor_stays_below_pieces_that_are_needed() {
     run.apply(&Command::Floor(Index(100)));
     assert_eq!(run.0.state().floor, Index(9), "entry 10 is still open");
     assert_eq!(run.cluster().voids.len(), 0);
+    assert_eq!(run.cluster().void_spans, [Index(6)..Index(8)]);
     let future = Command::Void {
         cluster: CLUSTER,
         index: Index(100),

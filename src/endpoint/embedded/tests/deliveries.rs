@@ -177,3 +177,19 @@ async fn a_transaction_that_fails_again_and_again_is_poisoned_and_skipped() {
     assert_eq!(applied.outcomes.len(), 1);
     assert_eq!(replica.rows().await, 1);
 }
+
+#[tokio::test]
+async fn a_replica_does_not_pass_a_void_of_what_it_has_applied() {
+    let replica = Replica::new().await;
+    replica.apply(vec![schema(5)]).await.unwrap();
+    let before = replica.position().await;
+    replica.apply(vec![insert(6)]).await.unwrap();
+    let voided = Delivery {
+        skip: vec![id(6)],
+        ..insert(6)
+    };
+    let request = replica.request(&before, vec![voided, insert(8)]);
+    let fault = replica.embedded.apply(request).await.unwrap_err();
+    assert!(matches!(fault, Fault::WrongPosition(_)), "{fault}");
+    assert_eq!(replica.position().await.applied, Index(6));
+}

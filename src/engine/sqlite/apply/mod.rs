@@ -69,6 +69,16 @@ pub struct Entry<'a> {
     pub skip: &'a [TransactionId],
 }
 
+impl Entry<'_> {
+    /// Checks the stored outcomes of an entry that is repeated. A replica that has applied a
+    /// transaction before it was voided must not go on.
+    pub fn check_stored(&self, stored: Option<Vec<Outcome>>) -> Result<Vec<Outcome>, StorageError> {
+        stored
+            .filter(|outcomes| outcomes.iter().all(|it| !self.skip.contains(&it.id)))
+            .ok_or(StorageError::WrongPosition)
+    }
+}
+
 #[derive(Clone, Copy)]
 pub enum Content<'a> {
     Transactions {

@@ -82,6 +82,7 @@ fn catalog(last: ReplicaState) -> Catalog {
         no_embedded: false,
         settled: None,
         voids: Default::default(),
+        void_spans: Vec::new(),
         undo: None,
         voided_versions: Vec::new(),
         created_at: Index(1),

@@ -1,0 +1,138 @@
+//! The scenarios in which no replica in sync can apply a write.
+
+use std::sync::Arc;
+
+use super::{ANSWER_MAX, acknowledged, begin_write, needs, require, write};
+use crate::runtime::Rule;
+use crate::simulation::client::{Lists, Way};
+use crate::simulation::history::Effect;
+use crate::simulation::world::World;
+use crate::simulation::{Verdict, simulate};
+
+/// No replica can apply a write. They recover just when it is voided, of which node 3 hears late.
+async fn recover_at_the_void(world: Arc<World>, repeated_percent: u64) -> Verdict {
+    world.found(3).await?;
+    world.network.lock().repeated_percent = repeated_percent;
+    (1..=3).for_each(|node| world.process(node).pid.fail());
+    let write = begin_write(&world, 1, Way::Point);
+    world.sleep(250).await;
+    world.cut(|it| it.is_log && it.to == 3);
+    require(matches!(write.await, Ok(Effect::Refused(_))), "not voided")?;
+    (1..=3).for_each(|node| world.process(node).pid.recover());
+    world.sleep(150).await;
+    require(
+        world.read_at(3, true).await.unwrap()[0].is_empty(),
+        "refused but applied",
+    )?;
+    world.judge().await
+}
+
+#[test]
+fn a_node_does_not_apply_what_the_leader_has_voided() {
+    needs(Rule::Voids, "refused but applied", |world| {
+        recover_at_the_void(world, 0)
+    });
+}
+
+/// The network repeats the deliveries that have failed.
+#[test]
+fn a_late_delivery_does_not_apply_what_was_voided() {
+    needs(Rule::Attempt, "refused but applied", |world| {
+        recover_at_the_void(world, 100)
+    });
+}
+
+/// Forms a group in which the replica of node 2 keeps failing, and only node 3 can succeed node 1.
+async fn found_with_one_successor(world: &Arc<World>) -> Verdict {
+    world.found(3).await?;
+    world.process(2).pid.hold(Some("log-elections"));
+    world.process(2).pid.fail();
+    world.network.lock().resets = true;
+    write(world, 1).await
+}
+
+/// Crashes node 1. Returns what node 3 reads once its replica has had time to take over.
+async fn read_after_losing_the_leader(world: &Arc<World>) -> Option<Lists> {
+    world.crash(1);
+    world.network.lock().cuts.clear();
+    world.sleep(6000).await;
+    world.read(3).await
+}
+
+/// Only the replica of node 3 applies a write. Its answers are lost, and it is taken out. The
+/// next leader knows nothing of this, and the only replica in sync is missing.
+#[test]
+fn a_replica_with_a_voided_write_does_not_take_over() {
+    needs(Rule::VoidSpan, "refused but applied", |world| async move {
+        found_with_one_successor(&world).await?;
+        world.process(1).pid.fail();
+        world.process(3).pid.hold(Some("replica-writer"));
+        let write = begin_write(&world, 1, Way::Point);
+        world.sleep(20).await;
+        world.cut(|it| !it.is_log && it.from == 3);
+        world.process(3).pid.recover();
+        let Ok(Effect::Refused(item)) = write.await else {
+            return Err("not voided".to_owned());
+        };
+        let read = read_after_losing_the_leader(&world).await;
+        require(
+            read.is_none_or(|lists| !lists[0].contains(&item)),
+            "refused but applied",
+        )?;
+        world.judge().await
+    });
+}
+
+/// The replica of node 3 returns while the only one in sync fails at a write.
+#[test]
+fn a_replica_that_catches_up_remains_able_to_take_over() {
+    needs(Rule::CatchUpLimit, "no successor", |world| async move {
+        found_with_one_successor(&world).await?;
+        world.cut(|it| !it.is_log && it.to == 3);
+        write(&world, 1).await?;
+        // The pause before its next repair ends while the deliverers are held.
+        world.sleep(100).await;
+        world.process(1).pid.hold(Some("deliver"));
+        let write = begin_write(&world, 1, Way::Point);
+        world.sleep(600).await;
+        world.network.lock().cuts.clear();
+        world.process(1).pid.recover();
+        world.process(1).pid.fail();
+        require(
+            world.runtime.timeout(ANSWER_MAX, write).await.is_ok(),
+            "never answered",
+        )?;
+        let read = read_after_losing_the_leader(&world).await;
+        require(read.is_some(), "no successor")?;
+        world.judge().await
+    });
+}
+
+#[test]
+fn a_voided_write_conflicts_with_no_other() {
+    let run = simulate(0, None, |world| async move {
+        world.found(3).await?;
+        (1..=3).for_each(|node| world.process(node).pid.fail());
+        let voided = begin_write(&world, 1, Way::Point);
+        world.sleep(20).await;
+        let waiting = begin_write(&world, 1, Way::Snapshot);
+        require(matches!(voided.await, Ok(Effect::Refused(_))), "not voided")?;
+        world.calm().await;
+        acknowledged(&world, waiting).await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
+
+#[test]
+fn writes_are_voided_one_after_the_other() {
+    let run = simulate(0, None, |world| async move {
+        world.found(3).await?;
+        (1..=3).for_each(|node| world.process(node).pid.fail());
+        for write in [(); 3].map(|()| begin_write(&world, 1, Way::Point)) {
+            let answer = world.runtime.timeout(ANSWER_MAX, write).await;
+            require(matches!(answer, Ok(Ok(Effect::Refused(_)))), "not voided")?;
+        }
+        world.judge().await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
