@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::repeats::answer;
-use super::{Group, PASSWORD, REACH_MAX, leader, values};
+use super::{Group, PASSWORD, REACH_MAX, leader, status, values};
 use crate::cluster::{Sandbox, http};
 
 pub(super) const IDS: &str = "SELECT id FROM pyql.nodes ORDER BY 1";
@@ -94,6 +94,28 @@ async fn under_load(client: tokio_postgres::Client, work: impl Future<Output = (
     writing.await.expect("the client notices nothing");
 }
 
+/// `pyql status` says that a node was removed, shows nothing of it, and asks the next one.
+fn shows_no_status(group: &Group, removed: usize, member: usize) {
+    let (url, login) = (
+        group.nodes[removed].url(),
+        ["--user=admin", "--password", PASSWORD],
+    );
+    let ran = Command::new(env!("CARGO_BIN_EXE_pyql"))
+        .args(["status", "--url", &url])
+        .args(login)
+        .output()
+        .expect("it starts");
+    let told = String::from_utf8_lossy(&ran.stderr);
+    assert!(
+        told.contains(&format!("node {} was removed", removed + 1)),
+        "{told}"
+    );
+    assert_eq!(String::from_utf8_lossy(&ran.stdout), "");
+    assert!(!ran.status.success());
+    let urls = format!("{url},{}", group.nodes[member].url());
+    status(&urls, &login).expect("the next node answers");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_are_removed_under_load() {
     let mut group = Group::start(3).await;
@@ -125,6 +147,7 @@ async fn nodes_are_removed_under_load() {
                 &format!("node {} was removed", node + 1),
             )
             .await;
+            shows_no_status(&group, node, last);
         }
         assert_eq!(answer(&admin, &remove(last)).await, "55000");
         assert_eq!(

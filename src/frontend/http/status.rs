@@ -38,7 +38,12 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 }
 
 /// Returns what this node knows without the leader, in the same form. It may be out of date.
+/// Fails on a node that was removed, which no longer hears of the group.
 async fn own_status(State(http): State<Arc<Http>>, Observer(user): Observer) -> Response {
+    if http.dispatch.log.removed().is_cancelled() {
+        let message = format!("node {} was removed from its group", http.dispatch.node());
+        return Failure::read(&Error::unavailable(message)).into_response();
+    }
     let (dispatch, in_quorum) = (&http.dispatch, http.check_quorum().await.in_quorum);
     let (catalog, view, missing) = (
         dispatch.catalog(),
