@@ -273,6 +273,9 @@ async fn moved_nodes_are_found_without_a_leader() {
     group.nodes[0].restart();
     group.nodes[1].restart();
     group.is_whole().await;
+    let urls: Vec<_> = group.nodes.iter().map(Sandbox::url).collect();
+    let logged = "SELECT 'http://' || address FROM pyql.nodes ORDER BY id";
+    shows(&group.nodes[2], logged, &urls.join(" ")).await;
 }
 
 #[tokio::test]

@@ -73,6 +73,16 @@ impl Dispatch {
 
     /// Admits a node to the group. A node that asks again, as its certificate shows, keeps its id.
     pub async fn admit(&self, record: &NodeRecord) -> Result<Admission> {
+        self.admit_from(None, record).await
+    }
+
+    /// Like [`Dispatch::admit`]. `sender` has proven that it has the key of its certificate, so
+    /// it may change its own record.
+    pub async fn admit_from(
+        &self,
+        sender: Option<NodeId>,
+        record: &NodeRecord,
+    ) -> Result<Admission> {
         let refused = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
         if self.peers.is_none() {
             let error = refused("this node works alone");
@@ -109,9 +119,9 @@ impl Dispatch {
         if has_removals && !Version::knows(record.version.as_ref(), FORMAT_REMOVAL) {
             return Err(refused("this version is too old for the log of the group"));
         }
-        // The request does not prove that its sender has the key.
+        // A request to join does not prove that its sender has the key.
         let id = match nodes.find(certificate) {
-            Some(known) if record.is_current(known) => known.id,
+            Some(known) if record.is_current(known) || sender == Some(known.id) => known.id,
             Some(known) => return Err(refused(&format!("node {} has this certificate", known.id))),
             None => NodeId(catalog.last_node().0 + 1),
         };

@@ -228,7 +228,7 @@ impl Server {
             .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
         peers.moved(caller, &own.address);
         match self.http.dispatch() {
-            Some(dispatch) => drop(dispatch.admit(&record).await.ok()?),
+            Some(dispatch) => drop(dispatch.admit_from(Some(caller), &record).await.ok()?),
             None if must_lead => return None,
             None => {}
         }
