@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
 
 use pyql::auth::token;
 use pyql::peer::joining::tls_client;
-use pyql::peer::keys::{Expected, Key};
+use pyql::peer::keys::{Caller, Expected, Key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::alone::consists_of;
 use super::called::Served;
 use super::proxy::Proxy;
-use super::{Place, REACH_MAX, answer, becomes, run};
+use super::{LOOK_EVERY, Place, REACH_MAX, answer, becomes, run};
 use crate::cluster::{Sandbox, http};
 use crate::nodes::PASSWORD;
 
@@ -77,15 +78,32 @@ async fn plain_call(port: u16, token: &str) -> u16 {
     answer.expect("it answers").status().as_u16()
 }
 
-/// The same with TLS; `None` if the handshake fails.
+/// A client that has the key of a token, but is no node.
+fn holder_of(token: Option<&str>) -> reqwest::Client {
+    let keys = token.map(|it| Caller::new(it, None).expect("a key"));
+    tls_client(REACH_MAX, Expected::Anybody, keys).expect("a client")
+}
+
+/// Like [`plain_call`] with TLS; `None` if the handshake fails.
+async fn call_by(client: &reqwest::Client, port: u16) -> Option<u16> {
+    let request = client.post(format!("https://127.0.0.1:{port}/replica"));
+    let answer = request.send().await.ok()?;
+    let status = answer.status().as_u16();
+    // The connection is used again once the answer is read.
+    answer.bytes().await.ok().map(|_| status)
+}
+
 async fn tls_call(port: u16, token: Option<&str>) -> Option<u16> {
-    let key = token.map(|it| Key::of_caller(it).expect("a key"));
-    let client = tls_client(REACH_MAX, Expected::Anybody, key.as_ref()).expect("a client");
-    let answer = client
-        .post(format!("https://127.0.0.1:{port}/replica"))
-        .send()
-        .await;
-    Some(answer.ok()?.status().as_u16())
+    call_by(&holder_of(token), port).await
+}
+
+/// Waits until the program accepts the key of its token, or until it does not.
+async fn token_becomes(served: &Served, is_accepted: bool) {
+    let began = Instant::now();
+    while tls_call(port(served), Some(&served.token)).await != is_accepted.then_some(400) {
+        assert!(began.elapsed() < REACH_MAX, "accepted: {is_accepted}");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 #[tokio::test]
@@ -123,7 +141,7 @@ async fn calls_are_hidden_and_strangers_refused() {
 
     let other = Served::start(&place, &file(&place, "other"), "other").await;
     assert_eq!(plain_call(direct, &token).await, 403);
-    assert_eq!(tls_call(direct, Some(&token)).await, Some(400));
+    assert_eq!(tls_call(direct, Some(&token)).await, None);
     assert_eq!(tls_call(direct, Some(&other.token)).await, None);
     assert_eq!(tls_call(direct, None).await, None);
 
@@ -141,8 +159,63 @@ async fn calls_are_hidden_and_strangers_refused() {
     drop(served);
     let again = Served::start(&place, &file(&place, "own"), "own").await;
     assert_eq!(plain_call(port(&again), &token).await, 403);
+    assert_eq!(tls_call(port(&again), Some(&token)).await, None);
     proxy.diverted.store(port(&again), SeqCst);
     becomes(&client, "DELETE FROM t; SELECT count(*) FROM t", "0").await;
+}
+
+#[tokio::test]
+async fn the_token_only_introduces_the_nodes() {
+    let (place, other) = (Place::start().await, Place::start().await);
+    let mut clients = Vec::new();
+    for place in [&place, &other] {
+        run(&place.client("pyql").await, "CREATE DATABASE shop").await;
+        clients.push(place.client("shop").await);
+    }
+    let (first, second) = (&clients[0], &clients[1]);
+    let start = async || Served::start(&place, &file(&place, "own"), "own").await;
+    let join = async |client, served: &Served| {
+        run(client, &served.call(", replace => true")).await;
+        consists_of(client, "sqlite in_sync sqlite in_sync").await;
+        token_becomes(served, false).await;
+    };
+    let mut served = start().await;
+    let early = holder_of(Some(&served.token));
+    assert_eq!(call_by(&early, port(&served)).await, Some(400));
+    join(first, &served).await;
+    assert_eq!(call_by(&early, port(&served)).await, Some(421));
+    let refused = second
+        .batch_execute(&served.call(", replace => true"))
+        .await;
+    assert!(
+        format!("{refused:?}").contains("paired with another group"),
+        "{refused:?}"
+    );
+
+    // The program joins again: as it was, with a new token, and without any of its files.
+    let data = place.directory.path().join("own");
+    for lost in ["", "token_key", "all"] {
+        drop(served);
+        match lost {
+            "" => {}
+            "all" => std::fs::remove_dir_all(&data).expect("it exists"),
+            name => std::fs::remove_file(data.join(name)).expect("it exists"),
+        }
+        served = start().await;
+        token_becomes(&served, !lost.is_empty()).await;
+        join(first, &served).await;
+    }
+
+    let endpoint = "SELECT endpoint FROM pyql.replicas WHERE encrypted";
+    let endpoint = answer(first, endpoint).await;
+    run(first, &format!("CALL pyql.remove('{endpoint}')")).await;
+    token_becomes(&served, true).await;
+    join(second, &served).await;
+
+    // Who can change its files can give it to other nodes.
+    drop(served);
+    std::fs::remove_file(data.join("pairing_key")).expect("it exists");
+    join(first, &start().await).await;
 }
 
 #[tokio::test]
@@ -189,7 +262,7 @@ async fn requests_to_join_are_hidden() {
     assert_eq!(saw(&proxy, ["Basic", "certificate"]), [false; 2]);
 }
 
-/// Nodes keep tokens across upgrades. The expected key was computed with OpenSSL.
+/// Nodes keep tokens across upgrades. The expected keys were computed with OpenSSL.
 #[test]
 fn derived_keys_never_change() {
     let (secret, service) = ([7; 32], pyql::types::id::UserId(uuid::Uuid::nil()));
@@ -198,6 +271,10 @@ fn derived_keys_never_change() {
         &secret,
         &token::service_token(&secret, service).unwrap(),
         public,
+    );
+    assert_eq!(
+        Key::of_group(&secret, "token").unwrap().public(),
+        "npJdmW_idqgtPhmynckXXNviQxabdS5pyeOHY7l0IVM"
     );
     assert_eq!(
         Key::of_caller(&token.unwrap()).unwrap().public(),

@@ -401,11 +401,11 @@ impl Catalog {
         }
     }
 
-    /// Whether all nodes call programs with TLS, and accept it in requests to join.
-    pub fn all_nodes_know_tls(&self) -> bool {
+    /// Whether all nodes have a version that knows a format.
+    pub fn all_nodes_know(&self, format: u32) -> bool {
         self.nodes
             .values()
-            .all(|it| group::Version::knows(it.version.as_ref(), group::FORMAT_TLS))
+            .all(|it| group::Version::knows(it.version.as_ref(), format))
     }
 
     /// The nodes that others can reach.

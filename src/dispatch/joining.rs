@@ -8,10 +8,10 @@ use dashmap::Entry;
 use super::Dispatch;
 use super::seed::{Seed, cannot_join};
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use crate::endpoint::Endpoint;
-use crate::endpoint::line::{Detour, Line, ProgramLine, is_address};
+use crate::endpoint::line::{Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
 use crate::endpoint::message::Description;
 use crate::endpoint::remote::Remote;
+use crate::endpoint::{Endpoint, Fault};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
 use crate::types::id::{ClusterId, ReplicaId};
@@ -136,7 +136,15 @@ impl Dispatch {
     async fn describe(&self, cluster: ClusterId, program: Program) -> Result<Description> {
         let remote = self.to_program(program.clone(), None, (cluster, NO_REPLICA))?;
         let described = remote.describe().await;
-        described.map_err(|fault| cannot_join(&program, &fault))
+        described.map_err(|fault| match &fault {
+            Fault::Unreachable(reason) if reason.ends_with(PAIRED_ELSEWHERE) => {
+                let message = format!("endpoint {} cannot join: {PAIRED_ELSEWHERE}", program.address);
+                Error::new(SqlState::OBJECT_IN_USE, message).hint(
+                    "Remove it there, or stop the program and remove the file pairing_key from its data directory.",
+                )
+            }
+            _ => cannot_join(&program, &fault),
+        })
     }
 
     /// Leaves the tables that a database has of an unknown data cluster to its owner.
@@ -206,17 +214,18 @@ impl Dispatch {
     ) -> Result<Remote> {
         let engine = program.engine;
         let log = self.log.clone();
-        let all_use_tls = Box::new(move |program: &Program| {
+        let all_know = Box::new(move |program: &Program, format| {
             // Until a join is complete, the catalog may have an earlier token.
             let has_it =
                 |it: &Replica| matches!(&it.place, Place::Remote(known) if known == program);
             log.with_state(|state| {
                 let cluster = state.catalog.cluster(id.0);
-                state.catalog.all_nodes_know_tls()
+                state.catalog.all_nodes_know(format)
                     && cluster.is_some_and(|it| it.replicas.values().any(has_it))
             })
         });
-        let line = ProgramLine::new(program, database, self.limits(), all_use_tls);
+        let secret = self.catalog().token_key.clone();
+        let line = ProgramLine::new(program, database, self.limits(), secret, all_know);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         let line = Line::Program(line, Detour::new(self.peers.clone(), id));
         Ok(self.remote(line, engine, id))
@@ -292,7 +301,8 @@ pub fn refuse_clash(cluster: &Cluster, found: &Description) -> Result<()> {
     Err(Error::new(SqlState::DUPLICATE_TABLE, message))
 }
 
-fn rows_of_another() -> Error {
+/// The error for a database that is a replica of a data cluster of other nodes.
+pub fn rows_of_another() -> Error {
     Error::new(
         SqlState::DUPLICATE_TABLE,
         "the database has the rows of another data cluster; with the option replace it leaves that \

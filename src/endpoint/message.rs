@@ -34,6 +34,9 @@ pub const PATH: &str = "/replica";
 /// The header by which a node tells a program that all nodes call it with TLS.
 pub const TLS_ONLY: &str = "pyql-tls-only";
 
+/// The header with the public key that pairs a program: it accepts no other from then on.
+pub const PAIRING_KEY: &str = "pyql-pairing-key";
+
 /// The size in bytes of the parts in which a copy is sent.
 pub const PART_BYTES: usize = 1 << 20;
 

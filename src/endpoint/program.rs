@@ -61,6 +61,8 @@ pub struct Program {
     tasks: TaskSet,
     /// Whether a data cluster has the database as a replica, as far as known.
     serves: AtomicBool,
+    /// Whether it was released since [`Program::take_release`] was last called.
+    was_released: AtomicBool,
     bringing: Bringing,
 }
 
@@ -94,6 +96,7 @@ impl Program {
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
+            was_released: AtomicBool::new(false),
             bringing: Bringing::new(runtime),
         }))
     }
@@ -102,6 +105,11 @@ impl Program {
     /// only be changed through a node.
     pub fn is_replica(&self) -> bool {
         self.serves.load(Ordering::Relaxed)
+    }
+
+    /// Whether the replica was released since the last call.
+    pub fn take_release(&self) -> bool {
+        self.was_released.swap(false, Ordering::Relaxed)
     }
 
     /// Whether the database has the rows of a data cluster.
@@ -231,6 +239,7 @@ impl Program {
         replica.release(counters).await;
         self.close().await;
         self.serves.store(false, Ordering::Relaxed);
+        self.was_released.store(true, Ordering::Relaxed);
     }
 
     async fn describe(&self) -> Outcome {

@@ -1,11 +1,12 @@
 //! Asks a node to admit this process: as a node of the group, or with its
 //! database as a replica of a data cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::keys::{Expected, Key, tls_error, with_tls};
+use super::keys::{Caller, Expected, tls_error, with_tls};
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::Runtime;
 
@@ -167,7 +168,7 @@ pub fn plain_client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
 pub fn tls_client(
     connect_max: Duration,
     server: Expected,
-    own: Option<&Key>,
+    own: Option<Arc<Caller>>,
 ) -> Result<reqwest::Client, AnyError> {
     let builder = builder(connect_max).https_only(true);
     Ok(builder

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use tokio_rustls::TlsAcceptor;
 use uuid::Uuid;
 
 use super::config::Config;
+use super::pairing::{PAIRING_FILE, Pairing};
 use crate::auth::header::Credentials;
 use crate::auth::password::{self, SALT_BYTES};
 use crate::auth::token::{self, KEY_BYTES, Purpose};
@@ -41,6 +41,7 @@ pub(super) struct Access {
     passwords: Passwords,
     tls_only_file: PathBuf,
     is_tls_only: AtomicBool,
+    pub(super) pairing: Pairing,
 }
 
 /// The local user, as it is stored.
@@ -58,6 +59,10 @@ impl Access {
         let key = match read(runtime, &key_file)? {
             Some(key) => <[u8; KEY_BYTES]>::try_from(key).map_err(|_| damaged(&key_file))?,
             None => {
+                // The key of the nodes belongs to the earlier token.
+                let paired = config.data.join(PAIRING_FILE);
+                let removed = runtime.disk().remove(&paired);
+                removed.map_err(|error| failed("remove", &paired, &error))?;
                 let mut key = [0; KEY_BYTES];
                 runtime.random_bytes(&mut key);
                 keep(runtime, &key_file, &key)?;
@@ -84,7 +89,9 @@ impl Access {
             }
         };
         let tls_only_file = config.data.join(TLS_ONLY_FILE);
+        let token = token_of(&key).ok_or_else(|| Error::internal("the token cannot be signed"))?;
         Ok(Access {
+            pairing: Pairing::load(&config.data, &key, &token, runtime)?,
             is_tls_only: runtime.disk().exists(&tls_only_file).into(),
             tls_only_file,
             key,
@@ -100,26 +107,11 @@ impl Access {
 
     /// Returns a token that does not expire, for programs that use this one.
     pub(super) fn token(&self) -> Option<String> {
-        let public = Key::of_server(&self.key).ok()?.public();
-        token::with_public_key(
-            &self.key,
-            &token::service_token(&self.key, SERVICE)?,
-            public,
-        )
-    }
-
-    /// Accepts the connections of those who have the token.
-    pub(super) fn acceptor(&self) -> Result<TlsAcceptor> {
-        let token = self
-            .token()
-            .ok_or_else(|| Error::internal("the token cannot be signed"))?;
-        let made = Key::of_caller(&token)
-            .and_then(|caller| Key::of_server(&self.key)?.acceptor(Some(caller.public())));
-        made.map_err(|error| Error::internal(error.to_string()))
+        token_of(&self.key)
     }
 
     pub(super) fn is_tls_only(&self) -> bool {
-        self.is_tls_only.load(Ordering::Relaxed)
+        self.is_tls_only.load(Ordering::Relaxed) || self.pairing.is_paired()
     }
 
     /// Refuses calls without TLS from now on, also after a restart.
@@ -152,6 +144,11 @@ impl Access {
             }
         }
     }
+}
+
+fn token_of(key: &[u8; KEY_BYTES]) -> Option<String> {
+    let public = Key::of_server(key).ok()?.public();
+    token::with_public_key(key, &token::service_token(key, SERVICE)?, public)
 }
 
 fn read(runtime: &Runtime, path: &Path) -> Result<Option<Vec<u8>>> {

@@ -9,7 +9,7 @@ use axum::response::Response;
 use serde_json::json;
 
 use super::served::Served;
-use crate::endpoint::message::TLS_ONLY;
+use crate::endpoint::message::{PAIRING_KEY, TLS_ONLY};
 use crate::frontend::http::credentials::credentials;
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::server::OverTls;
@@ -28,25 +28,42 @@ impl FromRequestParts<Arc<Served>> for Local {
 
 /// A node that calls the replica. The handshake of TLS has authenticated it, unless it is
 /// of an earlier version.
-pub(super) struct Node;
+pub(super) struct Node(Option<OverTls>);
+
+impl Node {
+    /// Fails if the connection is no longer good enough. With 421, the node sends its call again
+    /// over a new one.
+    pub(super) fn check(&self, served: &Served) -> Result<(), Failure> {
+        match &self.0 {
+            Some(tls) if !served.access.pairing.accepts(tls) => Err(Failure::error(
+                StatusCode::MISDIRECTED_REQUEST,
+                "calls to this replica now need another key",
+            )),
+            None if served.access.is_tls_only() => Err(Failure::error(
+                StatusCode::FORBIDDEN,
+                "calls to this replica need TLS",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
 
 impl FromRequestParts<Arc<Served>> for Node {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Node, Failure> {
-        if parts.extensions.get::<OverTls>().is_some() {
-            if parts.headers.contains_key(TLS_ONLY) {
-                served.access.require_tls().await;
-            }
-            return Ok(Node);
+        let node = Node(parts.extensions.get().cloned());
+        node.check(served)?;
+        let Some(tls) = &node.0 else {
+            return Local::from_request_parts(parts, served).await.map(|_| node);
+        };
+        if let Some(Ok(key)) = parts.headers.get(PAIRING_KEY).map(|it| it.to_str()) {
+            served.access.pairing.pair(tls, key).await;
         }
-        if served.access.is_tls_only() {
-            return Err(Failure::error(
-                StatusCode::FORBIDDEN,
-                "calls to this replica need TLS",
-            ));
+        if parts.headers.contains_key(TLS_ONLY) {
+            served.access.require_tls().await;
         }
-        Local::from_request_parts(parts, served).await.map(|_| Node)
+        Ok(node)
     }
 }
 

@@ -12,6 +12,7 @@
 mod access;
 mod config;
 mod local;
+mod pairing;
 mod replica;
 mod rows;
 mod served;
@@ -118,7 +119,7 @@ impl Program {
             replica,
             &tasks,
         ));
-        let answering = Arc::new(Routes(router(served.clone()), served.access.acceptor()?));
+        let answering = Arc::new(Routes(router(served.clone()), served.clone()));
         let shutdown = tasks.token().clone();
         let files = disk.raise_file_limit().unwrap_or(FILES_OF_PROGRAM * 2);
         let files = usize::try_from(files.saturating_sub(FILES_OF_PROGRAM)).unwrap_or(usize::MAX);
@@ -151,9 +152,12 @@ impl Program {
         replica::join(&self.served, joining, runtime).await
     }
 
-    /// Makes the tables of a replica ordinary ones, without asking a node.
+    /// Makes the tables of a replica ordinary ones and ends the pairing, without asking a node.
     pub async fn release(&self) -> Result<()> {
-        self.served.replica.release().await
+        self.served.replica.release().await?;
+        self.served.replica.take_release();
+        self.served.access.pairing.end().await;
+        Ok(())
     }
 
     /// Waits for clients to finish, and ends.
@@ -164,7 +168,7 @@ impl Program {
     }
 }
 
-struct Routes(Router, TlsAcceptor);
+struct Routes(Router, Arc<Served>);
 
 impl Answer for Routes {
     async fn answer(&self, request: Request<Incoming>) -> Response {
@@ -176,7 +180,7 @@ impl Answer for Routes {
     }
 
     fn tls(&self) -> Option<TlsAcceptor> {
-        Some(self.1.clone())
+        Some(self.1.access.pairing.acceptor())
     }
 }
 

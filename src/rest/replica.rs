@@ -18,11 +18,12 @@ use tokio::time::timeout;
 
 use super::local::Node;
 use super::served::Served;
+use crate::dispatch::joining::rows_of_another;
 use crate::endpoint::channel::{Channel, PROTOCOL};
+use crate::endpoint::line::PAIRED_ELSEWHERE;
 use crate::endpoint::message::PATH;
 use crate::error::{Result, SqlState};
 use crate::frontend::http::error::Failure;
-use crate::frontend::http::server::OverTls;
 use crate::peer::joining::{self, Login};
 use crate::runtime::Runtime;
 
@@ -68,7 +69,7 @@ pub(super) fn routes() -> Router<Arc<Served>> {
 }
 
 /// Turns the connection into a channel for short calls.
-async fn open_channel(State(served): State<Arc<Served>>, _: Node, request: Request) -> Response {
+async fn open_channel(State(served): State<Arc<Served>>, node: Node, request: Request) -> Response {
     let headers = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
     if request
         .headers()
@@ -82,7 +83,7 @@ async fn open_channel(State(served): State<Arc<Served>>, _: Node, request: Reque
     };
     let (serving, stop) = (served.clone(), served.tasks.token().clone());
     served.tasks.spawn("channel", async move {
-        stop.run_until_cancelled(serve_channel(&serving, request))
+        stop.run_until_cancelled(serve_channel(&serving, node, request))
             .await;
         drop(place);
     });
@@ -90,19 +91,13 @@ async fn open_channel(State(served): State<Arc<Served>>, _: Node, request: Reque
 }
 
 /// Answers calls until the connection ends or is idle.
-async fn serve_channel(served: &Served, request: Request) -> Option<Infallible> {
-    let is_tls = request.extensions().get::<OverTls>().is_some();
+async fn serve_channel(served: &Served, node: Node, request: Request) -> Option<Infallible> {
     let mut channel = Channel::new(TokioIo::new(hyper::upgrade::on(request).await.ok()?));
     loop {
         let exchanged = timeout(CHANNEL_IDLE_MAX, async {
             let call = channel.receive().await?;
-            if !is_tls && served.access.is_tls_only() {
-                return None;
-            }
-            channel
-                .send(&served.replica.receive(&call).await?)
-                .await
-                .ok()
+            node.check(served).ok()?;
+            channel.send(&receive(served, &call).await?).await.ok()
         });
         exchanged.await.ok()??;
     }
@@ -111,15 +106,25 @@ async fn serve_channel(served: &Served, request: Request) -> Option<Infallible> 
 /// Passes a call of the leader on.
 async fn call(
     State(served): State<Arc<Served>>,
-    _: Node,
+    node: Node,
     request: Request,
 ) -> Result<Response, Failure> {
     let wrong = |text: &str| Failure::error(StatusCode::BAD_REQUEST, text);
     let read = to_bytes(request.into_body(), CALL_BYTES_MAX).await;
     let bytes = read.map_err(|_| wrong("the call broke off or is too long"))?;
-    let answer = served.replica.receive(&bytes).await;
+    node.check(&served)?;
+    let answer = receive(&served, &bytes).await;
     let answer = answer.ok_or_else(|| wrong("this is not a call"))?;
     Ok(Response::new(Body::from(answer)))
+}
+
+/// Answers a call. Nodes that have released the replica give up their pairing.
+async fn receive(served: &Served, call: &[u8]) -> Option<Vec<u8>> {
+    let answer = served.replica.receive(call).await;
+    if served.replica.take_release() {
+        served.access.pairing.end().await;
+    }
+    answer
 }
 
 /// Joins a data cluster, or tells it the address of this program. Waits until a
@@ -148,7 +153,19 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
         answer_max: ANSWER_MAX,
         attempts_max: JOIN_MAX,
     };
-    match joining::ask(&request, runtime).await {
+    let mut asked = joining::ask(&request, runtime).await;
+    if asked
+        .as_ref()
+        .is_err_and(|it| it.message().contains(PAIRED_ELSEWHERE))
+    {
+        // Whoever starts the program decides to which nodes it belongs.
+        if !joining.replace && served.replica.has_joined().await {
+            return Err(rows_of_another());
+        }
+        served.access.pairing.end().await;
+        asked = joining::ask(&request, runtime).await;
+    }
+    match asked {
         // The token may have expired since. The nodes still call the address they know.
         Err(error)
             if error.state() == SqlState::INVALID_PASSWORD && served.replica.has_joined().await =>

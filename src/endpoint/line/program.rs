@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use reqwest::header::{CONNECTION, UPGRADE};
-use reqwest::{Method, RequestBuilder, Upgraded};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;
 
-use crate::catalog::Program;
+use crate::catalog::group::{FORMAT_PAIRING, FORMAT_TLS};
+use crate::catalog::{Program, TokenKey};
 use crate::endpoint::Fault;
 use crate::endpoint::channel::{Channel, PROTOCOL};
-use crate::endpoint::message::{PATH, TLS_ONLY};
+use crate::endpoint::message::{PAIRING_KEY, PATH, TLS_ONLY};
 use crate::limits::NodeLimits;
 use crate::peer::joining::{self, AnyError};
-use crate::peer::keys::{Expected, Key, tls_error, with_tls};
+use crate::peer::keys::{Caller, Expected, tls_error, with_tls};
 
 /// The time limit for connecting to a program, including the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -30,12 +32,21 @@ const LARGE_ANSWER_BYTES: usize = 16 << 20;
 /// much larger than those before them.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
-/// Says whether every node that may lead would call this program with TLS.
-type AllUseTls = Box<dyn Fn(&Program) -> bool + Send + Sync>;
+/// The number of times that a call is sent again because the program has changed the key that
+/// it accepts: it may be released and then paired.
+const RESENDS_MAX: usize = 2;
+
+/// The reason why a program refuses these nodes.
+pub const PAIRED_ELSEWHERE: &str = "it is paired with another group of nodes";
+
+/// Says whether this program has joined, and every node that may lead knows a format.
+type AllKnow = Box<dyn Fn(&Program, u32) -> bool + Send + Sync>;
 
 pub struct ProgramLine {
     target: ArcSwap<Target>,
-    all_use_tls: AllUseTls,
+    /// The secret of the group.
+    secret: Option<TokenKey>,
+    all_know: AllKnow,
     pub(super) database: Option<Uuid>,
     limits: Arc<NodeLimits>,
     /// The idle channels: at most as many as were in use at once.
@@ -47,22 +58,29 @@ struct Target {
     program: Program,
     client: reqwest::Client,
     url: reqwest::Url,
+    /// `None` without TLS.
+    keys: Option<Arc<Caller>>,
 }
 
 impl Target {
-    fn new(program: Program) -> Result<Target, AnyError> {
+    fn new(program: Program, secret: Option<&TokenKey>) -> Result<Target, AnyError> {
         let url = reqwest::Url::parse(&format!("http://{}{PATH}", program.address))?;
-        let (client, url) = match Expected::issuer_of(&program.token) {
-            Some(server) => (
-                joining::tls_client(CONNECT_MAX, server, Some(&Key::of_caller(&program.token)?))?,
-                with_tls(url).ok_or("the address has no host")?,
-            ),
-            None => (joining::plain_client(CONNECT_MAX)?, url),
+        let (client, url, keys) = match Expected::issuer_of(&program.token) {
+            Some(server) => {
+                let keys = Caller::new(&program.token, secret.map(|it| &*it.0))?;
+                (
+                    joining::tls_client(CONNECT_MAX, server, Some(keys.clone()))?,
+                    with_tls(url).ok_or("the address has no host")?,
+                    Some(keys),
+                )
+            }
+            None => (joining::plain_client(CONNECT_MAX)?, url, None),
         };
         Ok(Target {
             program,
             client,
             url,
+            keys,
         })
     }
 }
@@ -73,12 +91,15 @@ impl ProgramLine {
         program: Program,
         database: Option<Uuid>,
         limits: &Arc<NodeLimits>,
-        all_use_tls: AllUseTls,
+        secret: Option<TokenKey>,
+        all_know: AllKnow,
     ) -> Result<ProgramLine, Fault> {
-        let target = Target::new(program).map_err(|error| Fault::Failed(error.to_string()))?;
+        let target = Target::new(program, secret.as_ref());
+        let target = target.map_err(|error| Fault::Failed(error.to_string()))?;
         Ok(ProgramLine {
             target: ArcSwap::from_pointee(target),
-            all_use_tls,
+            secret,
+            all_know,
             database,
             limits: limits.clone(),
             channels: Mutex::default(),
@@ -92,7 +113,7 @@ impl ProgramLine {
     /// Uses another address or token from now on.
     pub fn move_to(&self, to: &Program) {
         if self.target.load().program != *to {
-            match Target::new(to.clone()) {
+            match Target::new(to.clone(), self.secret.as_ref()) {
                 Ok(target) => self.target.store(Arc::new(target)),
                 Err(error) => tracing::warn!(%error, ?to, "the program cannot be called"),
             }
@@ -104,12 +125,7 @@ impl ProgramLine {
     pub(super) async fn post(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
         let failed = |reason: String| Fault::Unreachable(format!("{}: {reason}", self.address()));
         let broken = |error: reqwest::Error| failed(reason(&error));
-        let mut answer = self
-            .request(Method::POST)
-            .body(call)
-            .send()
-            .await
-            .map_err(broken)?;
+        let mut answer = self.send(call.into()).await.map_err(failed)?;
         if !answer.status().is_success() {
             return Err(failed(format!("it answers {}", answer.status())));
         }
@@ -124,6 +140,30 @@ impl ProgramLine {
             bytes.extend_from_slice(&part);
         }
         Ok(bytes)
+    }
+
+    /// Sends a call, and again over a new connection if the program has not carried it out
+    /// because it now accepts another key. The error is a reason.
+    async fn send(&self, call: Bytes) -> Result<Response, String> {
+        for _ in 0..=RESENDS_MAX {
+            let target = self.target.load_full();
+            let sent = self
+                .request(&target, Method::POST)
+                .body(call.clone())
+                .send();
+            let answer = sent.await.map_err(|error| match &target.keys {
+                Some(keys) if keys.is_stranger() => PAIRED_ELSEWHERE.to_owned(),
+                _ => reason(&error),
+            })?;
+            if answer.status() != StatusCode::MISDIRECTED_REQUEST {
+                return Ok(answer);
+            }
+            // The other connections of the client are as useless as this one.
+            let new = Target::new(target.program.clone(), self.secret.as_ref());
+            let new = new.map_err(|error| error.to_string())?;
+            self.target.compare_and_swap(&target, Arc::new(new));
+        }
+        Err("it keeps changing the key that it accepts".to_owned())
     }
 
     /// Sends a call that changes nothing over a channel. If that fails, or a proxy allows
@@ -144,18 +184,22 @@ impl ProgramLine {
     }
 
     async fn open_channel(&self) -> reqwest::Result<Channel<Upgraded>> {
-        let request = self.request(Method::GET).header(CONNECTION, "upgrade");
+        let request = self.request(&self.target.load(), Method::GET);
+        let request = request.header(CONNECTION, "upgrade");
         let answer = request.header(UPGRADE, PROTOCOL).send().await?;
         answer.upgrade().await.map(Channel::new)
     }
 
-    fn request(&self, method: Method) -> RequestBuilder {
-        let target = self.target.load();
+    fn request(&self, target: &Target, method: Method) -> RequestBuilder {
         let request = target.client.request(method, target.url.clone());
-        match target.url.scheme() {
-            "http" => request.header("Authentication", format!("Token {}", target.program.token)),
-            _ if (self.all_use_tls)(&target.program) => request.header(TLS_ONLY, "1"),
-            _ => request,
+        let all_know = |format| (self.all_know)(&target.program, format);
+        match target.keys.as_ref().map(|it| it.pairing_key()) {
+            None => request.header("Authentication", format!("Token {}", target.program.token)),
+            Some(Some(key)) if all_know(FORMAT_PAIRING) => {
+                request.header(TLS_ONLY, "1").header(PAIRING_KEY, key)
+            }
+            Some(_) if all_know(FORMAT_TLS) => request.header(TLS_ONLY, "1"),
+            Some(_) => request,
         }
     }
 }

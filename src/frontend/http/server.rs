@@ -52,8 +52,15 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The extension of requests whose connection [`Answer::tls`] has accepted.
-#[derive(Clone, Copy)]
-pub struct OverTls;
+#[derive(Clone)]
+pub struct OverTls(TlsAcceptor);
+
+impl OverTls {
+    /// Whether this acceptor, or a clone of it, has accepted the connection.
+    pub fn is_from(&self, acceptor: &TlsAcceptor) -> bool {
+        Arc::ptr_eq(self.0.config(), acceptor.config())
+    }
+}
 
 /// What answers the requests that a server receives.
 pub trait Answer: Send + Sync + 'static {
@@ -107,11 +114,15 @@ impl<A: Answer> Server<A> {
             let mut first = [0];
             stream.peek(&mut first).await.ok()?;
             if first != [TLS_HANDSHAKE] {
-                return Some(Either::Left(stream));
+                return Some((Either::Left(stream), None));
             }
-            let accepted = Box::pin(self.answering.tls()?.accept(stream)).await;
+            let acceptor = self.answering.tls()?;
+            let accepted = Box::pin(acceptor.accept(stream)).await;
             let accepted = accepted.inspect_err(|error| tracing::debug!(%peer, %error, "no TLS"));
-            Some(Either::Right(Box::new(accepted.ok()?)))
+            Some((
+                Either::Right(Box::new(accepted.ok()?)),
+                Some(OverTls(acceptor)),
+            ))
         };
         let opened = tokio::select! {
             biased;
@@ -119,11 +130,13 @@ impl<A: Answer> Server<A> {
             () = self.place.dropped() => return,
             () = shutdown.cancelled() => return,
         };
-        let Ok(Some(stream)) = opened else { return };
-        let (place, is_tls) = (self.place.clone(), matches!(stream, Either::Right(_)));
+        let Ok(Some((stream, tls))) = opened else {
+            return;
+        };
+        let place = self.place.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-            if is_tls {
-                request.extensions_mut().insert(OverTls);
+            if let Some(tls) = &tls {
+                request.extensions_mut().insert(tls.clone());
             }
             self.answer(request)
         });

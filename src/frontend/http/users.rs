@@ -16,6 +16,7 @@ use super::{Http, now};
 use crate::auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use crate::auth::{rights, token};
 use crate::catalog::UserKind;
+use crate::catalog::group::FORMAT_TLS;
 use crate::error::{Error, SqlState};
 use crate::peer::keys::Key;
 use crate::plan::pyql::Json;
@@ -147,7 +148,7 @@ async fn join_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Res
     if let Some(secret) = catalog
         .token_key
         .as_ref()
-        .filter(|_| catalog.all_nodes_know_tls())
+        .filter(|_| catalog.all_nodes_know(FORMAT_TLS))
     {
         token = token.and_then(|it| {
             token::with_public_key(&key, &it, Key::of_server(&secret.0).ok()?.public())
