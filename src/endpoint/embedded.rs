@@ -365,7 +365,13 @@ impl Endpoint for Embedded {
     }
 
     fn stable_at(&self, stable: Index) {
-        self.gate.stable_at(stable);
+        // If the others have passed it, it is not in sync, and its last entries may be voided.
+        let counts = stable <= self.gate.applied();
+        #[cfg(test)]
+        let counts = counts || crate::runtime::Rule::Passed.is_off();
+        if counts {
+            self.gate.stable_at(stable);
+        }
     }
 
     fn incarnation(&self) -> Option<Incarnation> {

@@ -25,6 +25,8 @@ pub(crate) enum Rule {
     CatchUpLimit,
     /// A replica that has stopped between a voided entry and its void is copied.
     VoidSpan,
+    /// A replica that the others have passed ignores their stable index.
+    Passed,
     /// A new leader waits for the leases of replicas that its predecessor took out.
     EarlierLease,
     /// It also waits for its predecessor's leases when it takes a replica out itself.

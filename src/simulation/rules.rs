@@ -13,7 +13,7 @@ use super::{Verdict, chosen_seeds, simulate};
 use crate::catalog::Place;
 use crate::dispatch::Dispatch;
 use crate::runtime::{Rule, Task};
-use crate::types::id::NodeId;
+use crate::types::id::{Index, NodeId};
 
 const LOCK: &str = "SELECT items FROM lists WHERE id = 0 FOR UPDATE";
 
@@ -66,6 +66,14 @@ async fn write(world: &Arc<World>, node: u64) -> Verdict {
     acknowledged(world, begin_write(world, node, Way::Point)).await
 }
 
+/// Tells a node a stable index, as sessions at the leader do.
+fn tell_stable(world: &World, node: u64, stable: Index) {
+    let (id, pid) = (world.definition(1).id, world.process(node).pid);
+    if let Some(cluster) = pid.enter(|| world.serving(node).following().followed(id)) {
+        cluster.replicas.learn_stable(stable);
+    }
+}
+
 /// A transaction outlives its term, and the same node leads the next one.
 #[test]
 fn a_transaction_of_an_earlier_term_is_fenced() {
@@ -109,17 +117,9 @@ fn a_replica_that_went_back_gets_no_lease() {
         world.go_back(3);
         world.start(3).await;
         world.sleep(300).await;
-        // Sessions at the leader tell their nodes the stable index.
-        let cluster = world.process(3).pid.enter(|| {
-            world
-                .serving(3)
-                .following()
-                .followed(world.definition(1).id)
-        });
-        cluster.inspect(|it| {
-            it.replicas
-                .learn_stable(world.replicas(1).unwrap().stable())
-        });
+        // A session may know any earlier stable index.
+        let stable = world.replicas(1).unwrap().stable();
+        (0..=stable.0).for_each(|it| tell_stable(&world, 3, Index(it)));
         world.read(3).await;
         world.judge().await
     });

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{ANSWER_MAX, acknowledged, begin_write, needs, require, write};
-use crate::runtime::Rule;
+use super::{ANSWER_MAX, acknowledged, begin_write, needs, require, tell_stable, write};
+use crate::runtime::{Rule, Task};
 use crate::simulation::client::{Lists, Way};
 use crate::simulation::history::Effect;
 use crate::simulation::world::World;
@@ -59,18 +59,51 @@ async fn read_after_losing_the_leader(world: &Arc<World>) -> Option<Lists> {
     world.read(3).await
 }
 
-/// Only the replica of node 3 applies a write. Its answers are lost, and it is taken out. The
-/// next leader knows nothing of this, and the only replica in sync is missing.
+/// Only the replica of node 3 applies a write. Its answers are lost, so it will be taken out.
+async fn apply_unheard(world: &Arc<World>) -> Verdict<Task<Effect>> {
+    found_with_one_successor(world).await?;
+    world.process(1).pid.fail();
+    world.process(3).pid.hold(Some("replica-writer"));
+    let write = begin_write(world, 1, Way::Point);
+    world.sleep(20).await;
+    world.cut(|it| !it.is_log && it.from == 3);
+    world.process(3).pid.recover();
+    Ok(write)
+}
+
+/// A strong read at node 3 sees the write, and waits for the others to apply it.
+#[test]
+fn a_waiting_read_does_not_show_a_voided_write() {
+    needs(Rule::Passed, "refused but applied", |world| async move {
+        let write = apply_unheard(&world).await?;
+        let (read, voided) = tokio::join!(
+            async {
+                world.sleep(20).await;
+                world.read(3).await
+            },
+            async {
+                let voided = write.await;
+                world.sleep(1000).await;
+                tell_stable(&world, 3, world.replicas(1).unwrap().stable());
+                voided
+            }
+        );
+        let Ok(Effect::Refused(item)) = voided else {
+            return Err("not voided".to_owned());
+        };
+        require(
+            read.is_none_or(|lists| !lists[0].contains(&item)),
+            "refused but applied",
+        )?;
+        world.judge().await
+    });
+}
+
+/// The next leader knows nothing of the write, and the only replica in sync is missing.
 #[test]
 fn a_replica_with_a_voided_write_does_not_take_over() {
     needs(Rule::VoidSpan, "refused but applied", |world| async move {
-        found_with_one_successor(&world).await?;
-        world.process(1).pid.fail();
-        world.process(3).pid.hold(Some("replica-writer"));
-        let write = begin_write(&world, 1, Way::Point);
-        world.sleep(20).await;
-        world.cut(|it| !it.is_log && it.from == 3);
-        world.process(3).pid.recover();
+        let write = apply_unheard(&world).await?;
         let Ok(Effect::Refused(item)) = write.await else {
             return Err("not voided".to_owned());
         };
