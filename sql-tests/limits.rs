@@ -32,6 +32,11 @@ const LONG: &[&str] = &[
     "SELECT array_agg(a) @> array_agg(-a) FROM generate_series(1, 1000000) a",
     "SELECT count(x) FROM (SELECT string_agg('a', '') OVER (ORDER BY g ROWS 100000 PRECEDING) x
        FROM generate_series(1, 1000000) g) q",
+    // In the functions of users.
+    "SELECT spin(id) FROM busy",
+    "SELECT fork(60)",
+    "SELECT search(1)",
+    "INSERT INTO spinning VALUES (1)",
     // On system relations.
     "SELECT count(*) FROM pg_attribute a, pg_attribute b, pg_attribute c, pg_attribute d",
     // In the evaluation of writes.
@@ -46,6 +51,15 @@ const LONG: &[&str] = &[
 const TABLES: &str = "
 CREATE TABLE busy (id int PRIMARY KEY, n int);
 INSERT INTO busy VALUES (1, 0), (2, 0);
+CREATE FUNCTION spin(int) RETURNS int LANGUAGE plpgsql
+  AS 'BEGIN LOOP BEGIN PERFORM 1; EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; END';
+CREATE FUNCTION fork(n int) RETURNS int LANGUAGE sql AS 'SELECT CASE n WHEN 0 THEN 1 ELSE fork(n - 1) + fork(n - 1) END';
+CREATE FUNCTION search(n int) RETURNS int LANGUAGE plpgsql AS 'BEGIN LOOP PERFORM FROM busy; END LOOP; END';
+CREATE FUNCTION down(n int) RETURNS int LANGUAGE sql AS 'SELECT down(n + 1)';
+CREATE FUNCTION dig(n int) RETURNS int LANGUAGE sql AS 'SELECT dig(id) FROM busy WHERE id = 1';
+CREATE TABLE spinning (id int);
+CREATE FUNCTION spinner() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM spin(1); END';
+CREATE TRIGGER spinner BEFORE INSERT ON spinning FOR EACH ROW EXECUTE FUNCTION spinner();
 CREATE TABLE checked (a text CHECK (NOT repeat(a, 1000000) LIKE '%' || repeat(a, 500000) || 'b'));
 CREATE TABLE filled (
   id int, n int DEFAULT length(regexp_replace(repeat('a', 50000000), 'a', repeat('b', 18), 'g')));";
@@ -179,6 +193,8 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     for (limit, sql, expected) in [
         (timed, format!("SELECT '{numbers}'::numeric[]"), "57014"),
         ("RESET ALL", nested, "54000"),
+        ("RESET ALL", "SELECT down(1)".to_owned(), "54001"),
+        ("RESET ALL", "SELECT dig(1)".to_owned(), "54001"),
         ("RESET ALL", growing.to_owned(), "54001"),
         ("RESET ALL", padded.to_owned(), "54000"),
     ] {

@@ -41,6 +41,7 @@ impl Schema {
                 self.tables
                     .remove(id)
                     .ok_or_else(|| mismatch("table", id.0))?;
+                self.triggers.remove(id);
                 self.sequences
                     .retain(|_, sequence| sequence.owner.is_none_or(|(table, _)| table != *id));
                 Ok(())
@@ -132,6 +133,28 @@ impl Schema {
             }
             SchemaChange::SetNamespace { table, namespace } => {
                 self.table_mut(*table)?.namespace = *namespace
+            }
+            other => return self.routine_step(other),
+        }
+        Ok(())
+    }
+
+    fn routine_step(&mut self, change: &SchemaChange) -> Result<()> {
+        match change {
+            SchemaChange::PutRoutine(routine) => {
+                self.use_object(routine.id);
+                self.routines
+                    .insert(routine.id, Arc::new((**routine).clone()));
+            }
+            SchemaChange::DropRoutine(id) => drop(self.routines.remove(id)),
+            SchemaChange::PutTriggers { table, triggers } if triggers.is_empty() => {
+                self.triggers.remove(table);
+            }
+            SchemaChange::PutTriggers { table, triggers } => {
+                triggers.iter().for_each(|it| self.use_object(it.id));
+                let mut triggers: Vec<_> = triggers.iter().cloned().map(Arc::new).collect();
+                triggers.sort_by(|one, other| one.name.cmp(&other.name));
+                self.triggers.insert(*table, triggers);
             }
             other => return self.column_step(other),
         }

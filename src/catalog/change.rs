@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::extension::Extension;
 use super::properties::Properties;
+use super::routine::Routine;
 use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
     View,
 };
+use super::trigger::Trigger;
 use super::user_type::UserType;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::write::Write;
@@ -178,6 +180,15 @@ pub enum SchemaChange {
         name: String,
         state: Option<Extension>,
     },
+    /// Creates or replaces a routine.
+    PutRoutine(Box<Routine>),
+    /// Drops a routine that nothing calls any more.
+    DropRoutine(ObjectId),
+    /// Replaces all triggers of a table.
+    PutTriggers {
+        table: TableId,
+        triggers: Vec<Trigger>,
+    },
     /// Records how far the tables of a database have come; `None` ends its join.
     Arrival {
         database: uuid::Uuid,
@@ -231,6 +242,7 @@ impl SchemaChange {
             | SchemaChange::AddCheck { table, .. }
             | SchemaChange::DropConstraint { table, .. }
             | SchemaChange::SetTriggers { table, .. }
+            | SchemaChange::PutTriggers { table, .. }
             | SchemaChange::Validate { table, .. }
             | SchemaChange::RenameConstraint { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),
@@ -239,6 +251,8 @@ impl SchemaChange {
             | SchemaChange::DropView(_)
             | SchemaChange::PutTypes(_)
             | SchemaChange::DropType(_)
+            | SchemaChange::PutRoutine(_)
+            | SchemaChange::DropRoutine(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)

@@ -13,8 +13,11 @@ pub const FORMAT_TLS: u32 = 2;
 /// The format from which on nodes have a key of their own for each program.
 pub const FORMAT_PAIRING: u32 = 3;
 
+/// The format from which on schemas can have functions and triggers.
+pub const FORMAT_ROUTINES: u32 = 4;
+
 /// The format of this program. It grows with each new kind of log entry or key.
-const FORMAT: u32 = FORMAT_PAIRING;
+const FORMAT: u32 = FORMAT_ROUTINES;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;

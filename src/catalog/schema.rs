@@ -13,6 +13,8 @@ use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 pub use super::namespace::Namespace;
 use super::properties::{Collation, Properties};
+use super::routine::Routine;
+use super::trigger::Trigger;
 use super::user_type::UserType;
 use crate::types::Type;
 use crate::types::digest::Digest;
@@ -60,6 +62,11 @@ pub struct Schema {
     /// The extensions that users have created, by name.
     #[serde(default)]
     pub extensions: BTreeMap<String, Extension>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub routines: BTreeMap<ObjectId, Arc<Routine>>,
+    /// For each table that has some, in the order of their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub triggers: BTreeMap<TableId, Vec<Arc<Trigger>>>,
 }
 
 /// How far the tables have come that a database brings; see [`super::arrival`].

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::SchemaChange;
+use super::routine::called_in;
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
 use crate::error::{Error, Result};
 use crate::types::Type;
@@ -37,6 +38,12 @@ impl Schema {
         both.properties.extend(temporary.properties.clone());
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
+        both.routines.extend(temporary.routines.clone());
+        for (table, triggers) in &temporary.triggers {
+            let mut triggers = triggers.clone();
+            triggers.retain(|it| both.routines.contains_key(&it.routine));
+            both.triggers.insert(*table, triggers);
+        }
         both.adopt_labels();
         both.hide_outdated(temporary);
         both.next_temporary = temporary.next_temporary;
@@ -162,7 +169,10 @@ impl SchemaChange {
     pub fn is_temporary(&self) -> bool {
         let id = match self {
             SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => it.id,
-            SchemaChange::DropSequence(id) | SchemaChange::DropType(id) => *id,
+            SchemaChange::DropSequence(id)
+            | SchemaChange::DropType(id)
+            | SchemaChange::DropRoutine(id) => *id,
+            SchemaChange::PutRoutine(routine) => routine.id,
             SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
             SchemaChange::PutView(view) => ObjectId(view.id.0),
             SchemaChange::DropView(id) => ObjectId(id.0),
@@ -182,4 +192,5 @@ impl SchemaChange {
 /// Whether a stored text may name a temporary object. Such names are always qualified.
 pub fn names_temporary(text: &str) -> bool {
     text.contains(&format!("{}.", Namespace::Temporary.name()))
+        || called_in(text).any(|it| it.is_temporary())
 }

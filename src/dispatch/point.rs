@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use super::evaluate::{Done, Relations, row_of_values};
-use crate::catalog::schema::Schema;
+use crate::catalog::routine::called_in;
+use crate::catalog::schema::{Schema, Table};
 use crate::catalog::temporary::names_temporary;
 use crate::error::Result;
 use crate::leader::claim::{ClaimKey, Contended, Held, Mode};
@@ -72,7 +73,23 @@ pub struct Caller<'a> {
 impl Caller<'_> {
     /// Converts the statement into a point write if possible.
     pub fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
+        let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
+        let calls = |table: &Table| {
+            table
+                .checks
+                .iter()
+                .any(|it| called_in(&it.expression).next().is_some())
+        };
         match statement {
+            // Replicas run no routines.
+            Statement::Insert(it) if has_triggers(&it.table) => Ok(None),
+            Statement::Update(it)
+                if has_triggers(&it.table)
+                    || !self.schema.routines.is_empty() && calls(&it.table) =>
+            {
+                Ok(None)
+            }
+            Statement::Delete(it) if has_triggers(&it.table) => Ok(None),
             // If it had to wait for a TRUNCATE … RESTART IDENTITY, its sequence
             // values would be outdated.
             Statement::Insert(insert) => match self.is_table_free(insert.table.id) {

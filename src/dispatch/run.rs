@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatch;
-use super::evaluate::{Done, Evaluator, Writing};
+use super::evaluate::{Caller, Done, Evaluator, Writing};
 use super::point;
 use super::read::{self, Question};
 use crate::catalog::User;
@@ -22,7 +22,7 @@ use crate::leader::transaction::{OpenTransaction, WaitLimits};
 use crate::plan::Plan;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
-use crate::plan::statement::{CopyDirection, Isolation, Statement};
+use crate::plan::statement::{Copy, CopyDirection, Isolation, Statement};
 use crate::system::SessionObjects;
 use crate::types::id::Index;
 use crate::types::overlay::Overlay;
@@ -92,7 +92,8 @@ pub fn is_answerable_again(plan: &Plan) -> bool {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
     );
-    writes_rows && !plan.uses_temporary() && !plan.has_effects()
+    let calls_writer = plan.calls_writer && matches!(plan.statement, Statement::Query(_));
+    (writes_rows || calls_writer) && !plan.uses_temporary() && !plan.has_effects()
 }
 
 /// The result to keep of a schema change that has written so many rows. `None` if it is another
@@ -125,6 +126,30 @@ impl Dispatch {
             ..call.clone()
         };
         self.run_plan(cluster, &call, transaction).await
+    }
+
+    /// Runs a plan that may call routines which need the session.
+    pub async fn run_calling(
+        &self,
+        call: &Call<'_>,
+        transaction: &mut OpenTransaction,
+        caller: &mut (dyn Caller + 'static),
+    ) -> Result<RunResult, Refused> {
+        let cluster = transaction.cluster.clone();
+        let plan = match call.plan.system {
+            true => Arc::new(self.inlined(&self.view(&cluster, call)?, call.plan)?),
+            false => call.plan.clone(),
+        };
+        let call = Call {
+            plan: &plan,
+            ..call.clone()
+        };
+        if let Statement::Explain { .. } = plan.statement {
+            return Err(
+                Error::unsupported("EXPLAIN ANALYZE with a function that runs statements").into(),
+            );
+        }
+        self.write(&call, transaction, Some(caller)).await
     }
 
     async fn run_plan(
@@ -168,7 +193,7 @@ impl Dispatch {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
             | Statement::Schema(_) => match transaction {
-                Some(transaction) => Box::pin(self.write(call, transaction)).await,
+                Some(transaction) => Box::pin(self.write(call, transaction, None)).await,
                 None => self.autocommit(cluster, call).await,
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
@@ -203,7 +228,7 @@ impl Dispatch {
         let snapshot = read::snapshot_of(transaction, &call.schema).await?;
         let mut question = question(cluster, call, shared).await?;
         question.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
-        question.overlay = transaction.written.overlay()?;
+        question.overlay = transaction.overlay()?;
         question.snapshot = snapshot;
         let rows = read::read(cluster, &question).await?;
         Ok(RunResult::Rows(rows.stream))
@@ -259,7 +284,7 @@ impl Dispatch {
         if let Some(own) = &call.sequences {
             transaction.sequences = own.clone();
         }
-        let ran = match self.write(call, &mut transaction).await {
+        let ran = match self.write(call, &mut transaction, None).await {
             Ok(ran) => ran,
             Err(refused) => {
                 transaction.rollback();
@@ -289,8 +314,10 @@ impl Dispatch {
         &self,
         call: &Call<'_>,
         transaction: &mut OpenTransaction,
+        caller: Option<&mut (dyn Caller + 'static)>,
     ) -> Result<RunResult, Refused> {
-        if transaction.read_only && !call.plan.writes_only_temporary() {
+        let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
+        if transaction.read_only && !call.plan.writes_only_temporary() && !is_copy {
             let message = format!(
                 "cannot execute {} in a read-only transaction",
                 verb(&call.plan.statement)
@@ -300,10 +327,22 @@ impl Dispatch {
         transaction.note_reads(call.plan.tables_read());
         transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
         let mut evaluator = evaluator(call, transaction);
+        evaluator.caller = caller;
         evaluator.load_converted_tables(&call.plan.tables).await?;
+        if call.plan.needs_session && call.plan.needs_frozen_rows() {
+            Box::pin(evaluator.freeze()).await?;
+        }
         let done = match &call.plan.statement {
-            Statement::Query(query) => {
-                let rows = evaluator.rows_locked(Arc::new(Query::clone(query))).await?;
+            Statement::Query(query)
+            | Statement::Copy(Copy {
+                direction: CopyDirection::Out { query },
+                ..
+            }) => {
+                let query = call.plan.shared_query(query);
+                let rows = match call.plan.needs_session {
+                    true => Box::pin(evaluator.query_with_calls(query)).await?,
+                    false => evaluator.rows_locked(query).await?,
+                };
                 Box::pin(evaluator.transaction.cluster.replicas.confirm_lead()).await?;
                 return Ok(RunResult::Rows(RowStream::Ready(rows)));
             }
@@ -315,10 +354,9 @@ impl Dispatch {
                 tables,
                 restart_identity,
             } => {
-                evaluator.truncate(tables).await?;
-                if *restart_identity {
-                    evaluator.restart_sequences(tables);
-                }
+                evaluator
+                    .truncate_statement(tables, *restart_identity)
+                    .await?;
                 Done::default()
             }
             Statement::Schema(statement) => {

@@ -12,6 +12,7 @@ mod alter_type;
 mod alter_user_type;
 mod arbiter;
 mod call;
+mod callers;
 mod canonical;
 mod column;
 mod comment;
@@ -20,9 +21,10 @@ mod compound;
 mod constraint;
 mod copy;
 mod define;
+mod defined_columns;
 mod domain;
 mod drop;
-mod drop_missing;
+mod drop_routine;
 mod drop_type;
 mod expression;
 mod extension;
@@ -32,6 +34,7 @@ mod grouping;
 mod grouping_sets;
 mod index;
 mod index_method;
+mod inline;
 mod insert;
 mod literal;
 mod lock;
@@ -48,6 +51,9 @@ mod properties;
 mod query;
 mod redefine_type;
 mod returning;
+mod routine;
+mod routine_body;
+mod routine_call;
 mod row_by_row;
 mod scope;
 mod select;
@@ -57,6 +63,8 @@ mod set_call;
 mod subquery;
 mod table;
 mod temporary;
+mod trigger;
+mod trigger_condition;
 mod typed_value;
 mod typename;
 mod update;
@@ -79,7 +87,7 @@ use super::query::{CommonTableId, From, OutputColumn, RelationId, copied_queries
 use super::script::Named;
 use super::statement::Statement as Planned;
 use super::syntax::{Name, Path, Place, Statement};
-use super::{Plan, evaluate, visit};
+use super::{Plan, evaluate, reach, reads, visit};
 use crate::catalog::schema::{Namespace, Schema, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
@@ -89,6 +97,7 @@ use crate::types::settings::Io;
 use crate::types::{Type, Value};
 pub use composite::row_type;
 use scope::{CommonEntry, Scope};
+pub use trigger_condition::{NEW, OLD, trigger_condition};
 pub use variable::plan_in_script;
 
 /// The maximum depth of nested expressions and queries.
@@ -182,6 +191,8 @@ struct Binder<'a> {
     /// Whether implicit casts of constants are kept instead of evaluated. This
     /// is set for definitions, which are displayed as they were written.
     as_written: bool,
+    /// The number of routines around this text whose calls are replaced by their bodies.
+    inlined: usize,
 }
 
 impl<'a> Binder<'a> {
@@ -216,6 +227,7 @@ impl<'a> Binder<'a> {
             records: HashMap::new(),
             set_rows: Vec::new(),
             as_written: false,
+            inlined: 0,
         }
     }
 
@@ -279,7 +291,14 @@ impl<'a> Binder<'a> {
                 )
             })?);
         }
+        let schema = self.binding.schema;
+        let calls = match schema.routines.is_empty() {
+            true => reads::Calls::default(),
+            false => reads::calls(&statement),
+        };
         Ok(Plan {
+            needs_session: calls.needs_session || reach::fires_in_session(&statement, schema),
+            calls_writer: calls.has_writer,
             statement,
             parameters,
             variables: self.variables,

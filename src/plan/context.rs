@@ -7,11 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use parking_lot::Mutex;
 
 use super::effects::Effects;
+use super::invocation::Invocation;
+use super::replay::Replay;
 use crate::catalog::Catalog;
 use crate::catalog::schema::Schema;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::limits::Limits;
 use crate::limits::scope::BRIEF_UNITS;
+use crate::types::Value;
 use crate::types::id::ObjectId;
 use crate::types::settings::{Io, Settings};
 
@@ -47,6 +50,7 @@ pub struct Context {
     pub variables: Arc<dyn Variables>,
     /// `None` where there is no session.
     pub effects: Option<Arc<dyn Effects>>,
+    pub calling: Calling,
     /// The limits on the resources of an evaluation.
     pub limits: Arc<Limits>,
     /// The work that may still be spent on constant expressions while the
@@ -57,7 +61,30 @@ pub struct Context {
     pub clock_read: AtomicBool,
 }
 
+/// How expressions call routines. By default, as on replicas, they cannot.
+#[derive(Clone, Default)]
+pub struct Calling {
+    pub routines: Option<Arc<dyn Routines>>,
+    /// `None` unless the work can be repeated for routines that need the session.
+    pub replay: Option<Arc<Replay>>,
+    /// The number of triggers whose routines are running.
+    pub trigger_depth: u32,
+}
+
+/// Runs routines that need no session.
+pub trait Routines: Send + Sync {
+    fn run(&self, invocation: &Invocation, context: &Context) -> Result<Value>;
+}
+
 impl Context {
+    /// Runs a routine that needs no session, within the limits.
+    pub fn run_alone(&self, invocation: &Invocation) -> Result<Value> {
+        let routines = self.calling.routines.as_ref();
+        let routines =
+            routines.ok_or_else(|| Error::unsupported("a user's function at this place"))?;
+        self.limits.run(|| routines.run(invocation, self))
+    }
+
     /// The schemas in which the names of objects are looked up.
     pub fn schemas(&self) -> [&Schema; 2] {
         [&self.schema, &self.system]
@@ -81,6 +108,7 @@ impl Context {
             sequences: sequences.map(|sequences| sequences.over(schema)),
             variables: self.variables.clone(),
             effects: self.effects.clone(),
+            calling: self.calling.clone(),
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
@@ -90,7 +118,12 @@ impl Context {
     /// Returns a function to call whenever the work from here on is started again.
     pub fn restart_point(&self) -> impl Fn() + use<> {
         let point = self.effects.clone().map(|it| (it.mark(), it));
+        let replay = self.calling.replay.clone().map(|it| (it.mark(), it));
         move || {
+            // The replay keeps functions with effects from being called again.
+            if let Some((mark, replay)) = &replay {
+                return replay.rewind(*mark);
+            }
             point
                 .iter()
                 .for_each(|(mark, effects)| effects.rewind(*mark))

@@ -15,7 +15,9 @@ use super::function::FunctionRef;
 use super::function::names::stored_name;
 use super::parse::{self, literal};
 use super::query::{CommonTableId, Query, RelationId};
+use crate::catalog::routine;
 use crate::catalog::schema::{Schema, Table};
+use crate::types::id::ObjectId;
 use crate::types::settings::{Io, Settings};
 use crate::types::{Type, Value, text};
 
@@ -47,6 +49,28 @@ pub fn expression(
         whole = operand;
     }
     deparser.expression(whole);
+    deparser.out
+}
+
+/// Prints an expression over several rows of a table, each with its alias.
+pub fn over_rows(
+    expression: &Expression,
+    schema: &Schema,
+    table: &Table,
+    rows: &[(RelationId, &str)],
+) -> String {
+    let mut deparser = Deparser::new(schema);
+    for (relation, alias) in rows {
+        let columns = table.columns.iter().map(|it| it.name.clone()).collect();
+        deparser.relations.insert(
+            *relation,
+            Named {
+                alias: Some((*alias).to_owned()),
+                columns,
+            },
+        );
+    }
+    deparser.expression(expression);
     deparser.out
 }
 
@@ -135,7 +159,10 @@ impl<'a> Deparser<'a> {
             ExpressionKind::Call {
                 function,
                 arguments,
-            } => self.call(*function, arguments),
+            } => match expression.called_routine() {
+                Some((oid, arguments)) => self.routine_call(oid, arguments),
+                None => self.call(*function, arguments),
+            },
             ExpressionKind::Aggregate(aggregate) => self.aggregate(aggregate),
             ExpressionKind::Window(window) => self.window(window),
             ExpressionKind::Cast { operand, explicit } => {
@@ -416,6 +443,25 @@ impl<'a> Deparser<'a> {
             None => identifier(name),
         };
         self.push(&text);
+    }
+
+    fn routine_call(&mut self, oid: i64, arguments: &[Expression]) {
+        let is_variadic = self
+            .schema
+            .routine_with(oid)
+            .is_some_and(|it| it.is_variadic());
+        self.push(&routine::stored_name(ObjectId(oid as u32)));
+        self.push("(");
+        for (at, argument) in arguments.iter().enumerate() {
+            self.push(if at > 0 { ", " } else { "" });
+            self.push(if is_variadic && at + 1 == arguments.len() {
+                "VARIADIC "
+            } else {
+                ""
+            });
+            self.expression(argument);
+        }
+        self.push(")");
     }
 
     fn call(&mut self, function: FunctionRef, arguments: &[Expression]) {

@@ -255,3 +255,30 @@ pub enum GuardPart {
     Elements(Guard),
     Field(usize, Guard),
 }
+
+impl Expression {
+    /// The oid of the routine that it calls, and the arguments for that.
+    pub fn called_routine(&self) -> Option<(i64, &[Expression])> {
+        match &self.kind {
+            ExpressionKind::Call {
+                function,
+                arguments,
+            } if function.calls_routine() => match arguments.split_first()? {
+                (
+                    Expression {
+                        kind: ExpressionKind::Constant(Value::Int(oid)),
+                        ..
+                    },
+                    rest,
+                ) => Some((*oid, rest)),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Whether its values are records that become several columns in FROM.
+    pub fn is_spread(&self) -> bool {
+        self.ty.is_composite() || matches!(self.ty, Type::Row(_)) && self.called_routine().is_some()
+    }
+}

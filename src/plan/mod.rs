@@ -15,6 +15,8 @@ pub mod evaluate;
 pub mod evaluation;
 pub mod expression;
 pub mod function;
+pub mod interpreter;
+pub mod invocation;
 pub mod memory_table;
 pub mod needs;
 pub mod parse;
@@ -23,7 +25,9 @@ pub mod point;
 pub mod procedure;
 pub mod pyql;
 pub mod query;
+pub mod reach;
 pub mod reads;
+pub mod replay;
 pub mod script;
 pub mod statement;
 pub mod syntax;
@@ -59,6 +63,10 @@ pub struct Plan {
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
+    /// Whether it may call routines that need the session, also by triggers.
+    pub needs_session: bool,
+    /// Whether one of those in its own expressions may change something.
+    pub calls_writer: bool,
     /// The version of the schema that the statement was planned with.
     pub schema_version: SchemaVersion,
     /// The `search_path` with which names were resolved.
@@ -107,6 +115,8 @@ impl Plan {
             tables: Vec::new(),
             system: false,
             locking: false,
+            needs_session: false,
+            calls_writer: false,
             schema_version: SchemaVersion::default(),
             search_path: Vec::new(),
             derived: Derived::default(),
@@ -135,11 +145,11 @@ impl Plan {
         self.derived.query.get_or_init(|| Arc::new(query.clone()))
     }
 
-    /// Returns the query if the statement is a query of user tables only and
-    /// locks no rows.
+    /// Returns the query if the statement is a query of user tables only,
+    /// locks no rows and needs no session.
     pub fn plain_query(&self) -> Option<&Arc<Query>> {
         match &self.statement {
-            Statement::Query(query) if !self.system && !self.locking => {
+            Statement::Query(query) if !self.system && !self.locking && !self.needs_session => {
                 Some(self.query_once(query))
             }
             _ => None,
@@ -182,7 +192,14 @@ impl Plan {
         *self
             .derived
             .has_effects
-            .get_or_init(|| reads::has_effects(&self.statement))
+            .get_or_init(|| reads::calls(&self.statement).has_effects)
+    }
+
+    /// Whether it calls a STABLE routine, which must not see what the statement writes.
+    pub fn needs_frozen_rows(&self) -> bool {
+        let writes = self.calls_writer
+            || !matches!(self.statement, Statement::Query(_) | Statement::Schema(_));
+        writes && reads::calls(&self.statement).has_stable
     }
 
     /// Returns the tables whose rows the statement reads.

@@ -224,3 +224,19 @@ pub enum LockWait {
     NoWait,
     SkipLocked,
 }
+
+impl Query {
+    /// Its columns if it is only a list of expressions.
+    pub fn without_clauses(&self) -> Option<&[Expression]> {
+        let Body::Select(select) = &self.body else {
+            return None;
+        };
+        let has_clauses = !select.from.is_empty()
+            || select.filter.is_some()
+            || select.grouped
+            || self.limit.is_some()
+            || self.offset.is_some()
+            || !self.order_by.is_empty();
+        (!has_clauses).then_some(&select.projection)
+    }
+}

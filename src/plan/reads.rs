@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::evaluate::walk;
 use super::expression::{Expression, ExpressionKind};
+use super::function::Volatility;
 use super::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy};
 use super::statement::{CopyDirection, Insert, InsertColumn, InsertSource, Returning, Statement};
 use super::visit;
@@ -21,17 +22,29 @@ pub fn tables_read(statement: &Statement) -> BTreeSet<TableId> {
     reads.tables
 }
 
-/// Whether a statement calls a function that acts on its session or transaction.
-pub fn has_effects(statement: &Statement) -> bool {
+/// What kinds of functions a statement calls.
+#[derive(Default)]
+pub struct Calls {
+    /// Built-in ones that act on its session or transaction.
+    pub has_effects: bool,
+    /// Routines that need the session.
+    pub needs_session: bool,
+    /// Such routines that may change something.
+    pub has_writer: bool,
+    /// Such routines that are not volatile.
+    pub has_stable: bool,
+}
+
+pub fn calls(statement: &Statement) -> Calls {
     let mut reads = Reads::default();
     reads.statement(statement);
-    reads.has_effects
+    reads.calls
 }
 
 #[derive(Default)]
 struct Reads {
     tables: BTreeSet<TableId>,
-    has_effects: bool,
+    calls: Calls,
 }
 
 impl Reads {
@@ -42,6 +55,7 @@ impl Reads {
             Statement::Update(update) => {
                 self.tables.insert(update.table.id);
                 self.common_tables(&update.with);
+                self.expressions(update.checks.iter().map(|it| &it.condition));
                 self.expressions(update.set.iter().map(|(_, value)| value));
                 self.from(&update.from);
                 self.expressions(&update.filter);
@@ -185,7 +199,11 @@ impl Reads {
 
     fn expression(&mut self, expression: &Expression) {
         if let ExpressionKind::Call { function, .. } = &expression.kind {
-            self.has_effects |= function.has_effects;
+            self.calls.has_effects |= function.has_effects;
+            self.calls.needs_session |= function.needs_session();
+            self.calls.has_stable |=
+                function.needs_session() && function.volatility != Volatility::Volatile;
+            self.calls.has_writer |= function.needs_session() && function.changes();
         }
         self.expressions(walk::children(expression));
         if let Some(query) = visit::subquery(expression) {

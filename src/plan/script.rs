@@ -1,8 +1,23 @@
-//! The body of DO, in PL/pgSQL. Its statements and expressions stay text until they run, since
+//! The body of DO or of a routine. Its statements and expressions stay text until they run, since
 //! each may use what those before it have created.
 
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
+
+/// The parsed body of a routine.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Body {
+    pub block: Block,
+    pub conflict: Conflict,
+}
+
+/// What a name means that is both a variable and a column.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Conflict {
+    Error,
+    Variable,
+    Column,
+}
 
 /// DECLARE … BEGIN … EXCEPTION … END.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +46,8 @@ pub enum Declared {
     Row(Query),
     /// The columns of whatever row is assigned.
     Record,
+    /// It is another name of a variable.
+    Alias(String),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -64,8 +81,12 @@ pub enum Step {
         kind: Loop,
         steps: Vec<Step>,
     },
-    /// EXIT, CONTINUE or RETURN, unless there is a condition that is not true.
+    /// EXIT or CONTINUE, unless there is a condition that is not true.
     Jump(Jump, Option<Query>),
+    Return(Option<Query>),
+    ReturnNext(Option<Query>),
+    /// RETURN QUERY, or the last statement of a routine in SQL.
+    ReturnRows(Source),
     Raise(Raise),
     /// RAISE alone, in a handler.
     RaiseAgain,
@@ -142,6 +163,93 @@ pub const CASE_OPERAND: &str = "pyql case operand";
 pub struct Named {
     pub path: Target,
     pub ty: Type,
+    pub conflict: Conflict,
+}
+
+impl Block {
+    /// Calls `visit` with its statements at any depth.
+    pub fn each_step<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
+        let handlers = self.handlers.iter().flat_map(|it| &it.steps);
+        for step in self.steps.iter().chain(handlers) {
+            step.with_inner(visit);
+        }
+    }
+
+    /// The expressions of its own declarations.
+    pub fn defaults(&self) -> impl Iterator<Item = &String> {
+        self.declarations.iter().flat_map(|it| &it.default)
+    }
+}
+
+impl Step {
+    fn with_inner<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
+        visit(self);
+        match self {
+            Step::Block(block) => block.each_step(visit),
+            Step::Choose {
+                branches,
+                otherwise,
+                ..
+            } => {
+                let all = branches.iter().map(|it| &it.1).chain(otherwise);
+                all.flatten().for_each(|it| it.with_inner(visit));
+            }
+            Step::Loop { steps, .. } => steps.iter().for_each(|it| it.with_inner(visit)),
+            _ => {}
+        }
+    }
+
+    /// The statement of SQL that it runs, other than its expressions.
+    pub fn source(&self) -> Option<&Source> {
+        match self {
+            Step::Run(source, _)
+            | Step::ReturnRows(source)
+            | Step::Loop {
+                kind: Loop::Rows(_, source),
+                ..
+            } => Some(source),
+            _ => None,
+        }
+    }
+
+    /// Its own expressions.
+    pub fn queries(&self) -> Vec<&Query> {
+        match self {
+            Step::Block(block) => block.defaults().collect(),
+            Step::Perform(query) => vec![query],
+            Step::Assign {
+                subscripts, value, ..
+            } => subscripts.iter().chain([value]).collect(),
+            Step::Choose {
+                operand, branches, ..
+            } => operand
+                .iter()
+                .chain(branches.iter().map(|it| &it.0))
+                .collect(),
+            Step::Loop {
+                kind: Loop::While(query) | Loop::Elements(_, query),
+                ..
+            } => vec![query],
+            Step::Loop {
+                kind: Loop::Integers { bounds, .. },
+                ..
+            } => bounds.iter().collect(),
+            Step::Jump(_, query) | Step::Return(query) | Step::ReturnNext(query) => {
+                query.iter().collect()
+            }
+            Step::Raise(raise) => raise
+                .arguments
+                .iter()
+                .chain(raise.options.iter().map(|it| &it.1))
+                .collect(),
+            Step::Assert { condition, message } => message.iter().chain([condition]).collect(),
+            Step::Run(..)
+            | Step::ReturnRows(_)
+            | Step::Loop { .. }
+            | Step::RaiseAgain
+            | Step::Diagnostics(_) => Vec::new(),
+        }
+    }
 }
 
 impl Handler {

@@ -439,7 +439,7 @@ impl Isolation {
 #[derive(Clone, Debug, PartialEq)]
 pub enum SessionStatement {
     Channel(ChannelStatement),
-    Do(super::script::Block),
+    Do(super::script::Body),
     /// CREATE SCHEMA with statements inside. Without a name, it is named after the user.
     CreateSchema(Option<String>, Vec<String>),
     Set {

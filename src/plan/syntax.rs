@@ -10,6 +10,7 @@ mod drop;
 mod extension;
 mod namespace;
 mod operands;
+mod routine;
 mod storage;
 mod user_type;
 mod view;
@@ -21,9 +22,13 @@ use super::statement::{
 use crate::catalog::index_method::Parameters;
 use crate::catalog::schema::Action;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
-pub use drop::{Drop, DropKind, DropMissing};
+pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
+pub use routine::{
+    CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineOption,
+    RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
+};
 pub use storage::{ColumnStorage, StorageAction, TableOptions};
 pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
@@ -406,7 +411,7 @@ pub enum Statement {
     },
     Drop(Drop),
     Comment(Comment),
-    DropMissing(DropMissing),
+    Routine(Box<RoutineStatement>),
     Type(Box<TypeStatement>),
     Lock {
         tables: Vec<Path>,
@@ -644,8 +649,8 @@ pub enum AlterAction {
         cascade: bool,
     },
     ValidateConstraint(Name),
-    /// ENABLE or DISABLE TRIGGER ALL.
-    SetTriggers(bool),
+    /// ENABLE or DISABLE TRIGGER, with the letter of `pg_trigger.tgenabled`.
+    SetTriggers(Triggers, char),
     /// The new values of DEFERRABLE and INITIALLY DEFERRED, as far as they are
     /// specified.
     AlterConstraint {

@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{REPLANS_MAX, Session};
+use super::Session;
+use super::running::REPLANS_MAX;
 use crate::catalog::arrival::{Names, hidden_name};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Arrival, Namespace, Schema};

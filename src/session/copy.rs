@@ -38,6 +38,7 @@ impl Session {
             filter: copy.filter.clone(),
             rows: 0,
             pending: Pending::default(),
+            fired: Default::default(),
         });
         Ok(Reply::CopyIn(Arc::new(copy.clone())))
     }
@@ -117,11 +118,16 @@ impl Session {
         let schema = self.schema()?;
         let context = self.context(&schema);
         let wait_limits = self.wait_limits();
-        let Some(transaction) = self.block.open_transaction() else {
+        let Some(mut transaction) = self.block.transaction.take() else {
             return Err(Error::internal("no transaction is open"));
         };
-        let mut evaluator = Evaluator::new(transaction, schema, context, wait_limits);
-        act(&mut evaluator).await.map_err(Refused::into_error)
+        let has_routines = !schema.routines.is_empty();
+        let mut evaluator = Evaluator::new(&mut transaction, schema, context, wait_limits);
+        evaluator.caller = has_routines.then_some(&mut *self);
+        let done = act(&mut evaluator).await;
+        drop(evaluator);
+        self.block.transaction = Some(transaction);
+        done.map_err(Refused::into_error)
     }
 }
 

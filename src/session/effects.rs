@@ -167,6 +167,32 @@ impl SessionEffects {
         statement.journal
     }
 
+    /// Sets the statement aside while a routine runs. Also returns the effects that must happen
+    /// before the routine's own.
+    pub(super) fn suspend_statement(&self) -> (Running, Vec<Effect>) {
+        let mut statement = std::mem::take(&mut self.state.lock().statement);
+        let due = statement
+            .journal
+            .extract_if(.., |it| !matches!(it, Effect::Step(_)))
+            .collect();
+        (statement, due)
+    }
+
+    /// Lets the statement go on with the settings that the routine has left.
+    pub(super) fn resume_statement(
+        &self,
+        mut statement: Running,
+        variables: Arc<SessionVariables>,
+    ) {
+        if let Some(before) = &statement.variables
+            && !Arc::ptr_eq(before, &variables)
+        {
+            statement.changed = Some(SessionVariables::clone(&variables));
+            statement.variables = Some(variables);
+        }
+        self.state.lock().statement = statement;
+    }
+
     /// Returns the place to which [`SessionEffects::roll_back`] can return.
     pub(super) fn savepoint(&self) -> usize {
         self.state.lock().pending.len()

@@ -32,6 +32,8 @@ mod read_now;
 mod receipt;
 mod repeat;
 mod reply;
+mod routines;
+mod running;
 mod script;
 mod session_functions;
 mod signals;
@@ -53,20 +55,19 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catalog::User;
 use crate::catalog::schema::Schema;
+use crate::dispatch::Dispatch;
 use crate::dispatch::evaluate::copy::Copying;
 use crate::dispatch::presence::Present;
-use crate::dispatch::{Call, Dispatch, RunResult};
-use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::channels::Inbox;
 use crate::leader::cluster::DataCluster;
-use crate::leader::refused::Refused;
 use crate::leader::sequence::{Drawn, OwnSequences, SessionSequences};
 use crate::leader::temporary::Temporary;
 use crate::leader::transaction::WaitLimits;
 use crate::limits::{Kept, Limits};
 use crate::plan::Plan;
-use crate::plan::context::{Context, FOLDING_UNITS, RandomState};
+use crate::plan::context::{Calling, Context, FOLDING_UNITS, RandomState};
+use crate::plan::interpreter::Programs;
 use crate::plan::parse::Parameterized;
 use crate::plan::query::OutputColumn;
 use crate::plan::statement::Statement;
@@ -85,16 +86,12 @@ pub use cancel::Canceller;
 use cursor::{Budget, Cursor};
 use effects::OwnEffects;
 pub use following::SessionState;
-use parsed::{Consistency, ParsedSettings};
+use parsed::ParsedSettings;
 use plans::Plans;
 pub use repeat::Recalled;
+use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
-use reply::{done, reply_of};
 use variables::SessionVariables;
-
-/// The maximum number of times that a statement is planned again because the
-/// schema has changed.
-const REPLANS_MAX: usize = 10;
 
 /// A client's session. It runs one statement at a time.
 pub struct Session {
@@ -136,6 +133,14 @@ pub struct Session {
     /// The deadline of the COPY that is about to begin.
     copy_deadline: Option<Instant>,
     notices: Vec<Notice>,
+    /// The size of those that scripts have raised.
+    notice_bytes: usize,
+    programs: Arc<Programs>,
+    /// The number of routines that are running, and of those that triggers have called.
+    call_depth: u32,
+    trigger_depth: u32,
+    /// When the client's statement began, while it may call routines.
+    statement_time: Option<i64>,
     reported: HashMap<String, String>,
     reports_due: bool,
     /// Whether the settings have changed since [`Session::take_state`].
@@ -232,6 +237,11 @@ impl Session {
             copying: None,
             copy_deadline: None,
             notices: Vec::new(),
+            notice_bytes: 0,
+            programs: Arc::default(),
+            call_depth: 0,
+            trigger_depth: 0,
+            statement_time: None,
             reported: HashMap::new(),
             reports_due: true,
             state_due: true,
@@ -260,9 +270,7 @@ impl Session {
     }
 
     fn context_with(&self, schema: &Arc<Schema>, own: Option<Arc<OwnSequences>>) -> Arc<Context> {
-        let statement_time = self.now();
-        let share = || Arc::new(self.variables.clone());
-        let variables = self.shared_variables.get_or_init(share).clone();
+        let statement_time = self.statement_time.unwrap_or_else(|| self.now());
         Arc::new(Context {
             settings: self.settings.clone(),
             transaction_time: self.block.time().unwrap_or(statement_time),
@@ -283,12 +291,22 @@ impl Session {
                 moved: self.used_sequence.clone(),
                 read_only: self.block.is_read_only(&self.parsed),
             })),
-            variables,
+            variables: self.shared_variables(),
             effects: Some(self.effects.0.clone()),
+            calling: Calling {
+                routines: Some(self.programs.clone()),
+                replay: None,
+                trigger_depth: self.trigger_depth,
+            },
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
         })
+    }
+
+    fn shared_variables(&self) -> Arc<SessionVariables> {
+        let share = || Arc::new(self.variables.clone());
+        self.shared_variables.get_or_init(share).clone()
     }
 
     /// Whether the open transaction has changed the schema, so that plans are
@@ -413,122 +431,15 @@ impl Session {
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
-            _ if plan.has_effects() => Box::pin(self.run_with_effects(plan, parameters)).await,
+            _ if plan.needs_session || plan.has_effects() => {
+                Box::pin(self.run_with_effects(plan, parameters)).await
+            }
             Statement::Query(query) => match self.run_own(query, &parameters).await? {
                 Some(reply) => Ok(reply),
                 None => self.run(plan, parameters).await,
             },
             _ => self.run(plan, parameters).await,
         }
-    }
-
-    fn nothing(&mut self, plan: &Plan, tag: &'static str, notice: Option<&String>) -> Reply {
-        self.record(
-            plan,
-            &[],
-            &RunResult::Wrote {
-                rows: 0,
-                returning: None,
-            },
-        );
-        if let Some(message) = notice {
-            self.notice(message.clone());
-        }
-        done(tag)
-    }
-
-    /// Runs a plan on the data cluster. Plans it again if the schema has
-    /// changed.
-    async fn run(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
-        let mut plan = plan.clone();
-        for _ in 0..REPLANS_MAX {
-            match self.run_once(&plan, parameters.clone()).await {
-                Ok(reply) => return Ok(reply),
-                Err(Refused::Error(error)) => return Err(error),
-                Err(Refused::Replan) if plan.text.is_empty() => {
-                    return Err(Error::new(
-                        SqlState::SERIALIZATION_FAILURE,
-                        "the schema changed; repeat the request",
-                    ));
-                }
-                Err(Refused::Replan) => {
-                    plan = self.replan(&plan).await?;
-                    // `IF EXISTS`, after another session has dropped the table.
-                    if let Statement::Nothing { tag, notice } = &plan.statement {
-                        return Ok(self.nothing(&plan, tag, notice.as_ref()));
-                    }
-                }
-            }
-        }
-        Err(Error::unavailable("the schema changes too fast"))
-    }
-
-    async fn run_once(
-        &mut self,
-        plan: &Arc<Plan>,
-        parameters: Arc<[Value]>,
-    ) -> Result<Reply, Refused> {
-        let schema = self.schema()?;
-        if plan.schema_version != schema.planning_version() && !plan.is_system_query() {
-            return Err(Refused::Replan);
-        }
-        self.enter_transaction(&plan.statement, plan.locking)?;
-        let restarts = matches!(
-            plan.statement,
-            Statement::Schema(_) | Statement::Truncate { .. }
-        );
-        let sequences = match self.block.sequences() {
-            None if restarts => Some(Arc::default()),
-            own => own,
-        };
-        let context = self.context_with(&schema, sequences.clone());
-        let call = Call {
-            plan,
-            parameters,
-            context,
-            schema,
-            level: self.level().await?,
-            replica: self.parsed.replica,
-            isolation: self.block.isolation(&self.parsed),
-            read_only: self.block.is_read_only(&self.parsed),
-            wait_limits: self.wait_limits(),
-            used_sequence: self.used_sequence.clone(),
-            sequences,
-            temporary: &self.temporary,
-            relayed: self.relayed,
-            user: self.user.clone(),
-            session: plan.system.then(|| Arc::new(self.objects())),
-        };
-        let ran = self
-            .dispatch
-            .run(&self.cluster, &call, self.block.open_transaction())
-            .await;
-        let parameters = call.parameters;
-        if let Statement::Schema(statement) = &plan.statement
-            && !matches!(ran, Err(Refused::Replan))
-        {
-            for message in &statement.notices {
-                self.notice(message.clone());
-            }
-        }
-        let ran = ran?;
-        self.record(plan, &parameters, &ran);
-        self.seen = self.seen.max(self.cluster.replicas.stable());
-        Ok(reply_of(plan, ran))
-    }
-
-    async fn level(&self) -> Result<Level> {
-        Ok(match self.parsed.consistency {
-            Consistency::Any => Level::Any,
-            Consistency::Session => Level::Session(self.seen),
-            Consistency::Quorum => {
-                // All in-sync replicas have applied what was acknowledged
-                // before this check.
-                Box::pin(self.dispatch.prove_leadership()).await?;
-                Level::Quorum(self.cluster.replicas.unclaimed())
-            }
-            Consistency::Strong => Level::Strong,
-        })
     }
 
     /// Registers memory that the front end keeps between statements.
@@ -586,6 +497,7 @@ impl Session {
 
     /// Returns the messages since the last call, in order.
     pub fn take_notices(&mut self) -> Vec<Notice> {
+        self.notice_bytes = 0;
         std::mem::take(&mut self.notices)
     }
 

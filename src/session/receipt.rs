@@ -19,7 +19,7 @@ use crate::types::receipt::{Receipt, WriteResult};
 impl Session {
     /// Notes a write for the receipt of the transaction block.
     pub(super) fn record(&mut self, plan: &Plan, parameters: &[Value], ran: &RunResult) {
-        let is_write = writes(&plan.statement);
+        let is_write = writes(plan);
         if !self.in_block() || !(is_write || matches!(plan.statement, Statement::Nothing { .. })) {
             return;
         }
@@ -113,8 +113,9 @@ impl Session {
     }
 }
 
-pub(super) fn writes(statement: &Statement) -> bool {
-    match statement {
+pub(super) fn writes(plan: &Plan) -> bool {
+    match &plan.statement {
+        Statement::Query(_) => plan.calls_writer,
         Statement::Insert(_)
         | Statement::Update(_)
         | Statement::Delete(_)
@@ -122,7 +123,7 @@ pub(super) fn writes(statement: &Statement) -> bool {
         | Statement::Truncate { .. }
         | Statement::Schema(_) => true,
         Statement::Copy(copy) => copy.is_in(),
-        Statement::Explain { plan, analyze, .. } => *analyze && writes(&plan.statement),
+        Statement::Explain { plan, analyze, .. } => *analyze && writes(plan),
         _ => false,
     }
 }

@@ -182,7 +182,9 @@ impl Session {
                 | SessionStatement::Channel(_),
             ) => {}
             _ if self.block.recorded.is_cancelled => return Err(cancelled()),
-            _ if plan.writes_only_temporary() && !self.block.recorded.is_recalled => {}
+            _ if plan.writes_only_temporary()
+                && !(plan.needs_session && writes(plan))
+                && !self.block.recorded.is_recalled => {}
             Statement::Nothing { .. }
             | Statement::Session(SessionStatement::Do(_) | SessionStatement::CreateSchema(..))
                 if self.block.recorded.is_recalled =>
@@ -201,7 +203,7 @@ impl Session {
                 self.block.recorded.copied = Some(copied.ok_or_else(Error::lost_answer)?);
                 return Ok(Reply::CopyIn(Arc::new(copy.clone())));
             }
-            statement if writes(statement) => {
+            _ if writes(plan) => {
                 let is_alone = self.begin_if_alone();
                 let reply = self.write_once(plan, parameters).await;
                 let is_complete = !matches!(reply, Ok(Reply::CopyIn(_)));

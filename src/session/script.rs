@@ -1,55 +1,38 @@
-//! Runs DO: its statements one after another in one transaction, with a savepoint for each
-//! block that handles errors.
-//!
-//! The variables are parameters of each statement, so a loop plans its statements once.
+//! Runs DO and CREATE SCHEMA, and is the host of scripts: their statements run like those of
+//! the client, in its transaction.
 
-mod assign;
-mod control;
-mod raise;
-mod statements;
-mod variables;
-
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
 use super::Session;
 use super::block::Kind;
-use super::reply::{Reply, done};
+use super::cancel::check_cancel;
+use super::reply::{Notice, Reply, Tag, done};
+use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
+use crate::plan::context::Context;
+use crate::plan::interpreter::{self, Found, Host};
 use crate::plan::parse::literal;
-use crate::plan::script::{Block, Jump, Step};
+use crate::plan::script::{Body, Named};
 use crate::plan::statement::TransactionStatement;
 use crate::types::name::quote;
-use crate::types::{Type, Value};
-use variables::{Variable, Variables};
+use crate::types::{Row, Type, Value, row_bytes};
 
-/// A DO statement while it runs.
-struct Script<'a> {
-    session: &'a mut Session,
-    variables: Variables,
-    /// At most one for each statement and expression in the script's text.
-    plans: HashMap<Arc<str>, Arc<Plan>>,
-    /// The number of rows of the last statement.
-    row_count: u64,
-    /// The error whose handler runs.
-    handled: Option<Error>,
-    /// The size of the notices, which are sent at the end.
-    notice_bytes: usize,
-}
+/// The levels of messages from the least severe one. `INFO` is always sent.
+const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"];
 
-/// How statements have ended: with the jump that is under way, if any.
-type Flow = Result<Option<Jump>>;
+pub(super) struct InSession<'a>(pub(super) &'a mut Session);
 
 impl Session {
-    pub(super) fn run_script<'a>(&'a mut self, block: &'a Block) -> BoxFuture<'a, Result<Reply>> {
+    pub(super) fn run_script<'a>(&'a mut self, body: &'a Body) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
             let is_alone = self.begin_if_alone();
-            let mut script = Script::new(self);
-            let ran = script.block(block).await.map_err(Error::without_position);
-            self.end_if_alone(is_alone, ran.map(|_| done("DO"))).await
+            self.statement_time = Some(self.now());
+            let ran = interpreter::run(body, &mut InSession(self)).await;
+            self.statement_time = None;
+            self.end_if_alone(is_alone, ran.map(|()| done("DO"))).await
         })
     }
 
@@ -62,7 +45,7 @@ impl Session {
         Box::pin(async move {
             let name = quote(name.unwrap_or(&self.user.name));
             let is_alone = self.begin_if_alone();
-            let ran = Script::new(self)
+            let ran = self
                 .fill_schema(&name, inside)
                 .await
                 .map_err(Error::without_position);
@@ -70,140 +53,138 @@ impl Session {
                 .await
         })
     }
-}
-
-impl Script<'_> {
-    fn new(session: &mut Session) -> Script<'_> {
-        Script {
-            session,
-            variables: Variables::new(),
-            plans: HashMap::new(),
-            row_count: 0,
-            handled: None,
-            notice_bytes: 0,
-        }
-    }
 
     /// Creates a schema, and runs statements while it is the first of the search path.
     async fn fill_schema(&mut self, quoted: &str, inside: &[String]) -> Result<()> {
         let set = |path: &str| format!("SELECT set_config('search_path', {}, true)", literal(path));
-        let before = self.session.variables.get("search_path")?;
-        self.run_text(&format!("CREATE SCHEMA {quoted}")).await?;
-        self.run_text(&set(
-            format!("{quoted}, {before}").trim_end_matches([',', ' '])
-        ))
-        .await?;
-        for sql in inside {
-            self.run_text(sql).await?;
-        }
-        self.run_text(&set(&before)).await.map(drop)
-    }
-
-    async fn block(&mut self, block: &Block) -> Flow {
-        let outer = self.variables.count();
-        let ran = async {
-            for declaration in &block.declarations {
-                self.declare(declaration, block.label.as_deref()).await?;
+        let before = self.variables.get("search_path")?;
+        let first = [
+            format!("CREATE SCHEMA {quoted}"),
+            set(format!("{quoted}, {before}").trim_end_matches([',', ' '])),
+        ];
+        for sql in first.iter().chain(inside).chain([&set(&before)]) {
+            let plan = self.plan(sql, &[])?;
+            if !plan.parameters.is_empty() {
+                return Err(Error::new(
+                    SqlState::UNDEFINED_PARAMETER,
+                    "there is no parameter $1",
+                ));
             }
-            self.with_handlers(block).await
-        };
-        let ran = ran.await;
-        self.variables.keep(outer);
-        Ok(ran?.filter(|it| !matches!(it, Jump::Exit(label @ Some(_)) if *label == block.label)))
-    }
-
-    async fn with_handlers(&mut self, block: &Block) -> Flow {
-        if block.handlers.is_empty() {
-            return self.steps(&block.steps).await;
+            InSession(self).run(&plan, Vec::new(), 0).await?;
         }
-        self.savepoint(TransactionStatement::Savepoint).await?;
-        let ran = self.steps(&block.steps).await;
-        if ran.is_err() {
-            self.savepoint(TransactionStatement::RollbackTo).await?;
-        }
-        self.savepoint(TransactionStatement::Release).await?;
-        let Err(error) = ran else { return ran };
-        let state = error.state();
-        let handler = block.handlers.iter().find(|it| it.catches(state));
-        let Some(handler) = handler.filter(|_| state != SqlState::QUERY_CANCELED) else {
-            return Err(error);
-        };
-        if state == SqlState::FEATURE_NOT_SUPPORTED {
-            // PostgreSQL might have run the statement, so this must not pass unseen.
-            self.session.warning(state, error.message());
-        }
-        for (name, text) in [("sqlstate", state.as_str()), ("sqlerrm", error.message())] {
-            self.variables
-                .add(Variable::new(name, Type::Text, Value::text(text)));
-        }
-        let outer = self.handled.replace(error);
-        let ran = self.steps(&handler.steps).await;
-        self.handled = outer;
-        ran
-    }
-
-    /// Runs a statement about a savepoint without a name, which clients cannot refer to.
-    async fn savepoint(&mut self, statement: fn(String) -> TransactionStatement) -> Result<()> {
-        let kind = std::mem::replace(&mut self.session.block.kind, Kind::Explicit);
-        let ran = Box::pin(self.session.transaction(&statement(String::new()))).await;
-        self.session.block.kind = kind;
-        ran.map(drop)
-    }
-
-    fn steps<'a>(&'a mut self, steps: &'a [Step]) -> BoxFuture<'a, Flow> {
-        Box::pin(async move {
-            for step in steps {
-                if let Some(jump) = self.step(step).await? {
-                    return Ok(Some(jump));
-                }
-            }
-            Ok(None)
-        })
-    }
-
-    async fn step(&mut self, step: &Step) -> Flow {
-        match step {
-            Step::Block(block) => return self.block(block).await,
-            Step::Choose {
-                operand,
-                branches,
-                otherwise,
-            } => {
-                let chosen = self
-                    .choose(operand.as_deref(), branches)
-                    .await?
-                    .or(otherwise.as_deref());
-                let none = || {
-                    Error::new(SqlState::CASE_NOT_FOUND, "case not found")
-                        .hint("CASE statement is missing ELSE part.")
-                };
-                return self.steps(chosen.ok_or_else(none)?).await;
-            }
-            Step::Loop { label, kind, steps } => {
-                return self.repeat(label.as_deref(), kind, steps).await;
-            }
-            Step::Jump(jump, None) => return Ok(Some(jump.clone())),
-            Step::Jump(jump, Some(condition)) => {
-                return Ok(self.holds(condition).await?.then(|| jump.clone()));
-            }
-            Step::Run(source, destination) => self.statement(source, destination.as_ref()).await?,
-            Step::Perform(query) => self.perform(query).await?,
-            Step::Assign {
-                target,
-                subscripts,
-                value,
-            } => self.assign(target, subscripts, value).await?,
-            Step::Raise(raise) => self.raise(raise).await?,
-            Step::RaiseAgain => return Err(self.handled("RAISE without parameters")?.clone()),
-            Step::Assert { condition, message } => {
-                self.assert(condition, message.as_deref()).await?
-            }
-            Step::Diagnostics(items) => self.diagnostics(items)?,
-        }
-        Ok(None)
+        Ok(())
     }
 }
 
-fn null(message: &str) -> Error {
-    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message)
+impl InSession<'_> {
+    async fn execute(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Vec<Value>,
+        kept: usize,
+    ) -> Result<Found> {
+        self.pause().await?;
+        let mut found = Found::default();
+        let (rows, tag) = match Box::pin(self.0.execute_plan(plan, parameters.into())).await? {
+            Reply::Rows { rows, tag } => (rows, tag),
+            Reply::Done { tag } => (RowStream::Ready(Vec::new()), tag),
+            _ => return Ok(found),
+        };
+        self.gather(rows, kept, &mut found).await?;
+        if let Tag::Complete(tag) = tag {
+            found.writes_rows = ["INSERT", "UPDATE", "DELETE"]
+                .iter()
+                .any(|it| tag.starts_with(it));
+            found.count = tag
+                .rsplit(' ')
+                .next()
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(found.count);
+        }
+        Ok(found)
+    }
+
+    /// Counts all rows, and keeps the first ones.
+    async fn gather(&self, rows: RowStream, kept: usize, found: &mut Found) -> Result<()> {
+        let mut bytes = 0;
+        let mut add = |mut batch: Vec<Row>| {
+            found.count += batch.len() as u64;
+            batch.truncate(kept - found.rows.len());
+            bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
+            found.rows.extend(batch);
+            self.0.limits.check_gathered(bytes)
+        };
+        match rows {
+            RowStream::Ready(all) => add(all),
+            RowStream::Flowing(mut batches) => {
+                while let Some(batch) = batches.recv().await {
+                    add(batch?)?;
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Host for InSession<'_> {
+    fn context(&self) -> Result<Arc<Context>> {
+        Ok(self.0.context(&self.0.schema()?))
+    }
+
+    fn plan(&mut self, sql: &str, variables: &Arc<[Named]>) -> Result<(Arc<Plan>, bool)> {
+        self.0.plan_in_script(sql, variables)
+    }
+
+    fn plan_with(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        self.0.plan(sql, types)
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        plan: &'a Arc<Plan>,
+        parameters: Vec<Value>,
+        kept: usize,
+    ) -> BoxFuture<'a, Result<Found>> {
+        Box::pin(self.execute(plan, parameters, kept))
+    }
+
+    fn savepoint(&mut self, statement: TransactionStatement) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let kind = std::mem::replace(&mut self.0.block.kind, Kind::Explicit);
+            let ran = self.0.transaction(&statement).await;
+            self.0.block.kind = kind;
+            ran.map(drop)
+        })
+    }
+
+    /// Lets other tasks run. Statements that never wait would keep cancel requests and the time
+    /// limit from being noticed. A script also ends with the rights of its user.
+    fn pause(&mut self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            self.0.check_access()?;
+            self.0.definition()?;
+            check_cancel(&self.0.token())
+        })
+    }
+
+    /// The notices are sent when the client's statement ends.
+    fn notice(&mut self, severity: &'static str, state: SqlState, message: String) -> Result<()> {
+        let rank = |level: &str| {
+            LEVELS
+                .iter()
+                .position(|it| level.to_uppercase().starts_with(it))
+        };
+        let session = &mut *self.0;
+        if rank(severity) >= rank(&session.least_message()) {
+            session.notice_bytes += size_of::<Notice>() + message.len();
+            session.limits.check_gathered(session.notice_bytes)?;
+            session.notices.push(Notice {
+                severity,
+                state,
+                message,
+            });
+        }
+        Ok(())
+    }
 }

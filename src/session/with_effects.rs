@@ -1,4 +1,5 @@
-//! Runs statements whose functions act on the session; see [`super::effects`].
+//! Runs statements whose functions act on the session; see [`super::effects`] and
+//! [`super::routines`].
 //!
 //! Such a statement is always part of a transaction block, and all its rows are computed
 //! before the first is sent. No thread of an engine waits for an advisory lock: the
@@ -32,10 +33,7 @@ impl Session {
             .open_transaction()
             .is_some_and(|it| it.schema.is_some());
         self.effects.transaction_number(has_written);
-        let variables = self
-            .shared_variables
-            .get_or_init(|| Arc::new(self.variables.clone()));
-        self.effects.state.lock().statement.variables = Some(variables.clone());
+        self.effects.state.lock().statement.variables = Some(self.shared_variables());
         let mut reply = self.run_until_granted(plan, parameters).await;
         // A node that was replaced without noticing must not grant locks.
         let has_new_lock = self.effects.state.lock().statement.has_new_lock;
@@ -111,6 +109,7 @@ impl Session {
 
     async fn run_to_end(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
         if let Statement::Query(query) = &plan.statement
+            && !plan.needs_session
             && let Some(reply) = self.run_own(query, &parameters).await?
         {
             return Ok(reply);
@@ -130,7 +129,7 @@ impl Session {
         taken.map(drop).inspect_err(|_| locks.give_up(owner))
     }
 
-    fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
+    pub(super) fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
         for effect in journal {
             match effect {
                 Effect::Step(_) => {}

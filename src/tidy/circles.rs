@@ -94,6 +94,10 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "system/information_schema/mod.rs",
                 "system/information_schema/table.rs",
             ),
+            (
+                "system/information_schema/mod.rs",
+                "system/information_schema/routine.rs",
+            ),
             ("system/relation.rs", "system/information_schema/mod.rs"),
             ("system/relation.rs", "system/pg_catalog/mod.rs"),
             ("system/relation.rs", "system/pg_type.rs"),

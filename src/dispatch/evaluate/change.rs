@@ -6,13 +6,14 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::{PORTION_BYTES, Seen};
 use super::scope::Relations;
-use super::writing::Change;
+use super::writing::{Change, places};
+use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::Rules;
+use crate::plan::context::Context;
 use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::Evaluation;
-use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
 use crate::plan::visit::is_volatile;
 use crate::types::id::Index;
@@ -21,6 +22,11 @@ use crate::types::{Row, Value, row_bytes};
 impl Evaluator<'_> {
     pub(super) async fn change(&mut self, change: &Change<'_>) -> Attempt<Done> {
         let rules = self.rules(change.table)?;
+        let (event, set) = match change.set {
+            Some(set) => (Event::Update, places(set)),
+            None => (Event::Delete, Vec::new()),
+        };
+        self.begin_statement(&rules, &[event], &set).await?;
         let query = self.settled(change.evaluation.query.clone()).await?;
         let portions = self.may_take_portions(change, &rules);
         let mut found = self.found(change.table.id, &query, portions).await?;
@@ -61,76 +67,102 @@ impl Evaluator<'_> {
         done: &mut Done,
     ) -> Attempt<()> {
         let (mut changes, mut beside, mut growth) = (Vec::new(), Vec::new(), 0);
+        let (set, read) = (
+            places(change.set.unwrap_or_default()),
+            ReadState::Read(index),
+        );
+        let is_stepwise = self.is_stepwise(rules);
         // Volatile functions are called for one row after the other.
         let returned = change.returning.iter().flat_map(|it| &it.expressions);
         let at_once = change.set.is_some() && { returned }.any(is_volatile);
         for (old, rest) in found {
-            let new = match change.set {
-                None => None,
-                Some(set) => {
-                    let mut new = self.updated(change, set, &old, &rest)?;
-                    rules.generated.fill(&mut new, &self.context)?;
-                    rules.check(&new, &self.context)?;
-                    for check in change.checks {
-                        self.check_view(check, (change.relation, change.table), &new)
-                            .await?;
-                    }
-                    if at_once {
-                        let others = others(&change.evaluation, &rest);
-                        self.return_row(change.returning, change.relation, &new, &others, done)?;
-                    }
-                    growth += row_bytes(&new).saturating_sub(row_bytes(&old));
-                    self.context.limits.check_gathered(growth)?;
-                    Some(new)
+            let mut new = self
+                .computed(|context, parameters| updated(change, (&old, &rest), parameters, context))
+                .await?;
+            if is_stepwise
+                && !Box::pin(self.before_change(rules, (&old, new.as_mut()), &set, read)).await?
+            {
+                continue;
+            }
+            if let Some(new) = &mut new {
+                rules.generated.fill(new, &self.context)?;
+                rules.check(new, &self.context)?;
+                for check in change.checks {
+                    self.check_view(check, (change.relation, change.table), new)
+                        .await?;
                 }
-            };
-            changes.push((old, new));
+                growth += row_bytes(new).saturating_sub(row_bytes(&old));
+                self.context.limits.check_gathered(growth)?;
+            }
+            let changed = (old, new);
+            if is_stepwise {
+                self.write_changes(rules, std::slice::from_ref(&changed), &set, read)
+                    .await?;
+                tokio::task::consume_budget().await;
+            }
+            if at_once {
+                self.return_changed(change, &changed, &rest, done).await?;
+            }
+            changes.push(changed);
             beside.push(rest);
             if portions && growth >= PORTION_BYTES {
                 break;
             }
         }
-        self.change_rows(rules, &changes, ReadState::Read(index))
-            .await?;
+        if !is_stepwise {
+            self.write_changes(rules, &changes, &set, read).await?;
+        }
+        self.act_on_changes(rules, &changes, 0).await?;
         self.spill_if_large().await?;
         done.rows += changes.len() as u64;
-        if at_once {
-            return Ok(());
-        }
-        for ((old, new), rest) in changes.iter().zip(&beside) {
-            let others = others(&change.evaluation, rest);
-            let row = new.as_ref().unwrap_or(old);
-            self.return_row(change.returning, change.relation, row, &others, done)?;
+        if !at_once {
+            for (changed, rest) in changes.iter().zip(&beside) {
+                self.return_changed(change, changed, rest, done).await?;
+            }
         }
         Ok(())
     }
 
-    /// Computes the new row of an UPDATE.
-    fn updated(
-        &self,
+    async fn return_changed(
+        &mut self,
         change: &Change<'_>,
-        set: &[(usize, Expression)],
-        old: &Row,
+        (old, new): &(Row, Option<Row>),
         rest: &[Value],
-    ) -> Result<Row> {
-        let mut new = old.clone();
-        for (place, expression) in set {
-            let mut computed = change.evaluation.computed.iter();
-            new[*place] = match computed.position(|computed| computed == place) {
-                Some(number) => rest[number].clone(),
-                None => {
-                    let relations = [(change.relation, old.as_slice())];
-                    let scope = Relations {
-                        relations: &relations,
-                        others: &[],
-                        parameters: &self.parameters,
-                    };
-                    evaluate(expression, &scope, &self.context)?
-                }
-            };
-        }
-        Ok(new)
+        done: &mut Done,
+    ) -> Result<()> {
+        let (others, row) = (
+            others(&change.evaluation, rest),
+            new.as_ref().unwrap_or(old),
+        );
+        self.return_row(change.returning, change.relation, row, &others, done)
+            .await
     }
+}
+
+/// Computes the new row of an UPDATE; `None` for a DELETE.
+fn updated(
+    change: &Change<'_>,
+    (old, rest): (&Row, &[Value]),
+    parameters: &[Value],
+    context: &Context,
+) -> Result<Option<Row>> {
+    let Some(set) = change.set else {
+        return Ok(None);
+    };
+    let (mut new, relations) = (old.clone(), [(change.relation, old.as_slice())]);
+    let scope = Relations {
+        relations: &relations,
+        others: &[],
+        parameters,
+    };
+    for (place, expression) in set {
+        let mut computed = change.evaluation.computed.iter();
+        new[*place] = match computed.position(|computed| computed == place) {
+            Some(number) => rest[number].clone(),
+            None => evaluate(expression, &scope, context)?,
+        };
+    }
+    Ok(Some(new))
 }
 
 fn others(evaluation: &Evaluation, rest: &[Value]) -> Vec<((RelationId, usize), Value)> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
+use super::triggers::RowEvent;
 use crate::error::{Error, SqlState};
 use crate::leader::claim::Mode;
 use crate::leader::transaction::ReadState;
@@ -67,29 +68,16 @@ impl Evaluator<'_> {
         Ok(row)
     }
 
-    /// Changes rows, or deletes them where the new row is `None`, as one
-    /// statement. Rows change one after the other: a key that a later row still
-    /// has counts as a duplicate.
-    pub(super) async fn change_rows(
+    /// Changes rows, or deletes them where the new row is `None`. Rows change one
+    /// after the other: a key that a later row still has counts as a duplicate.
+    /// `set` has the positions of the columns that the statement names.
+    pub(super) async fn write_changes(
         &mut self,
         rules: &Arc<Rules>,
         changes: &[(Row, Option<Row>)],
+        set: &[usize],
         read_state: ReadState,
     ) -> Attempt<()> {
-        self.change_rows_at(rules, changes, read_state, 0).await
-    }
-
-    pub(super) async fn change_rows_at(
-        &mut self,
-        rules: &Arc<Rules>,
-        changes: &[(Row, Option<Row>)],
-        read_state: ReadState,
-        depth: usize,
-    ) -> Attempt<()> {
-        if depth > CASCADE_DEPTH_MAX {
-            let message = "foreign key actions follow each other too deeply";
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).into());
-        }
         let mut gained = Vec::with_capacity(changes.len());
         for (old, new) in changes {
             let change = (old, new.as_ref());
@@ -105,6 +93,22 @@ impl Evaluator<'_> {
             if let Some(new) = new {
                 self.claim_parents(rules, Some(old), new).await?;
             }
+            let (old, new) = (Some(old), new.as_ref());
+            self.after_row(rules, RowEvent { old, new, set }).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the foreign-key actions for rows that were changed.
+    pub(super) async fn act_on_changes(
+        &mut self,
+        rules: &Arc<Rules>,
+        changes: &[(Row, Option<Row>)],
+        depth: usize,
+    ) -> Attempt<()> {
+        if depth > CASCADE_DEPTH_MAX {
+            let message = "foreign key actions follow each other too deeply";
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).into());
         }
         // The steps of a statement all run before foreign-key actions do.
         if let Some(snapshot) = self.snapshot.as_mut().filter(|_| depth == 0) {

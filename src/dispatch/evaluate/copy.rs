@@ -6,20 +6,24 @@
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
+use super::fired::Fired;
 use super::found::PORTION_BYTES;
 use super::queries::CHILD;
+use super::triggers::RowEvent;
 use crate::catalog::schema::Table;
+use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::leader::claim::Mode;
 use crate::leader::deferral::Pending;
 use crate::leader::refused::{Refused, cancelled};
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::{Rules, lookup_any};
-use crate::plan::evaluate::RowScope;
-use crate::plan::evaluate::evaluate;
+use crate::plan::context::Context;
+use crate::plan::evaluate::{NoScope, RowScope, evaluate, holds};
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
+use crate::plan::visit;
 use crate::types::{Array, Row, Type, Value, row_bytes};
 
 /// The state of a COPY.
@@ -34,6 +38,38 @@ pub struct Copying {
     pub rows: u64,
     /// The foreign keys to be checked when the COPY ends.
     pub pending: Pending,
+    pub fired: Fired,
+}
+
+impl Copying {
+    /// Adds the defaults to the values of a line. `None` if the WHERE condition is not true.
+    fn complete(&self, values: Row, context: &Context) -> Result<Option<Row>> {
+        let mut row = vec![Value::Null; self.table.columns.len()];
+        for (place, value) in self.columns.iter().zip(values) {
+            row[*place] = value;
+        }
+        for (place, default) in &self.defaults {
+            row[*place] = evaluate(default, &NoScope, context)?;
+        }
+        let Some((filter, relation)) = self.filter.as_deref() else {
+            return Ok(Some(row));
+        };
+        let scope = RowScope {
+            relation: *relation,
+            row: &row,
+            parameters: &[],
+        };
+        Ok(holds(filter, &scope, context)?.then_some(row))
+    }
+
+    fn calls_session(&self) -> bool {
+        let mut all = self
+            .defaults
+            .iter()
+            .map(|it| &it.1)
+            .chain(self.filter.as_deref().map(|it| &it.0));
+        all.any(|it| visit::any(it, &mut super::collecting::is_call))
+    }
 }
 
 impl Evaluator<'_> {
@@ -46,11 +82,13 @@ impl Evaluator<'_> {
     ) -> Result<(), Refused> {
         self.load_converted_tables(&[copying.table.id]).await?;
         std::mem::swap(&mut self.pending, &mut copying.pending);
+        std::mem::swap(&mut self.fired, &mut copying.fired);
         let (mut rows, mut taken) = (rows.into_iter(), Ok(()));
         while rows.len() > 0 && taken.is_ok() {
             taken = self.take_rows(copying, &mut rows).await;
         }
         std::mem::swap(&mut self.pending, &mut copying.pending);
+        std::mem::swap(&mut self.fired, &mut copying.fired);
         taken
     }
 
@@ -64,16 +102,21 @@ impl Evaluator<'_> {
             copying.empty = Some(self.claim_empty(&copying.table).await?);
         }
         let rules = self.rules(&copying.table)?;
+        if !rules.triggers.is_empty() || copying.calls_session() {
+            let taken = Box::pin(self.take_each(copying, &rules, sent)).await;
+            return taken.map_err(Interrupted::into_refused);
+        }
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while bytes < PORTION_BYTES
             && let Some(row) = sent.next()
         {
-            let mut row = self.complete(copying, row)?;
+            let Some(mut row) = copying.complete(row, &self.context)? else {
+                continue;
+            };
             rules.generated.fill(&mut row, &self.context)?;
             bytes += row_bytes(&row);
             rows.push(row);
         }
-        let rows = self.filtered(copying, rows)?;
         let empty = copying.empty == Some(true) && !rules.has_deferrable();
         let new = empty
             || self
@@ -96,6 +139,32 @@ impl Evaluator<'_> {
         self.spill_if_large()
             .await
             .map_err(Interrupted::into_refused)
+    }
+
+    /// Inserts rows one after the other, with their triggers.
+    async fn take_each(
+        &mut self,
+        copying: &mut Copying,
+        rules: &Arc<Rules>,
+        sent: &mut impl Iterator<Item = Row>,
+    ) -> Attempt<()> {
+        self.begin_statement(rules, &[Event::Insert], &[]).await?;
+        for values in sent {
+            let row = self
+                .computed(|context, _| copying.complete(values.clone(), context))
+                .await?;
+            if let Some(mut row) = row
+                && self.before_row(rules, None, Some(&mut row), &[]).await?
+            {
+                rules.generated.fill(&mut row, &self.context)?;
+                let row = self.insert_row(rules, row).await?;
+                self.after_row(rules, RowEvent::insert(&row)).await?;
+                self.spill_if_large().await?;
+                copying.rows += 1;
+            }
+        }
+        self.transaction.note_schema(&self.schema);
+        Ok(())
     }
 
     /// Claims the unique keys of rows and looks all of them up at once. Returns
@@ -126,42 +195,16 @@ impl Evaluator<'_> {
         Ok(true)
     }
 
-    /// Keeps the rows for which the WHERE condition is true.
-    fn filtered(&self, copying: &Copying, rows: Vec<Row>) -> Result<Vec<Row>> {
-        let Some((filter, relation)) = copying.filter.as_deref() else {
-            return Ok(rows);
-        };
-        let mut kept = Vec::new();
-        for row in rows {
-            let scope = RowScope {
-                relation: *relation,
-                row: &row,
-                parameters: &[],
-            };
-            if evaluate(filter, &scope, &self.context)? == Value::Bool(true) {
-                kept.push(row);
-            }
-        }
-        Ok(kept)
-    }
-
-    /// Checks the foreign keys of all rows.
+    /// Checks the foreign keys of all rows, and fires the triggers that wait.
     pub async fn copy_end(&mut self, copying: &mut Copying) -> Result<(), Refused> {
         self.pending = std::mem::take(&mut copying.pending);
+        self.fired = std::mem::take(&mut copying.fired);
+        let rules = self.rules(&copying.table)?;
+        self.begin_statement(&rules, &[Event::Insert], &[]).await?;
         self.check_references()
             .await
-            .map_err(Interrupted::into_refused)
-    }
-
-    fn complete(&self, copying: &Copying, values: Row) -> Result<Row> {
-        let mut row = vec![Value::Null; copying.table.columns.len()];
-        for (place, value) in copying.columns.iter().zip(values) {
-            row[*place] = value;
-        }
-        for (place, default) in &copying.defaults {
-            row[*place] = evaluate(default, &*self.parameters, &self.context)?;
-        }
-        Ok(row)
+            .map_err(Interrupted::into_refused)?;
+        Ok(self.end_statement().await?)
     }
 
     /// Claims the whole table if it is empty, and otherwise only claims it for

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use super::caller::Caller;
+use super::fired::Fired;
 use super::snapshot::StatementSnapshot;
 use crate::catalog::schema::{Schema, Table};
 use crate::dispatch::read::{self, Question};
-use crate::endpoint::Level;
+use crate::endpoint::{Level, Overlay};
 use crate::error::{Error, Result};
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::deferral::Pending;
@@ -39,6 +41,15 @@ pub struct Evaluator<'a> {
     /// The snapshot that all parts of the statement read, if they must read the
     /// same one.
     pub snapshot: Option<StatementSnapshot>,
+    /// `None` unless the statement may call routines that need the session.
+    pub caller: Option<&'a mut (dyn Caller + 'static)>,
+    /// Whether it has called one.
+    pub has_called: bool,
+    /// Whether it is a query, so that only those routines write.
+    pub only_reads: bool,
+    /// The number of schema changes and the written rows when it began, if it calls a STABLE one.
+    pub at_start: Option<(usize, Arc<Overlay>)>,
+    pub fired: Fired,
 }
 
 /// The result of a writing statement.
@@ -119,6 +130,11 @@ impl<'a> Evaluator<'a> {
             locking: false,
             pending: Pending::default(),
             snapshot: None,
+            caller: None,
+            has_called: false,
+            only_reads: false,
+            at_start: None,
+            fired: Fired::default(),
         }
     }
 }
@@ -168,7 +184,7 @@ impl Evaluator<'_> {
                 let index = snapshot.as_ref().map(|held| held.index);
                 let stable = || self.transaction.cluster.replicas.unclaimed();
                 let level = Level::Evaluate(index.unwrap_or_else(stable));
-                (level, snapshot, self.transaction.written.overlay()?)
+                (level, snapshot, self.transaction.overlay()?)
             }
         };
         Ok(Question {
@@ -189,7 +205,7 @@ impl Evaluator<'_> {
         query: Arc<Query>,
     ) -> Result<(Index, Vec<Row>), Refused> {
         let question = self.question(query).await?;
-        read::read_all(&self.transaction.cluster, &question).await
+        self.read_all(question).await
     }
 
     pub(super) async fn claim_key(

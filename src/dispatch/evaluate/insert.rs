@@ -1,10 +1,14 @@
 //! INSERT: computes the rows and inserts them one after the other.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::Found;
+use super::triggers::RowEvent;
+use super::writing::places;
+use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
@@ -32,10 +36,25 @@ impl Evaluator<'_> {
             touched: HashSet::new(),
             done: Done::default(),
         };
+        let update = insert
+            .on_conflict
+            .as_ref()
+            .and_then(|it| it.update.as_ref());
+        let events: &[Event] = if update.is_some() {
+            &[Event::Insert, Event::Update]
+        } else {
+            &[Event::Insert]
+        };
+        let set = places(update.map_or(&[], |it| &it.set));
+        self.begin_statement(&inserting.rules, events, &set).await?;
         match &insert.source {
             InsertSource::Values(rows) if rows.iter().flatten().all(is_evaluable) => {
                 for row in rows {
-                    let row = row_of_values(insert, row, &self.parameters, &self.context)?;
+                    let row = self
+                        .computed(|context, parameters| {
+                            row_of_values(insert, row, parameters, context)
+                        })
+                        .await?;
                     self.insert_one(&mut inserting, row).await?;
                     tokio::task::consume_budget().await;
                 }
@@ -60,7 +79,11 @@ impl Evaluator<'_> {
                         break;
                     }
                     for result in results {
-                        let row = self.row_of_result(&insert.source, result)?;
+                        let row = self
+                            .computed(|context, parameters| {
+                                row_of_result(&insert.source, &result, parameters, context)
+                            })
+                            .await?;
                         self.insert_one(&mut inserting, row).await?;
                     }
                 }
@@ -80,6 +103,9 @@ impl Evaluator<'_> {
             touched,
             done,
         } = inserting;
+        if !self.before_row(rules, None, Some(&mut row), &[]).await? {
+            return Ok(());
+        }
         rules.generated.fill(&mut row, &self.context)?;
         let inserted = match &insert.on_conflict {
             None => Some((self.insert_row(rules, row).await?, false)),
@@ -94,43 +120,19 @@ impl Evaluator<'_> {
                 self.check_view(check, (insert.relation, &insert.table), &row)
                     .await?;
             }
+            if !is_updated {
+                self.after_row(rules, RowEvent::insert(&row)).await?;
+            }
             done.rows += 1;
             let returning = insert.returning.as_ref();
             if returning.is_some() {
                 // The value of `xmax`.
                 row.push(Value::Int(is_updated.into()));
             }
-            self.return_row(returning, insert.relation, &row, &[], done)?;
+            self.return_row(returning, insert.relation, &row, &[], done)
+                .await?;
         }
         Ok(())
-    }
-
-    /// Builds a complete row from a result of an INSERT's query.
-    fn row_of_result(&self, source: &InsertSource, mut result: Row) -> Result<Row> {
-        let InsertSource::Query {
-            results,
-            computed,
-            columns,
-            ..
-        } = source
-        else {
-            return Ok(result);
-        };
-        for (place, expression) in computed {
-            let scope = RowScope {
-                relation: *results,
-                row: &result,
-                parameters: &self.parameters,
-            };
-            result[*place] = evaluate(expression, &scope, &self.context)?;
-        }
-        let row = columns.iter().map(|column| match column {
-            InsertColumn::Result(place) => Ok(result[*place].clone()),
-            InsertColumn::Default(expression) => {
-                evaluate(expression, &*self.parameters, &self.context)
-            }
-        });
-        row.collect()
     }
 
     /// Computes the complete rows of a VALUES list that has subqueries.
@@ -160,6 +162,38 @@ impl Evaluator<'_> {
         let query = self.settled(Arc::new(query)).await?;
         Ok(self.rows_of(query).await?.1)
     }
+}
+
+/// Builds a complete row from a result of an INSERT's query.
+fn row_of_result(
+    source: &InsertSource,
+    result: &[Value],
+    parameters: &[Value],
+    context: &Context,
+) -> Result<Row> {
+    let InsertSource::Query {
+        results,
+        computed,
+        columns,
+        ..
+    } = source
+    else {
+        return Ok(result.to_vec());
+    };
+    let mut result = Cow::Borrowed(result);
+    for (place, expression) in computed {
+        let scope = RowScope {
+            relation: *results,
+            row: &result,
+            parameters,
+        };
+        result.to_mut()[*place] = evaluate(expression, &scope, context)?;
+    }
+    let row = columns.iter().map(|column| match column {
+        InsertColumn::Result(place) => Ok(result[*place].clone()),
+        InsertColumn::Default(expression) => evaluate(expression, parameters, context),
+    });
+    row.collect()
 }
 
 /// Computes one row of a VALUES list.

@@ -112,6 +112,12 @@ impl Evaluator<'_> {
     /// Runs a query with FOR UPDATE or another locking clause, and claims the
     /// rows that it returns.
     async fn lock_rows(&mut self, query: &Query) -> Result<Vec<Row>, Refused> {
+        if self.caller.is_some() && super::calls::calls_writer(query) {
+            // It may be run several times, and over more rows than it returns.
+            return Err(
+                Error::unsupported("a function that writes in a query that locks rows").into(),
+            );
+        }
         let query = &*self.settled(Arc::new(query.clone())).await?;
         let (asked, keys) = evaluation::of_locks(query)?;
         read::snapshot_of(self.transaction, &self.schema).await?;

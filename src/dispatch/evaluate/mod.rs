@@ -12,12 +12,16 @@
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
 //!   foreign keys and `deferred` for postponed checks;
+//! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
 //! - `evaluator` claims keys and queries replicas, with queries from `queries`;
 //!   `snapshot`, `found`, `scope` and `writing` are data types that all of these
 //!   use.
 
+mod caller;
+mod calls;
 mod change;
+mod collecting;
 mod compound;
 mod constraint;
 pub mod copy;
@@ -25,6 +29,7 @@ mod deferred;
 mod entries;
 mod evaluator;
 mod existing;
+mod fired;
 mod found;
 mod insert;
 mod locking;
@@ -40,9 +45,11 @@ mod snapshot;
 mod statement;
 mod step;
 mod temporary;
+mod triggers;
 mod upsert;
 mod writing;
 
+pub use caller::{Caller, CallerMark};
 pub use evaluator::{Done, Evaluator};
 pub(super) use insert::row_of_values;
 pub(super) use scope::Relations;

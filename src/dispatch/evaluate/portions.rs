@@ -34,6 +34,10 @@ impl Evaluator<'_> {
         query: &Arc<Query>,
         portions: bool,
     ) -> Result<Found, Refused> {
+        if self.calls_in(query) {
+            let (index, rows) = self.rows_of(query.clone()).await?;
+            return Ok(Found::at_once(index, rows));
+        }
         if let Some((index, rows)) = self.rows_unless_large(query, portions).await? {
             return Ok(Found::at_once(index, rows));
         }

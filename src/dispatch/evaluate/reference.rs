@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
 use crate::catalog::schema::Action;
+use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::leader::claim::{Mode, PRIMARY_KEY};
 use crate::leader::deferral::End;
@@ -98,32 +99,36 @@ impl Evaluator<'_> {
         // This comes first, because an owner of the whole table may be changing
         // any of its rows.
         self.claim_table(reference.child.id, Mode::Intent).await?;
+        let (rules, set) = (self.rules(&reference.child)?, &reference.child_places);
+        let deletes = action == Action::Cascade && gained.is_none();
+        self.begin_statement(
+            &rules,
+            &[if deletes {
+                Event::Delete
+            } else {
+                Event::Update
+            }],
+            set,
+        )
+        .await?;
         let (index, children) = self.find_children(reference, &values).await?;
-        if children.is_empty() {
-            return Ok(());
-        }
-        let rules = self.rules(&reference.child)?;
+        let (read, is_stepwise) = (ReadState::Read(index), !rules.triggers.is_empty());
         let (mut changes, mut growth) = (Vec::with_capacity(children.len()), 0);
         for child in children {
             let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
-                (Action::Cascade, Some(gained)) => {
-                    let mut new = child.clone();
-                    let places = reference.child_places.iter().zip(&reference.parent_places);
-                    for ((place, source), value) in places.zip(gained) {
-                        let (from, to) = (
-                            &reference.parent.columns[*source].ty,
-                            &reference.child.columns[*place].ty,
-                        );
-                        new[*place] = match from == to || value.is_null() {
-                            true => value.clone(),
-                            false => cast::cast(value, from, to, false, self.context.io())?,
-                        };
-                    }
-                    Some(new)
-                }
+                (Action::Cascade, Some(gained)) => Some(self.followed(reference, gained, &child)?),
                 _ => Some(self.released(reference, action, &child)?),
             };
+            if is_stepwise
+                && !self
+                    .before_change(&rules, (&child, new.as_mut()), set, read)
+                    .await?
+            {
+                // PostgreSQL would leave the row without its parent.
+                self.remember(reference.clone(), values.clone(), End::Parent);
+                continue;
+            }
             if let Some(new) = &mut new {
                 rules.generated.fill(new, &self.context)?;
                 rules.check(new, &self.context)?;
@@ -131,8 +136,35 @@ impl Evaluator<'_> {
                 self.context.limits.check_gathered(growth)?;
             }
             changes.push((child, new));
+            if is_stepwise {
+                self.write_changes(&rules, &changes[changes.len() - 1..], set, read)
+                    .await?;
+            }
         }
-        Box::pin(self.change_rows_at(&rules, &changes, ReadState::Read(index), depth + 1)).await
+        if !is_stepwise {
+            self.write_changes(&rules, &changes, set, read).await?;
+        }
+        match changes.is_empty() {
+            true => Ok(()),
+            false => Box::pin(self.act_on_changes(&rules, &changes, depth + 1)).await,
+        }
+    }
+
+    /// Returns a referencing row with the new key of its parent.
+    fn followed(&self, reference: &Reference, gained: &[Value], child: &Row) -> Result<Row> {
+        let mut new = child.clone();
+        let places = reference.child_places.iter().zip(&reference.parent_places);
+        for ((place, source), value) in places.zip(gained) {
+            let (from, to) = (
+                &reference.parent.columns[*source].ty,
+                &reference.child.columns[*place].ty,
+            );
+            new[*place] = match from == to || value.is_null() {
+                true => value.clone(),
+                false => cast::cast(value, from, to, false, self.context.io())?,
+            };
+        }
+        Ok(new)
     }
 
     /// Returns a referencing row with its foreign key set to null or to its

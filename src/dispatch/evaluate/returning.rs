@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::scope::Relations;
 use crate::catalog::schema::Table;
-use crate::dispatch::read::{self, Question};
+use crate::dispatch::read::Question;
 use crate::error::{Error, Result};
 use crate::leader::refused::Refused;
 use crate::plan::constraints::violation;
@@ -16,8 +16,8 @@ use crate::plan::statement::{Returning, ViewCheck};
 use crate::types::{Row, Value};
 
 impl Evaluator<'_> {
-    pub(super) fn return_row(
-        &self,
+    pub(super) async fn return_row(
+        &mut self,
         returning: Option<&Returning>,
         relation: RelationId,
         row: &Row,
@@ -35,14 +35,19 @@ impl Evaluator<'_> {
             return done.keep(row, &self.context.limits);
         }
         let relations = [(relation, row.as_slice())];
-        let scope = Relations {
-            relations: &relations,
-            others,
-            parameters: &self.parameters,
-        };
-        let values = returning.expressions.iter();
-        let values = values.map(|value| evaluate(value, &scope, &self.context));
-        done.keep(values.collect::<Result<Row>>()?, &self.context.limits)
+        let values = self.computed(|context, parameters| {
+            let scope = Relations {
+                relations: &relations,
+                others,
+                parameters,
+            };
+            returning
+                .expressions
+                .iter()
+                .map(|it| evaluate(it, &scope, context))
+                .collect()
+        });
+        done.keep(values.await?, &self.context.limits)
     }
 
     /// Fails if a new row would not be visible in a view WITH CHECK OPTION.
@@ -57,15 +62,17 @@ impl Evaluator<'_> {
                 let rows = self.rows_of_memory_query(query, vec![vec![row.clone()]]);
                 Box::pin(rows).await?.concat().pop()
             }
-            None => Some(evaluate(
-                &check.condition,
-                &RowScope {
+            None => {
+                let scope = RowScope {
                     relation,
                     row,
                     parameters: &[],
-                },
-                &self.context,
-            )?),
+                };
+                Some(
+                    self.computed(|context, _| evaluate(&check.condition, &scope, context))
+                        .await?,
+                )
+            }
         };
         match holds {
             Some(Value::Bool(true)) => Ok(()),
@@ -91,9 +98,7 @@ impl Evaluator<'_> {
             overlay: Some(overlay),
             ..question
         };
-        Ok(read::read_all(&self.transaction.cluster, &question)
-            .await?
-            .1)
+        Ok(self.read_all(question).await?.1)
     }
 
     /// Computes RETURNING for all rows if it has subqueries.

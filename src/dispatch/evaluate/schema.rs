@@ -14,9 +14,11 @@ use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::group::FORMAT_ROUTINES;
 use crate::catalog::schema::{PrimaryKey, Table};
 use crate::dispatch::read;
 use crate::engine::sqlite::schema::check_storable;
+use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::ReadState;
@@ -38,6 +40,7 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.count_hidden_keys(change).await?;
         }
+        self.check_format(&statement.changes)?;
         check_storable(&self.schema.apply(&statement.changes)?)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
@@ -127,12 +130,25 @@ impl Evaluator<'_> {
     }
 
     /// Inserts the rows of a query into an empty table, with hidden keys. Returns their number.
+    /// Fails if a node of an older version could not read the changes.
+    fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
+        let is_new =
+            |it: &SchemaChange| matches!(it, SchemaChange::PutRoutine(_)) && !it.is_temporary();
+        match changes.iter().any(is_new) && !self.context.catalog.all_nodes_know(FORMAT_ROUTINES) {
+            true => Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "functions can be created once all nodes are upgraded",
+            )),
+            false => Ok(()),
+        }
+    }
+
     async fn fill(&mut self, id: TableId, query: &Query) -> Result<u64, Refused> {
         let Some(table) = self.schema.table(id).cloned() else {
             return Ok(0);
         };
         let (rules, query) = (self.rules(&table)?, Arc::new(query.clone()));
-        let mut found = match self.locking {
+        let mut found = match self.locking || self.calls_in(&query) {
             true => Found::at_once(Index(0), self.rows_locked(query).await?),
             false => {
                 let question = self.question(query).await?;

@@ -8,6 +8,7 @@ use super::evaluator::{ATTEMPTS_MAX, Attempt, Done, Evaluator, Interrupted};
 use super::snapshot::StatementSnapshot;
 use super::writing::Writing;
 use crate::catalog::Counter;
+use crate::catalog::trigger::Event;
 use crate::dispatch::read;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::Mode;
@@ -24,6 +25,7 @@ impl Evaluator<'_> {
     pub async fn run(&mut self, writing: &Writing<'_>) -> Result<Done, Refused> {
         let place = self.transaction.place();
         let restart = self.context.restart_point();
+        let mark = self.caller.as_ref().map(|it| it.mark());
         for attempt in 0..ATTEMPTS_MAX {
             let outcome = self.attempt(writing, attempt).await;
             let snapshot = self.snapshot.take();
@@ -33,13 +35,16 @@ impl Evaluator<'_> {
             }
             self.transaction.return_to(&place);
             self.pending.take();
+            self.fired = Default::default();
             match outcome {
                 Err(Interrupted::Refused(refused)) if snapshot.is_none_or(|it| !it.outdated) => {
+                    self.rewind_caller(mark, matches!(refused, Refused::Replan));
                     return Err(refused);
                 }
                 _ if self.wait_limits.cancel.is_cancelled() => return Err(cancelled().into()),
                 _ => restart(),
             }
+            self.rewind_caller(mark, true);
         }
         let message = "could not serialize access: the rows change too fast";
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).into())
@@ -68,6 +73,7 @@ impl Evaluator<'_> {
         let done = self.work(writing).await?;
         self.act_on_postponed().await?;
         self.check_references().await?;
+        self.end_statement().await?;
         Ok(done)
     }
 
@@ -81,6 +87,31 @@ impl Evaluator<'_> {
                 Ok(Done::new(0, returning))
             }
         }
+    }
+
+    /// Runs TRUNCATE with its triggers.
+    pub async fn truncate_statement(
+        &mut self,
+        tables: &[TableId],
+        restarts: bool,
+    ) -> Result<(), Refused> {
+        for id in tables {
+            if let Some(table) = self
+                .schema
+                .table(*id)
+                .filter(|_| self.schema.triggers.contains_key(id))
+            {
+                let rules = self.rules(table)?;
+                self.claim_table(*id, Mode::Update).await?;
+                self.begin_statement(&rules, &[Event::Truncate], &[])
+                    .await?;
+            }
+        }
+        self.truncate(tables).await?;
+        if restarts {
+            self.restart_sequences(tables);
+        }
+        Ok(self.end_statement().await?)
     }
 
     /// Truncates tables. The caller has checked that no other tables reference
@@ -98,7 +129,7 @@ impl Evaluator<'_> {
 
     /// TRUNCATE … RESTART IDENTITY: restarts the sequences that the tables own.
     /// Other transactions see this after the commit.
-    pub fn restart_sequences(&mut self, tables: &[TableId]) {
+    fn restart_sequences(&mut self, tables: &[TableId]) {
         let owned = self.schema.sequences.values().filter(|sequence| {
             let owner = sequence.owner;
             owner.is_some_and(|(table, _)| tables.contains(&table))

@@ -272,7 +272,7 @@ impl Evaluator<'_> {
             return Err(Error::internal("a filled table is gone").into());
         };
         let rules = self.rules(&table)?;
-        let context = self.context.over(&self.schema);
+        self.context = Arc::new(self.context.over(&self.schema));
         let place = table.position(fill.column).unwrap_or_default();
         let mut last: Option<Row> = None;
         loop {
@@ -289,7 +289,9 @@ impl Evaluator<'_> {
                     row: &row,
                     parameters: &[],
                 };
-                filled[place] = evaluate(&fill.value, &scope, &context)?;
+                filled[place] = self
+                    .computed(|context, _| evaluate(&fill.value, &scope, context))
+                    .await?;
                 if table.columns[place].not_null && filled[place].is_null() {
                     return Err(contains_nulls(&table.columns[place].name, &table).into());
                 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::scope::Relations;
+use super::writing::places;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
 use crate::leader::transaction::{ReadState, concurrent_update};
@@ -121,8 +122,11 @@ impl Evaluator<'_> {
     ) -> Attempt<Option<Row>> {
         let Upsert { rules, update, .. } = upsert;
         let key = rules.key_of(&existing);
-        let mut places = update.set.iter().map(|(place, _)| *place);
-        let mode = match places.any(|place| rules.is_in_unique(place)) {
+        let mode = match update
+            .set
+            .iter()
+            .any(|(place, _)| rules.is_in_unique(*place))
+        {
             true => Mode::Update,
             false => Mode::NoKeyUpdate,
         };
@@ -139,11 +143,20 @@ impl Evaluator<'_> {
         let Some(mut new) = self.upserted(&upsert, &existing).await? else {
             return Ok(None);
         };
+        let set = places(&update.set);
+        if self.is_stepwise(rules)
+            && !Box::pin(self.before_change(rules, (&existing, Some(&mut new)), &set, read_state))
+                .await?
+        {
+            return Ok(None);
+        }
         touched.insert(key);
         rules.generated.fill(&mut new, &self.context)?;
         rules.check(&new, &self.context)?;
         let changes = [(existing, Some(new.clone()))];
-        self.change_rows(rules, &changes, read_state).await?;
+        self.write_changes(rules, &changes, &set, read_state)
+            .await?;
+        self.act_on_changes(rules, &changes, 0).await?;
         Ok(Some(new))
     }
 
@@ -175,21 +188,26 @@ impl Evaluator<'_> {
             (*relation, existing.as_slice()),
             (update.excluded, proposed.as_slice()),
         ];
-        let parameters = self.parameters.clone();
-        let scope = Relations {
-            relations: &relations,
-            others: &[],
-            parameters: &parameters,
-        };
-        if let Some(filter) = &update.filter
-            && evaluate(filter, &scope, &self.context)? != Value::Bool(true)
-        {
-            return Ok(None);
-        }
-        for (place, expression) in &update.set {
-            new[*place] = evaluate(expression, &scope, &self.context)?;
-        }
-        Ok(Some(new))
+        let computed = self.computed(|context, parameters| {
+            let (scope, mut new) = (
+                Relations {
+                    relations: &relations,
+                    others: &[],
+                    parameters,
+                },
+                new.clone(),
+            );
+            if let Some(filter) = &update.filter
+                && evaluate(filter, &scope, context)? != Value::Bool(true)
+            {
+                return Ok(None);
+            }
+            for (place, expression) in &update.set {
+                new[*place] = evaluate(expression, &scope, context)?;
+            }
+            Ok(Some(new))
+        });
+        Ok(computed.await?)
     }
 }
 

@@ -111,3 +111,8 @@ impl<'a> Change<'a> {
         }
     }
 }
+
+/// The positions of the columns that SET names.
+pub(super) fn places(set: &[(usize, Expression)]) -> Vec<usize> {
+    set.iter().map(|(place, _)| *place).collect()
+}

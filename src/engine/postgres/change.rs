@@ -191,6 +191,9 @@ impl Step<'_> {
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::AddForeignKey { .. }
             | SchemaChange::SetTriggers { .. }
+            | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutRoutine(_)
+            | SchemaChange::DropRoutine(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }

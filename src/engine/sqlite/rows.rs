@@ -224,7 +224,7 @@ fn called(
     let mut lists = Vec::new();
     for call in calls {
         match call_rows(execution, call, leaves, calls.len() == 1)? {
-            Rows::Listed(rows) if call.ty.is_composite() => {
+            Rows::Listed(rows) if call.is_spread() => {
                 let spread = |row: Vec<Value>| match row.first() {
                     _ if packed => row,
                     Some(Value::Record(fields)) => fields.to_vec(),
@@ -254,7 +254,7 @@ fn called(
 /// The number of columns that a call returns.
 fn width(call: &Expression) -> usize {
     match &call.kind {
-        _ if call.ty.is_composite() => call.ty.fields().map_or(0, |it| it.len()),
+        _ if call.is_spread() => call.ty.fields().map_or(0, |it| it.len()),
         ExpressionKind::Call { function, .. } => match &function.result {
             Returns::Columns(columns) => columns.len(),
             _ => 1,

@@ -44,6 +44,7 @@ pub(in crate::engine::sqlite) fn context_of(schema: Arc<Schema>) -> Arc<Context>
         sequences: None,
         variables: Arc::new(NoVariables),
         effects: None,
+        calling: Default::default(),
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

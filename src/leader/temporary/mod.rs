@@ -167,8 +167,10 @@ impl Temporary {
             .apply(std::slice::from_ref(change))?;
         let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
         let queries: usize = schema.views.values().map(|it| it.query.len()).sum();
-        let bytes = (schema.relations().count() + schema.types.len() + columns) * DEFINITION_BYTES
-            + queries;
+        let bodies: usize = schema.routines.values().map(|it| it.body.len()).sum();
+        let others = schema.types.len() + schema.routines.len() + schema.all_triggers().count();
+        let bytes =
+            (schema.relations().count() + others + columns) * DEFINITION_BYTES + queries + bodies;
         let earlier = objects
             .memory
             .replace(Arc::new(Counted::new(&self.store, bytes)));

@@ -25,7 +25,7 @@ use super::temporary::{Objects, Temporary, Uncommitted};
 use super::written::Written;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Schema;
-use crate::endpoint::SnapshotId;
+use crate::endpoint::{Overlay, SnapshotId};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
 use crate::plan::statement::Isolation;
@@ -50,6 +50,8 @@ pub struct OpenTransaction {
     pub base: Option<Arc<Schema>>,
     /// The tables whose rows these changes convert, in order.
     pub conversions: Vec<Arc<TableConversion>>,
+    /// What queries see instead of the written rows while a STABLE routine runs.
+    pub frozen: Option<Arc<Overlay>>,
     /// The rows written since the last schema change.
     pub written: Written,
     pub temporary: Option<Uncommitted>,
@@ -228,6 +230,7 @@ impl OpenTransaction {
             changes: Vec::new(),
             base: None,
             conversions: Vec::new(),
+            frozen: None,
             written: Written::default(),
             temporary: None,
             kept: None,
@@ -455,6 +458,14 @@ impl OpenTransaction {
         self.schema = place.schema.clone();
         if self.changes.is_empty() {
             self.base = None;
+        }
+    }
+
+    /// The transaction's own rows as its queries see them, or `None` if there are none.
+    pub fn overlay(&mut self) -> Result<Option<Arc<Overlay>>> {
+        match &self.frozen {
+            Some(frozen) => Ok(Some(frozen.clone())),
+            None => self.written.overlay(),
         }
     }
 

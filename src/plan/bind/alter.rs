@@ -139,7 +139,9 @@ impl Definer<'_> {
                 self.alter_constraint(&table, name, *deferral)
             }
             AlterAction::ValidateConstraint(name) => self.validate(&table, &name.text),
-            AlterAction::SetTriggers(enabled) => self.set_triggers(&table, *enabled),
+            AlterAction::SetTriggers(which, enabled) => {
+                self.switch_triggers(&table, which, *enabled)
+            }
             AlterAction::Storage(action) => self.alter_storage(&table, action),
             AlterAction::Options(parameters, is_set) => {
                 self.relation_properties(id.0)

@@ -29,6 +29,7 @@ impl Definer<'_> {
         ty: &Type,
     ) -> Result<()> {
         self.expect_no_view_of(table, column)?;
+        self.expect_no_trigger_of(table, column)?;
         let place = table.position(column.id).unwrap_or_default();
         if let Some(other) = self.generated_from(table, place)?.first() {
             let message = "cannot alter type of a column used by a generated column";

@@ -18,6 +18,12 @@ pub(super) type Sorted = (Expression, bool, bool);
 
 impl Binder<'_> {
     pub(super) fn function_call(&mut self, call: &Call, place: Place) -> Result<Expression> {
+        if let Some(called) = self.routine_call(call, place)? {
+            if matches!(&called.kind, ExpressionKind::Call { function, .. } if function.is_set()) {
+                self.note_set_call(place)?;
+            }
+            return Ok(called);
+        }
         if let Some(ty) = self.called_type(call, place) {
             self.only_plain(call, &ty.path.join("."), place)?;
             let declared = self.declared_type(&ty)?;

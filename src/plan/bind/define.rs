@@ -138,13 +138,16 @@ impl Binder<'_> {
             } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
             Statement::Namespace(statement) => definer.namespace_statement(statement)?,
             Statement::Drop(drop) => definer.drop_relations(drop)?,
-            Statement::DropMissing(drop) => definer.drop_missing(drop)?,
+            Statement::Routine(statement) => definer.routine_statement(statement)?,
             Statement::Extension(statement) => definer.extension_statement(statement)?,
             Statement::Comment(comment) => definer.comment(comment)?,
             Statement::Type(statement) => definer.type_statement(statement)?,
             _ => return Err(Error::unsupported("this statement")),
         };
+        definer
+            .drop_routines_without_types(matches!(statement, Statement::Drop(it) if it.cascade))?;
         definer.check_row_type_names()?;
+        definer.rewrite_triggers()?;
         definer.rewrite_domains()?;
         definer.rewrite_views()?;
         definer.count_cascades();

@@ -38,6 +38,9 @@ impl Binder<'_> {
             )),
             Node::Parameter(number) => self.parameter(*number, place),
             Node::Column(path) => self.column_or_variable(path, place),
+            Node::Star(path) if self.variable_fields(path).is_some() => {
+                self.column_or_variable(path, place)
+            }
             Node::Star(path) if !path.is_empty() => self.whole_row_of(path, place),
             Node::Star(_) => self.unsupported("row expansion via \"*\" here", place),
             Node::Operator {
@@ -247,7 +250,16 @@ impl Binder<'_> {
             );
             return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
         }
-        self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))
+        let mut condition = self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))?;
+        // As in PostgreSQL, routines are not called for rows that cheaper terms exclude.
+        if let (ExpressionKind::And(terms), "WHERE" | "JOIN/ON") = (&mut condition.kind, what)
+            && !self.binding.schema.routines.is_empty()
+        {
+            terms.sort_by_cached_key(|it| {
+                crate::plan::visit::part_within(it, &mut |it| it.called_routine().is_some())
+            });
+        }
+        Ok(condition)
     }
 
     fn conditions(&mut self, operands: &[Expr], what: &str) -> Result<Vec<Expression>> {

@@ -3,20 +3,18 @@
 //! Stored expressions name these functions without a schema and always find them, so an
 //! extension can move without changing any text.
 
-use std::sync::Arc;
-
 use super::Binder;
+use super::callers::{Called, calls};
 use super::canonical::Analysed;
 use super::define::Definer;
 use super::drop::has_dependents;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::extension::{Available, Extension};
-use crate::catalog::schema::{IndexKey, Namespace, Table};
+use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
-use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::function::{Function, names};
-use crate::plan::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name, Place};
+use crate::plan::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name};
 use crate::plan::visit;
 use crate::types::Type;
 
@@ -153,7 +151,7 @@ impl Definer<'_> {
     }
 
     fn drop_extension(&mut self, name: &str, cascade: bool) -> Result<()> {
-        let (what, mut dropped) = (format!("extension {name}"), Vec::new());
+        let what = format!("extension {name}");
         let binding = self.binding;
         self.drop_views_using(&what, cascade, |view| {
             let query = Analysed::stored(&view.query, &binding);
@@ -162,13 +160,7 @@ impl Definer<'_> {
         if let Some(user) = self.extension_type(name) {
             self.remove_types(&[user.ty()], &what, cascade)?;
         }
-        self.drop_computed_with(name, &mut dropped)?;
-        for table in self.schema.tables.clone().values() {
-            for (object, change) in self.extension_users(name, table)? {
-                dropped.push(object);
-                self.change(change)?;
-            }
-        }
+        let dropped = self.drop_callers(Called::Extension(name))?;
         match dropped.as_slice() {
             [] => {}
             _ if !cascade => {
@@ -181,104 +173,6 @@ impl Definer<'_> {
                 .push(format!("drop cascades to {} other objects", all.len())),
         }
         self.set_extension(name, None)
-    }
-
-    /// Drops the generated columns, domains and checks of domains that use an extension.
-    fn drop_computed_with(&mut self, name: &str, dropped: &mut Vec<String>) -> Result<()> {
-        let before = Arc::clone(&self.schema);
-        for table in before.tables.values() {
-            for column in &table.columns {
-                if let Some(text) = &column.generated
-                    && self.uses_extension(name, text, table)?
-                {
-                    dropped.push(format!(
-                        "column {} of table {}",
-                        column.name,
-                        self.shown(table.namespace, &table.name)
-                    ));
-                    let column = Name {
-                        text: column.name.clone(),
-                        place: Place(0),
-                    };
-                    self.drop_column(&self.current(table.id)?, &column, false, true)?;
-                }
-            }
-        }
-        for id in before.types.keys() {
-            let Some(old) = self.schema.types.get(id).cloned() else {
-                continue;
-            };
-            let (table, mut new) = (old.value_table(), (*old).clone());
-            if let Some(text) = &old.default
-                && self.uses_extension(name, text, &table)?
-            {
-                dropped.push(format!("type {}", self.shown_type(&old.ty())));
-                self.remove_types(&[old.ty()], name, true)?;
-                continue;
-            }
-            for check in &old.checks {
-                if self.uses_extension(name, &check.expression, &table)? {
-                    dropped.push(format!("constraint {}", check.name));
-                    new.checks.retain(|it| it.id != check.id);
-                    self.put_types(vec![new.clone()])?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn uses_extension(&self, name: &str, text: &str, table: &Arc<Table>) -> Result<bool> {
-        Ok(visit::any(&self.stored(text, table)?, &mut |part| {
-            calls(part, name)
-        }))
-    }
-
-    /// The parts of a table that use an extension, each with the change that drops it.
-    fn extension_users(&self, name: &str, of: &Arc<Table>) -> Result<Vec<(String, SchemaChange)>> {
-        let uses = |text: &String| self.uses_extension(name, text, of);
-        let (table, shown, mut users) = (of.id, self.shown(of.namespace, &of.name), Vec::new());
-        for column in &of.columns {
-            if column.default.as_ref().map_or(Ok(false), uses)? {
-                let object = format!("default value for column {} of table {shown}", column.name);
-                users.push((
-                    object,
-                    SchemaChange::SetDefault {
-                        table,
-                        column: column.id,
-                        default: None,
-                    },
-                ));
-            }
-        }
-        for check in &of.checks {
-            if uses(&check.expression)? {
-                let (object, constraint) = (
-                    format!("constraint {} on table {shown}", check.name),
-                    check.id,
-                );
-                users.push((object, SchemaChange::DropConstraint { table, constraint }));
-            }
-        }
-        for index in &of.indexes {
-            let mut is_user = index
-                .classes(of)
-                .flatten()
-                .any(|it| it.extension == Some(name));
-            for column in &index.columns {
-                is_user |= matches!(&column.key, IndexKey::Expression(text, _) if uses(text)?);
-            }
-            if is_user || index.predicate.as_ref().map_or(Ok(false), uses)? {
-                let object = format!("index {}", self.shown(of.namespace, &index.name));
-                users.push((
-                    object,
-                    SchemaChange::DropIndex {
-                        table,
-                        index: index.id,
-                    },
-                ));
-            }
-        }
-        Ok(users)
     }
 
     fn extension(&self, name: &str) -> Result<(&'static Available, Extension)> {
@@ -303,17 +197,6 @@ impl Definer<'_> {
         }
         let name = name.to_owned();
         self.change(SchemaChange::Extension { name, state })
-    }
-}
-
-/// Whether this part of an expression calls a function of the extension.
-fn calls(part: &Expression, extension: &str) -> bool {
-    match &part.kind {
-        ExpressionKind::Call { function, .. }
-        | ExpressionKind::AnyArray {
-            operator: function, ..
-        } => function.extension == Some(extension),
-        _ => false,
     }
 }
 

@@ -1,8 +1,6 @@
 //! FROM: binds the relations of a query and the names under which they are
 //! visible.
 
-use std::sync::Arc;
-
 use super::Binder;
 use super::expression::boolean;
 use super::scope::{
@@ -14,7 +12,7 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::Returns;
 use crate::plan::query::{From, JoinKind, OutputColumn};
 use crate::plan::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Path, Place, Query};
-use crate::types::{Array, Type, Value};
+use crate::types::Type;
 
 /// A bound FROM item and the names that it makes visible.
 struct Bound {
@@ -208,7 +206,7 @@ impl Binder<'_> {
         })
     }
 
-    fn set_lateral(&mut self, lateral: bool) -> bool {
+    pub(super) fn set_lateral(&mut self, lateral: bool) -> bool {
         match self.scopes.last_mut() {
             Some(scope) => std::mem::replace(&mut scope.lateral, lateral),
             None => false,
@@ -225,7 +223,11 @@ impl Binder<'_> {
         lateral: bool,
     ) -> Result<Bound> {
         if let Some(alias) = alias.filter(|alias| !alias.types.is_empty()) {
-            return self.bind_defined(call, alias, ordinality, lateral);
+            let (from, item) = self.bind_defined(call, alias, ordinality, lateral)?;
+            return Ok(Bound {
+                from,
+                items: vec![item],
+            });
         }
         let before = self.set_lateral(true);
         let calls = std::iter::once(call).chain(more).flat_map(spread_unnest);
@@ -242,7 +244,10 @@ impl Binder<'_> {
         let alone = alias.filter(|_| bound.len() == 1);
         let mut columns: Vec<OutputColumn> = bound
             .iter()
-            .flat_map(|(call, name)| row_columns(call, name, alone))
+            .flat_map(|(call, name)| match self.output_name(call) {
+                Some(own) => row_columns(call, &own, None),
+                None => row_columns(call, name, alone),
+            })
             .collect();
         if ordinality {
             columns.push(OutputColumn {
@@ -277,72 +282,6 @@ impl Binder<'_> {
         })
     }
 
-    /// Binds json_to_record and similar functions, whose columns are specified
-    /// in a column definition list.
-    fn bind_defined(
-        &mut self,
-        expr: &Expr,
-        alias: &Alias,
-        ordinality: bool,
-        lateral: bool,
-    ) -> Result<Bound> {
-        const FUNCTIONS: [&str; 4] = [
-            "json_to_record",
-            "jsonb_to_record",
-            "json_to_recordset",
-            "jsonb_to_recordset",
-        ];
-        let refused = "a column definition list is only allowed for functions returning \"record\"";
-        let Node::Call(call) = &expr.node else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, refused));
-        };
-        let name = self.function_name(call, expr.place)?;
-        let Some(name) = FUNCTIONS.iter().find(|known| **known == name) else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, refused));
-        };
-        if ordinality {
-            return self.unsupported("ORDINALITY with a column definition list", expr.place);
-        }
-        let mut columns = Vec::with_capacity(alias.columns.len());
-        for (column, ty) in alias.columns.iter().zip(&alias.types) {
-            columns.push(OutputColumn {
-                name: column.text.clone(),
-                ty: self.type_name(ty)?,
-                origin: None,
-                domain: None,
-            });
-        }
-        let before = self.set_lateral(true);
-        let arguments = self.expressions(&call.arguments);
-        self.set_lateral(before);
-        let [json] = <[Expression; 1]>::try_from(arguments?).map_err(|_| {
-            let message = format!("function {name} takes one argument");
-            self.error(SqlState::UNDEFINED_FUNCTION, expr.place, message)
-        })?;
-        let wanted = match name.starts_with("jsonb") {
-            true => Type::Jsonb,
-            false => Type::Json,
-        };
-        let json = self.coerce(json, &wanted, Strength::Implicit, expr.place)?;
-        let arguments = record_arguments(name, json, &columns);
-        let call = self.builtin("pyql_to_records", arguments, expr.place)?;
-        let relation = self.relation();
-        let item = Item::derived(&alias.name.text, relation, &columns);
-        self.note_relation(relation);
-        Ok(Bound {
-            from: From::Function {
-                relation,
-                call,
-                more: Vec::new(),
-                alias: alias.name.text.clone(),
-                columns,
-                ordinality,
-                lateral,
-            },
-            items: vec![item],
-        })
-    }
-
     /// Binds a function call that may return several rows. Also returns its
     /// name.
     fn row_function(&mut self, expr: &Expr) -> Result<(Expression, String)> {
@@ -353,6 +292,14 @@ impl Binder<'_> {
         let name = call.name.last().map_or("", |name| &name.text).to_owned();
         if call.over.is_some() {
             return self.unsupported("a window function in FROM", expr.place);
+        }
+        if let Some(called) = self.routine_call(call, expr.place)? {
+            if called.ty == Type::Record {
+                let message =
+                    "a column definition list is required for functions returning \"record\"";
+                return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, message));
+            }
+            return Ok((called, self.routine_label(call)));
         }
         let rows = crate::plan::function::registry::named(&name).any(|f| f.is_set());
         if !rows {
@@ -613,7 +560,7 @@ fn row_columns(call: &Expression, name: &str, alias: Option<&Alias>) -> Vec<Outp
     let mut columns = call
         .ty
         .fields()
-        .filter(|_| call.ty.is_composite())
+        .filter(|_| call.is_spread())
         .map(|it| &**it);
     if let ExpressionKind::Call { function, .. } = &call.kind
         && let Returns::Columns(own) = &function.result
@@ -647,26 +594,6 @@ fn unnested_domain(call: &Expression) -> Option<Type> {
         } if function.name == "unnest" => arguments.first()?.ty.element().as_domain(),
         _ => None,
     }
-}
-
-/// Returns the arguments of `pyql_to_records`: the name of the original
-/// function, the JSON value, and the names, types and modifiers of the columns.
-fn record_arguments(name: &str, json: Expression, columns: &[OutputColumn]) -> Vec<Expression> {
-    let list = |element: Type, values: Vec<Value>| {
-        let array = Array::one_dimensional(element.clone(), values);
-        let ty = Type::Array(Box::new(element));
-        Expression::constant(Value::Array(Arc::new(array)), ty)
-    };
-    let names = columns.iter().map(|c| Value::text(c.name.as_str()));
-    let types = columns.iter().map(|c| Value::Int(c.ty.oid().into()));
-    let modifiers = columns.iter().map(|c| Value::Int(c.ty.modifier().into()));
-    vec![
-        Expression::constant(Value::text(name), Type::Text),
-        json,
-        list(Type::Text, names.collect()),
-        list(Type::Oid, types.collect()),
-        list(Type::Int4, modifiers.collect()),
-    ]
 }
 
 /// Replaces `unnest(a, b)` by `unnest(a)` and `unnest(b)`, whose rows are

@@ -9,7 +9,7 @@ use super::scope::Clause;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Column, Table};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::expression::Expression;
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Name, Place};
 use crate::plan::{evaluate, visit};
 
@@ -46,6 +46,23 @@ impl Definer<'_> {
         Ok(found)
     }
 
+    /// Whether an expression is immutable if routines are what they say. Only the leader computes
+    /// it, so that replicas agree even if they are not.
+    fn is_declared_immutable(&self, value: &Expression) -> bool {
+        let mut value = value.clone();
+        visit::each_part_mut(&mut value, &mut |part| {
+            if let Some((oid, arguments)) = part.called_routine()
+                && self
+                    .schema
+                    .routine_with(oid)
+                    .is_some_and(|it| it.is_immutable())
+            {
+                part.kind = ExpressionKind::Coalesce(arguments.to_vec());
+            }
+        });
+        evaluate::is_immutable(&value)
+    }
+
     /// Checks the expression of a generated column, and returns its canonical text.
     pub(super) fn generation_text(
         &self,
@@ -70,7 +87,7 @@ impl Definer<'_> {
                     Err(error
                         .detail("A generated column cannot reference another generated column."))
                 }
-                None if !evaluate::is_immutable(&value)
+                None if !self.is_declared_immutable(&value)
                     || crate::plan::visit::any(&value, &mut super::typed_value::uses_label) =>
                 {
                     Err(Error::new(
@@ -136,6 +153,7 @@ impl Definer<'_> {
             let of = self.shown(table.namespace, &table.name);
             let what = format!("column {} of table {of}", name.text);
             self.drop_views_using(&what, cascade, |view| view.uses_column(table.id, column.id))?;
+            self.drop_triggers_of_column(table, column, &what, cascade)?;
             for generated in self.generated_from(table, place)? {
                 let other = format!("column {} of table {of}", generated.name);
                 if !cascade {

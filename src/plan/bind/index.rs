@@ -10,13 +10,14 @@ use super::scope::Clause;
 use super::typed_value::uses_label;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::properties::Collation;
+use crate::catalog::routine::called_in;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::parse;
 use crate::plan::statement::SchemaCheck;
-use crate::plan::syntax::{CreateIndex, Name, Node, Path, SortItem};
+use crate::plan::syntax::{CreateIndex, Expr, Name, Node, Path, SortItem};
 use crate::plan::visit;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
@@ -62,7 +63,7 @@ impl Definer<'_> {
             predicate: filter
                 .as_ref()
                 .zip(create.filter.as_ref())
-                .map(|(filter, expr)| self.text_of(expr, filter, Some(&table))),
+                .map(|(filter, expr)| self.index_text(expr, filter, &table)),
             options: IndexOptions {
                 include,
                 method,
@@ -99,6 +100,17 @@ impl Definer<'_> {
         id
     }
 
+    /// Replicas compute this text and run no routines, so it has their bodies instead.
+    fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> String {
+        let text = self.text_of(expr, bound, Some(table));
+        let calls = called_in(&text).next().is_some();
+        if calls {
+            self.deparse(bound, Some(table))
+        } else {
+            text
+        }
+    }
+
     fn index_column(
         &self,
         item: &SortItem,
@@ -130,7 +142,7 @@ impl Definer<'_> {
                     Node::Collate { operand, .. } => operand,
                     _ => &item.by,
                 };
-                IndexKey::Expression(self.text_of(key, &bound, Some(table)), bound.ty.clone())
+                IndexKey::Expression(self.index_text(key, &bound, table), bound.ty.clone())
             }
         };
         let column = IndexColumn {

@@ -32,6 +32,9 @@ impl Binder<'_> {
     /// Binds `$n`, with its type if that is already known.
     pub(super) fn parameter(&mut self, number: u32, place: Place) -> Result<Expression> {
         // The parameters of a script's statement are known only by name.
+        if let Some(variable) = self.variable(&[&format!("${number}")]) {
+            return Ok(variable);
+        }
         let Some(index) = (number as usize)
             .checked_sub(1)
             .filter(|_| self.variables.is_none())

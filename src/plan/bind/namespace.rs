@@ -135,6 +135,7 @@ impl Definer<'_> {
         };
         self.create_namespace(new)?;
         self.move_extensions(old, new)?;
+        self.move_routines(old, new)?;
         for member in self.members(old) {
             match member.kind {
                 DropKind::Type => {
@@ -165,8 +166,19 @@ impl Definer<'_> {
             DropKind::Extension => format!("extension {}", it.name),
             _ => format!("{} {}", it.word, self.shown(namespace, &it.name)),
         };
-        let shown: Vec<String> = members.iter().map(shown).collect();
-        if !cascade && !members.is_empty() {
+        let mut shown: Vec<String> = members.iter().map(shown).collect();
+        let routines = self
+            .schema
+            .routines
+            .values()
+            .filter(|it| it.namespace == namespace);
+        let routines: Vec<_> = routines.cloned().collect();
+        shown.extend(
+            routines
+                .iter()
+                .map(|it| format!("function {}", self.shown_routine(it))),
+        );
+        if !cascade && !shown.is_empty() {
             let details: Vec<String> = shown
                 .iter()
                 .map(|it| format!("{it} depends on {what}"))
@@ -184,6 +196,7 @@ impl Definer<'_> {
                 cascade,
             })?;
         }
+        routines.iter().try_for_each(|it| self.remove_routine(it))?;
         let others = self
             .notices
             .drain(earlier..)

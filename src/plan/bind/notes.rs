@@ -35,6 +35,8 @@ pub(super) struct Notes {
     pub(super) domains: HashMap<Key, Type>,
     /// The types of casts that are written as calls.
     pub(super) called_types: BTreeMap<Place, Type>,
+    /// The routines that calls mean.
+    pub(super) routines: BTreeMap<Place, ObjectId>,
     /// The values of literals.
     pub(super) constants: HashMap<Key, Expression>,
     /// The types to which expressions are converted implicitly.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::routine::called_in;
 use crate::catalog::schema::{IndexKey, Namespace, Schema, Table};
 use crate::catalog::temporary::{OnCommit, names_temporary};
 use crate::error::{Error, Result, SqlState};
@@ -110,7 +111,31 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
         {
             return true;
         }
+        SchemaChange::PutView(view) if called_in(&view.query).any(|it| it.is_temporary()) => {
+            return true;
+        }
         SchemaChange::PutView(view) => view.heading(),
+        SchemaChange::PutRoutine(routine) => {
+            let is_temporary = |oid| {
+                schema
+                    .type_with(oid)
+                    .is_some_and(|it| is_temporary_type(&it))
+                    || schema
+                        .table_of_type(oid)
+                        .is_some_and(|it| it.id.is_temporary())
+            };
+            return routine.types().any(is_temporary)
+                || routine
+                    .parameters
+                    .iter()
+                    .flat_map(|it| &it.default)
+                    .any(|it| names_temporary(it));
+        }
+        SchemaChange::PutTriggers { triggers, .. } => {
+            return triggers.iter().any(|it| {
+                it.routine.is_temporary() || it.condition.as_deref().is_some_and(names_temporary)
+            });
+        }
         other => other.table().and_then(|id| schema.table(id)),
     };
     table.is_some_and(|table| {

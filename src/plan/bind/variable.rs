@@ -9,7 +9,7 @@ use crate::error::{Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::parse::Parsed;
-use crate::plan::script::Named;
+use crate::plan::script::{Conflict, Named};
 use crate::plan::syntax::{Expr, Name, Node, Path, Place, Statement};
 use crate::types::Type;
 
@@ -43,10 +43,16 @@ impl Binding<'_> {
 impl Binder<'_> {
     /// Binds a name in an expression. One that is both a column and a variable is an error.
     pub(super) fn column_or_variable(&mut self, path: &Path, place: Place) -> Result<Expression> {
-        let column = self.column(path, place);
-        if self.visible_variables().is_empty() {
+        let column = match self.column(path, place) {
+            Err(error) if error.state() == SqlState::UNDEFINED_COLUMN => {
+                self.computed_column(path, place)?.ok_or(error)
+            }
+            column => column,
+        };
+        let Some(Named { conflict, .. }) = self.visible_variables().first() else {
             return column;
-        }
+        };
+        let conflict = *conflict;
         let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
         let is_missing = |state| {
             matches!(
@@ -56,7 +62,8 @@ impl Binder<'_> {
         };
         match (self.variable(&names), column) {
             (Some(variable), Err(error)) if is_missing(error.state()) => Ok(variable),
-            (Some(_), Ok(_)) => {
+            (Some(variable), _) if conflict == Conflict::Variable => Ok(variable),
+            (Some(_), Ok(_)) if conflict == Conflict::Error => {
                 let message = format!("column reference \"{}\" is ambiguous", dotted(path));
                 let error = self.error(SqlState::AMBIGUOUS_COLUMN, place, message);
                 Err(error.detail("It could refer to either a PL/pgSQL variable or a table column."))
@@ -120,7 +127,7 @@ impl Binder<'_> {
             .collect()
     }
 
-    fn variable(&self, names: &[&str]) -> Option<Expression> {
+    pub(super) fn variable(&self, names: &[&str]) -> Option<Expression> {
         let at = self
             .visible_variables()
             .iter()

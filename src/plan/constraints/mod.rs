@@ -6,12 +6,14 @@
 pub(crate) mod entry_size;
 pub mod generated;
 pub mod outdated;
+pub mod triggers;
 pub mod violation;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use crate::catalog::routine::called_in;
 use crate::catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
@@ -27,6 +29,7 @@ use crate::types::id::ObjectId;
 use crate::types::{Numeric, Row, Type, Value};
 use entry_size::EntrySizes;
 use generated::Generated;
+use triggers::Armed;
 use violation::columns_text;
 
 /// The relation id of the table in lookup queries.
@@ -49,6 +52,7 @@ pub struct Rules {
     pub children: Vec<Arc<Reference>>,
     /// The constraints of domains, by the positions of their columns.
     pub guards: Vec<(usize, Guard)>,
+    pub triggers: Vec<Arc<Armed>>,
     sizes: EntrySizes,
     context: Arc<Context>,
 }
@@ -135,9 +139,9 @@ pub struct Reference {
 }
 
 /// Whether an expression may contain names of objects as constants of types such
-/// as regclass, whose values depend on the schema.
+/// as regclass, or calls of routines. These depend on the schema.
 fn names_objects(expression: &str) -> bool {
-    expression.contains("::reg")
+    expression.contains("::reg") || called_in(expression).next().is_some()
 }
 
 impl Rules {
@@ -194,6 +198,7 @@ impl Rules {
         let for_keys = Arc::new(Context {
             limits: Arc::new(context.limits.for_keys()),
             effects: None,
+            calling: Default::default(),
             ..context.over(schema)
         });
         let checks = checks.collect::<Result<Vec<_>>>()?;
@@ -204,6 +209,7 @@ impl Rules {
             uniques: uniques(table, &binding)?,
             generated: Generated::of(table, &binding)?,
             guards: binding.guards(table)?,
+            triggers: Armed::all(table, &binding)?,
             checks,
             parents: parents.collect::<Result<_>>()?,
             children: children.collect::<Result<_>>()?,

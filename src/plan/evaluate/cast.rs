@@ -8,6 +8,7 @@ use crate::plan::coerce;
 use crate::plan::context::Context;
 use crate::plan::function::Volatility;
 use crate::plan::function::names;
+use crate::plan::function::routine_text;
 use crate::plan::function::type_names;
 use crate::types::{Array, Type, Value};
 
@@ -108,9 +109,12 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
         }
         Type::Regtype => type_names::oid(text, context)?,
         Type::Regnamespace => names::schema_oid(text, context)?,
-        Type::Regprocedure => names::procedure_oid(text)?,
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
-        _ => names::function_oid(text)?,
+        _ => match routine_text::oid(text, context)? {
+            Some(oid) => oid,
+            None if *ty == Type::Regprocedure => names::procedure_oid(text)?,
+            None => names::function_oid(text)?,
+        },
     };
     Ok(oid.into())
 }
@@ -122,9 +126,11 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
         Type::Regclass => names::relation_name(oid, context),
         Type::Regtype => type_names::of_oid(oid, context),
         Type::Regnamespace => names::schema_name(oid, context),
-        Type::Regprocedure => names::procedure_name(oid),
+        Type::Regprocedure => {
+            routine_text::name(oid, true, context).unwrap_or_else(|| names::procedure_name(oid))
+        }
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
-        _ => names::function_name(oid),
+        _ => routine_text::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
     }
 }
 

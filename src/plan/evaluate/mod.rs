@@ -122,7 +122,7 @@ pub fn is_evaluable(expression: &Expression) -> bool {
     walk::all(expression, &mut |expression| match &expression.kind {
         Kind::Aggregate(_) | Kind::Window(_) | Kind::AnyQuery { .. } | Kind::Exists { .. } => false,
         Kind::Scalar(_) | Kind::ArrayQuery(_) => false,
-        Kind::Call { function, .. } => matches!(function.body, FunctionBody::Scalar(_)),
+        Kind::Call { function, .. } => function.is_scalar(),
         _ => true,
     })
 }
@@ -259,7 +259,15 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
     match function.body {
         FunctionBody::Scalar(body) => {
             limits::spend(CALL_UNITS + values.iter().map(handled_units).sum::<usize>())?;
-            nested::checked(body(call, values)?, call.result_type)
+            let run = || nested::checked(body(call, values)?, call.result_type);
+            match &call.context.calling.replay {
+                Some(replay)
+                    if function.volatility == Volatility::Volatile && !function.calls_routine() =>
+                {
+                    replay.repeated(&function.sql_id, values, function.changes(), run)
+                }
+                _ => run(),
+            }
         }
         _ => Err(Error::unsupported(format!(
             "the function {} at this place",

@@ -10,7 +10,14 @@ use crate::types::id::{ColumnId, ObjectId, TableId};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("obj_description", "oid -> text", |call, a| {
-        const CATALOGS: [&str; 4] = ["pg_class", "pg_type", "pg_constraint", "pg_namespace"];
+        const CATALOGS: [&str; 6] = [
+            "pg_class",
+            "pg_type",
+            "pg_constraint",
+            "pg_namespace",
+            "pg_proc",
+            "pg_trigger",
+        ];
         let mut found = CATALOGS
             .iter()
             .map(|catalog| described(call, &a[0], catalog));
@@ -65,6 +72,22 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .find(|(_, it)| it.id.0 == oid);
             found
                 .and_then(|(_, it)| it.comment)
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_proc" => {
+            let routine = call.context.schema.routines.get(&ObjectId(oid));
+            routine
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_trigger" => {
+            let found = call
+                .context
+                .schema
+                .all_triggers()
+                .find(|(_, it)| it.id.0 == oid);
+            found
+                .and_then(|(_, it)| it.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
         "pg_type" => comment(call, CommentTarget::Type(ObjectId(oid))),

@@ -6,7 +6,9 @@ use std::ops::Range;
 use super::arguments::{boolean, int, text};
 use super::definition::{Definition, scalar};
 use super::string::{quote_identifier, quote_literal};
-use super::{Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, shown};
+use super::{
+    Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, routine_text, shown,
+};
 use crate::catalog::index_method::{ChosenClass, IndexMethod, Parameters};
 use crate::catalog::properties::Collation;
 use crate::catalog::schema::{
@@ -57,11 +59,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         serial_sequence,
     )
     .stable(),
-    scalar("pg_get_triggerdef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
-    scalar("pg_get_triggerdef", "oid bool -> text", |_, _| {
-        Ok(Value::Null)
-    })
-    .stable(),
     scalar("pg_get_partkeydef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
     scalar("pg_get_partition_constraintdef", "oid -> text", |_, _| {
         Ok(Value::Null)
@@ -71,25 +68,27 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(Value::Null)
     })
     .stable(),
-    scalar("pg_get_function_result", "oid -> text", |_, a| {
+    scalar("pg_get_function_result", "oid -> text", |call, a| {
+        if let Some(routine) = call.context.schema.routine_with(int(&a[0])?) {
+            return Ok(Value::text(routine_text::result(routine, call.context)));
+        }
         Ok(function(&a[0])?.map_or(Value::Null, |f| Value::text(returned(&f))))
     })
     .stable(),
-    scalar("pg_get_function_arguments", "oid -> text", |_, a| {
-        arguments(&a[0], true)
+    scalar("pg_get_function_arguments", "oid -> text", |call, a| {
+        arguments(call, &a[0], true)
     })
     .stable(),
     scalar(
         "pg_get_function_identity_arguments",
         "oid -> text",
-        |_, a| arguments(&a[0], false),
+        |call, a| arguments(call, &a[0], false),
     )
     .stable(),
     scalar("pg_get_function_sqlbody", "oid -> text", |_, _| {
         Ok(Value::Null)
     })
     .stable(),
-    scalar("pg_get_functiondef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
 ]];
 
 fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -161,7 +160,14 @@ fn function(oid: &Value) -> Result<Option<FunctionRef>> {
 
 /// Returns the types of a function's arguments as text, or the parameters of a
 /// procedure.
-fn arguments(oid: &Value, with_defaults: bool) -> Result<Value> {
+fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value> {
+    if let Some(routine) = call.context.schema.routine_with(int(oid)?) {
+        return Ok(Value::text(routine_text::parameters(
+            routine,
+            with_defaults,
+            call.context,
+        )));
+    }
     let Some(function) = function(oid)? else {
         let oid = int(oid)?;
         let mut procedures = Procedure::ALL.into_iter();

@@ -49,6 +49,9 @@ fn describe(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn function(oid: i64, context: &Context) -> Option<String> {
+    if let Some(name) = super::routine_text::name(oid, true, context) {
+        return Some(name);
+    }
     let oid = u32::try_from(oid).ok()?;
     if let Some(procedure) = Procedure::ALL.into_iter().find(|it| it.oid() == oid) {
         let types: Vec<_> = procedure

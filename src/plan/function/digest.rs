@@ -24,7 +24,22 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("convert_to", "text name -> bytea", convert_to).stable(),
     scalar("convert_from", "bytea name -> text", convert_from).stable(),
     scalar("gen_random_uuid", "-> uuid", random_uuid).volatile(),
+    scalar("uuid_send", "uuid -> bytea", sent),
+    scalar("int4send", "int4 -> bytea", sent),
+    scalar("int8send", "int8 -> bytea", sent),
 ]];
+
+/// The binary format of a value, from which functions of users build UUIDs of version 7.
+fn sent(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    Ok(match &arguments[0] {
+        Value::Uuid(bytes) => Value::Bytes(bytes[..].into()),
+        Value::Int(number) if *call.argument_type(0) == crate::types::Type::Int4 => {
+            Value::Bytes(number.to_be_bytes()[4..].into())
+        }
+        Value::Int(number) => Value::Bytes(number.to_be_bytes()[..].into()),
+        _ => Value::Null,
+    })
+}
 
 /// The number of bytes that are hashed between two checks for a cancel request.
 pub(super) const CHUNK_BYTES: usize = 1 << 18;

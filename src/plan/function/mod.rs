@@ -43,6 +43,8 @@ mod records;
 mod regex;
 pub mod registry;
 pub mod resolve;
+mod routine;
+pub mod routine_text;
 pub mod rows;
 mod sequence;
 pub mod shown;
@@ -240,6 +242,32 @@ impl Function {
     pub fn signature(&self) -> String {
         let arguments: Vec<String> = self.arguments.iter().map(Parameter::to_string).collect();
         format!("{}({})", self.name, arguments.join(","))
+    }
+
+    /// Whether its first argument is the oid of a routine, which it calls.
+    pub fn calls_routine(&self) -> bool {
+        self.name.starts_with("pyql_call")
+    }
+
+    /// Whether that routine runs in the session; see [`crate::plan::replay`].
+    pub fn needs_session(&self) -> bool {
+        self.name.starts_with("pyql_call_session")
+    }
+
+    /// Whether a call too many would be noticed.
+    pub fn changes(&self) -> bool {
+        self.has_effects
+            || matches!(self.name, "nextval" | "setval")
+            || self.needs_session() && self.name.ends_with("changing")
+    }
+
+    /// Whether only the session can run it, because it sleeps.
+    pub fn waits(&self) -> bool {
+        self.name.starts_with("pg_sleep")
+    }
+
+    pub fn is_scalar(&self) -> bool {
+        matches!(self.body, FunctionBody::Scalar(_))
     }
 
     pub fn is_aggregate(&self) -> bool {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::catalog::User;
+use crate::catalog::routine::{Routine, pseudo_type_name};
 use crate::catalog::schema::{Namespace, Relation};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
@@ -24,7 +25,7 @@ pub const SYSTEM_ROLE_NAME: &str = "pyql";
 pub const DATABASE_OWNER_ROLE: u32 = 6171;
 pub const DATABASE_OWNER_NAME: &str = "pg_database_owner";
 
-/// `pg_language.oid` of the only language, in which all functions are written.
+/// `pg_language.oid` of the language of built-in functions.
 pub const INTERNAL_LANGUAGE: u32 = 12;
 
 /// The oids and names of the tablespaces.
@@ -283,6 +284,31 @@ pub fn schema_name(oid: i64, context: &Context) -> String {
     found.map_or_else(|| oid.to_string(), |found| quote_identifier(found.name()))
 }
 
+/// Whether a routine is found without a qualifier.
+pub fn is_routine_visible(routine: &Routine, context: &Context) -> bool {
+    let searched: Vec<_> = search_path(context)
+        .into_iter()
+        .filter(|it| *it != Namespace::Temporary)
+        .collect();
+    context
+        .schema
+        .routines_named(&searched, &routine.name)
+        .iter()
+        .any(|it| it.id == routine.id)
+}
+
+/// The schema and a dot, unless the routine is found without them.
+pub fn routine_prefix(routine: &Routine, context: &Context) -> String {
+    match is_routine_visible(routine, context) {
+        true => String::new(),
+        false => quote_identifier(routine.namespace.name()) + ".",
+    }
+}
+
+pub fn routine_name(routine: &Routine, context: &Context) -> String {
+    routine_prefix(routine, context) + &quote_identifier(&routine.name)
+}
+
 /// Returns the oid of the function that a regproc literal names. Fails unless
 /// there is exactly one with this name.
 pub fn function_oid(text: &str) -> Result<u32> {
@@ -469,7 +495,10 @@ pub fn type_name_of(oid: i64) -> String {
     match u32::try_from(oid).ok().and_then(Type::from_oid) {
         Some(ty) => type_name(&ty),
         None if oid == 0 => "-".to_owned(),
-        None => oid.to_string(),
+        None => u32::try_from(oid)
+            .ok()
+            .and_then(pseudo_type_name)
+            .map_or_else(|| oid.to_string(), str::to_owned),
     }
 }
 
@@ -479,6 +508,7 @@ pub fn type_oid(text: &str) -> Result<u32> {
     }
     match type_named(text) {
         Some(ty) => Ok(ty.oid()),
+        None if text.trim() == "trigger" => Ok(crate::catalog::routine::TRIGGER),
         None => Err(Error::new(
             SqlState::UNDEFINED_OBJECT,
             format!("type \"{}\" does not exist", text.trim()),

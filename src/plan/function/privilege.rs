@@ -369,7 +369,10 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn on_function(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
     let exists = match &object[0] {
-        Value::Int(oid) => names::function_exists(*oid),
+        Value::Int(oid) => {
+            names::function_exists(*oid) || call.context.schema.routine_with(*oid).is_some()
+        }
+        name if super::routine_text::oid(text(name)?, call.context)?.is_some() => true,
         name => names::procedure_oid(text(name)?).map(|_| true)?,
     };
     let holders = exists.then_some(Holders::Everybody(FUNCTION));

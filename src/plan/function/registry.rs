@@ -49,6 +49,8 @@ const TOPICS: &[&[&[Definition]]] = &[
     statistics::TABLES,
     ordered::TABLES,
     window::TABLES,
+    super::routine::TABLES,
+    super::routine_text::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

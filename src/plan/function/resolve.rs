@@ -22,8 +22,8 @@ pub struct Resolved {
 
 /// A function whose variadic parameter is repeated to match the number of
 /// arguments.
-struct Candidate {
-    function: FunctionRef,
+struct Candidate<F = FunctionRef> {
+    function: F,
     parameters: Vec<Parameter>,
 }
 
@@ -105,28 +105,110 @@ pub fn function_among(
         .filter(|function| conversion::is_possible(function, &arguments))
         .filter_map(|function| candidate(function, arguments.len()))
         .collect();
-    let signature = || {
-        let types: Vec<String> = arguments.iter().map(type_name).collect();
-        format!("{name}({})", types.join(", "))
-    };
+    let signature = || signature(name, &arguments);
     match choose(candidates, &arguments, &arguments) {
         Choice::One(candidate) => finish(&candidate, &arguments),
         Choice::None if unimplemented::is_known(name) => {
             Err(Error::unsupported(format!("the function {}", signature())))
         }
-        Choice::None => Err(Error::new(
-            SqlState::UNDEFINED_FUNCTION,
-            format!("function {} does not exist", signature()),
-        )
-        .hint(
-            "No function matches the given name and argument types. You might need to add explicit type casts.",
-        )),
-        Choice::Many => Err(Error::new(
-            SqlState::AMBIGUOUS_FUNCTION,
-            format!("function {} is not unique", signature()),
-        )
-        .hint("Could not choose a best candidate function. You might need to add explicit type casts.")),
+        Choice::None => Err(no_function(&signature())),
+        Choice::Many => Err(many_functions(&signature())),
     }
+}
+
+/// The routine that a call means.
+pub struct Chosen {
+    /// Its place among the candidates.
+    pub place: usize,
+    /// The type for each argument of the call.
+    pub arguments: Vec<Type>,
+    bound: Bound,
+}
+
+impl Chosen {
+    /// The type for which a parameter or result stands in this call.
+    pub fn type_of(&self, parameter: &Parameter) -> Result<Type> {
+        self.bound.target(parameter, &Type::Unknown)
+    }
+}
+
+/// Chooses among routines, each given by a parameter for each argument, and the built-in
+/// functions with their name. Returns `None` if it is up to the built-in ones.
+pub fn routine(
+    shown: &str,
+    built_in: &[FunctionRef],
+    routines: Vec<(usize, Vec<Parameter>)>,
+    arguments: &[Type],
+) -> Result<Option<Chosen>> {
+    let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
+    let own = built_in
+        .iter()
+        .filter(|it| conversion::is_possible(it, &arguments))
+        .filter_map(|it| candidate(*it, arguments.len()));
+    let mut all: Vec<_> = own
+        .map(|it| Candidate {
+            function: None,
+            parameters: it.parameters,
+        })
+        .collect();
+    for (place, parameters) in routines {
+        match all.iter().find(|it| it.parameters == parameters) {
+            None => all.push(Candidate {
+                function: Some(place),
+                parameters,
+            }),
+            Some(same)
+                if same.function.is_some()
+                    && same
+                        .parameters
+                        .iter()
+                        .zip(&arguments)
+                        .all(|(it, ty)| it.is(ty)) =>
+            {
+                return Err(many_functions(&signature(shown, &arguments)));
+            }
+            Some(_) => {}
+        }
+    }
+    match choose(all, &arguments, &arguments) {
+        Choice::One(Candidate {
+            function: Some(place),
+            parameters,
+        }) => {
+            let bound = Bound::new(&parameters, &arguments)
+                .ok_or_else(|| no_function(&signature(shown, &arguments)))?;
+            let types = parameters
+                .iter()
+                .zip(&arguments)
+                .map(|(parameter, ty)| bound.target(parameter, ty));
+            Ok(Some(Chosen {
+                place,
+                arguments: types.collect::<Result<_>>()?,
+                bound,
+            }))
+        }
+        Choice::None if built_in.is_empty() => Err(no_function(&signature(shown, &arguments))),
+        Choice::Many => Err(many_functions(&signature(shown, &arguments))),
+        _ => Ok(None),
+    }
+}
+
+fn signature(name: &str, arguments: &[Type]) -> String {
+    let types: Vec<String> = arguments.iter().map(type_name).collect();
+    format!("{name}({})", types.join(", "))
+}
+
+fn no_function(signature: &str) -> Error {
+    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
+        .hint("No function matches the given name and argument types. You might need to add explicit type casts.")
+}
+
+fn many_functions(signature: &str) -> Error {
+    Error::new(
+        SqlState::AMBIGUOUS_FUNCTION,
+        format!("function {signature} is not unique"),
+    )
+    .hint("Could not choose a best candidate function. You might need to add explicit type casts.")
 }
 
 /// Resolves `f(…, VARIADIC array)`, where the last argument is an array for the
@@ -168,14 +250,14 @@ fn unknown_operator(what: &str, state: SqlState, symbol: &str, arguments: &[Type
     Error::new(state, message)
 }
 
-enum Choice {
+enum Choice<F> {
     None,
-    One(Candidate),
+    One(Candidate<F>),
     Many,
 }
 
-fn choose(mut candidates: Vec<Candidate>, arguments: &[Type], assumed: &[Type]) -> Choice {
-    let exact = |candidate: &Candidate| {
+fn choose<F>(mut candidates: Vec<Candidate<F>>, arguments: &[Type], assumed: &[Type]) -> Choice<F> {
+    let exact = |candidate: &Candidate<F>| {
         candidate
             .parameters
             .iter()
@@ -191,7 +273,7 @@ fn choose(mut candidates: Vec<Candidate>, arguments: &[Type], assumed: &[Type]) 
 
 /// Whether all arguments can be cast implicitly and are consistent with the
 /// polymorphic types.
-fn accepts(candidate: &Candidate, arguments: &[Type]) -> bool {
+fn accepts<F>(candidate: &Candidate<F>, arguments: &[Type]) -> bool {
     candidate
         .parameters
         .iter()
@@ -215,7 +297,7 @@ fn is_or_follows(argument: &Type, all: &[Type], is_kind: fn(&Type) -> bool) -> b
 }
 
 /// Chooses among several candidates by PostgreSQL's rules, in its order.
-fn select(mut candidates: Vec<Candidate>, arguments: &[Type]) -> Choice {
+fn select<F>(mut candidates: Vec<Candidate<F>>, arguments: &[Type]) -> Choice<F> {
     let unknowns = arguments.iter().filter(|ty| **ty == Type::Unknown).count();
     keep_best(&mut candidates, |candidate| {
         matches(candidate, arguments, |parameter, argument| {
@@ -240,8 +322,8 @@ fn select(mut candidates: Vec<Candidate>, arguments: &[Type]) -> Choice {
     }
 }
 
-fn matches(
-    candidate: &Candidate,
+fn matches<F>(
+    candidate: &Candidate<F>,
     arguments: &[Type],
     fits: impl Fn(&Parameter, &Type) -> bool,
 ) -> usize {
@@ -251,7 +333,7 @@ fn matches(
         .count()
 }
 
-fn keep_best(candidates: &mut Vec<Candidate>, score: impl Fn(&Candidate) -> usize) {
+fn keep_best<F>(candidates: &mut Vec<Candidate<F>>, score: impl Fn(&Candidate<F>) -> usize) {
     if candidates.len() > 1 {
         let best = candidates.iter().map(&score).max().unwrap_or(0);
         candidates.retain(|candidate| score(candidate) == best);
@@ -261,7 +343,7 @@ fn keep_best(candidates: &mut Vec<Candidate>, score: impl Fn(&Candidate) -> usiz
 /// Assigns a category to each unknown argument: the one that all candidates
 /// have, otherwise string. Then candidates with the preferred type of the
 /// category are preferred.
-fn guess_unknowns(candidates: &mut Vec<Candidate>, arguments: &[Type]) {
+fn guess_unknowns<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
     let mut guesses = Vec::new();
     for (place, argument) in arguments.iter().enumerate() {
         if *argument != Type::Unknown {
@@ -288,7 +370,7 @@ fn guess_unknowns(candidates: &mut Vec<Candidate>, arguments: &[Type]) {
         }
         guesses.push(category.map(|category| (category, preferred)));
     }
-    let fits = |candidate: &Candidate| {
+    let fits = |candidate: &Candidate<F>| {
         candidate
             .parameters
             .iter()
@@ -307,7 +389,7 @@ fn guess_unknowns(candidates: &mut Vec<Candidate>, arguments: &[Type]) {
 
 /// If all known arguments have the same type, the unknown ones are assumed to
 /// have it as well.
-fn assume_known(candidates: &mut Vec<Candidate>, arguments: &[Type]) {
+fn assume_known<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
     let mut known = arguments.iter().filter(|ty| **ty != Type::Unknown);
     let Some(first) = known.next() else { return };
     if known.any(|ty| ty != first) {
@@ -479,77 +561,4 @@ impl Parameter {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the name and result type of the function, or the error message,
-    /// to compare with PostgreSQL.
-    fn answer(resolved: Result<Resolved>) -> String {
-        match resolved {
-            Ok(found) => format!("{} {}", found.function.name, found.result),
-            Err(error) => error.message().to_owned(),
-        }
-    }
-
-    #[test]
-    fn operators_resolve_as_in_postgresql() {
-        use Type::{Float8, Int2, Int4, Int8, Text, Unknown};
-        let array = Type::Array(Box::new(Int4));
-        let cases: &[(&str, &[Type], &str)] = &[
-            ("+", &[Int4, Int4], "int4pl integer"),
-            ("+", &[Int2, Int8], "int28pl bigint"),
-            ("+", &[Int4, Float8], "float8pl double precision"),
-            ("+", &[Int4, Unknown], "int4pl integer"),
-            ("-", &[Int4], "int4um integer"),
-            ("=", &[Text, Unknown], "texteq boolean"),
-            ("=", &[Unknown, Unknown], "texteq boolean"),
-            ("=", &[Type::Varchar(Some(3)), Text], "texteq boolean"),
-            ("=", &[Type::Char(Some(3)), Unknown], "bpchareq boolean"),
-            (
-                "=",
-                &[Type::Date, Type::TIMESTAMPTZ],
-                "date_eq_timestamptz boolean",
-            ),
-            ("=", &[array.clone(), Unknown], "array_eq boolean"),
-            (
-                "=",
-                &[Int4, Text],
-                "operator does not exist: integer = text",
-            ),
-            (
-                "<",
-                &[Type::Bool, Int4],
-                "operator does not exist: boolean < integer",
-            ),
-        ];
-        for (symbol, arguments, expected) in cases {
-            assert_eq!(
-                answer(operator(symbol, arguments)),
-                *expected,
-                "{symbol} {arguments:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn functions_resolve_as_in_postgresql() {
-        use Type::{Float8, Int4, Text, Unknown};
-        let cases: &[(&str, &[Type], &str)] = &[
-            ("abs", &[Int4], "abs integer"),
-            ("abs", &[Unknown], "abs double precision"),
-            ("sqrt", &[Int4], "sqrt double precision"),
-            ("count", &[], "count bigint"),
-            ("count", &[Text], "count bigint"),
-            ("power", &[Float8, Int4], "power double precision"),
-            ("foo", &[Int4], "function foo(integer) does not exist"),
-            ("abs", &[Text], "function abs(text) does not exist"),
-        ];
-        for (name, arguments, expected) in cases {
-            assert_eq!(
-                answer(function(name, arguments)),
-                *expected,
-                "{name} {arguments:?}"
-            );
-        }
-    }
-}
+mod tests;

@@ -68,7 +68,6 @@ const SESSION: &[Definition] = &[
         Ok(Value::Bool(false))
     })
     .stable(),
-    scalar("pg_trigger_depth", "-> int4", |_, _| Ok(Value::Int(0))).stable(),
     scalar("pg_client_encoding", "-> name", |call, _| {
         let encoding = call.context.variables.get("client_encoding");
         Ok(Value::text(encoding.unwrap_or_else(|| "UTF8".to_owned())))
@@ -132,6 +131,14 @@ const TYPES: &[Definition] = &[
         to_reg(call, a, &Type::Regtype)
     })
     .stable(),
+    scalar("to_regproc", "text -> regproc", |call, a| {
+        to_reg(call, a, &Type::Regproc)
+    })
+    .stable(),
+    scalar("to_regprocedure", "text -> regprocedure", |call, a| {
+        to_reg(call, a, &Type::Regprocedure)
+    })
+    .stable(),
     scalar("to_regnamespace", "text -> regnamespace", |call, a| {
         to_reg(call, a, &Type::Regnamespace)
     })
@@ -167,7 +174,6 @@ const VISIBLE: &[Definition] = &[
         })))
     })
     .stable(),
-    scalar("pg_function_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_operator_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_opclass_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_opfamily_is_visible", "oid -> bool", yes).stable(),

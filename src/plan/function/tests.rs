@@ -48,6 +48,7 @@ pub(crate) fn context() -> Context {
         sequences: None,
         variables: Arc::new(NoVariables),
         effects: None,
+        calling: Default::default(),
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

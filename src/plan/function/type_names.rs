@@ -2,6 +2,7 @@
 
 use super::names;
 use super::string::quote_identifier;
+use crate::catalog::routine::Routine;
 use crate::error::Result;
 use crate::plan::context::Context;
 use crate::types::Type;
@@ -67,4 +68,13 @@ pub fn oid(text: &str, context: &Context) -> Result<u32> {
     defined()
         .map_or_else(|| names::type_oid(text), Ok)
         .or_else(|error| of_table().ok_or(error))
+}
+
+/// The types of a routine's inputs in parentheses, as regprocedure prints them.
+pub fn signature(routine: &Routine, context: &Context) -> String {
+    let names: Vec<_> = routine
+        .inputs()
+        .map(|it| of_oid(it.ty.into(), context))
+        .collect();
+    format!("({})", names.join(","))
 }

@@ -49,6 +49,9 @@ impl Parser<'_> {
         if let Some(action) = self.storage_action()? {
             return Ok(AlterAction::Storage(action));
         }
+        if let Some(action) = self.trigger_switch()? {
+            return Ok(action);
+        }
         match self.word(0) {
             Some("add") => {
                 self.advance();
@@ -95,11 +98,6 @@ impl Parser<'_> {
                 self.advance();
                 Ok(AlterAction::Options(self.parameters()?, false))
             }
-            Some(verb @ ("enable" | "disable"))
-                if self.take_keywords(&[verb, "trigger", "all"]) =>
-            {
-                Ok(AlterAction::SetTriggers(verb == "enable"))
-            }
             _ if self.alters_nothing() => Ok(AlterAction::Nothing),
             Some(
                 "enable" | "disable" | "inherit" | "no" | "force" | "attach" | "detach" | "of"
@@ -109,12 +107,10 @@ impl Parser<'_> {
         }
     }
 
-    /// Accepts forms of ALTER TABLE that have no effect here, since there are
-    /// no user-defined triggers and no row-level security.
+    /// Accepts forms of ALTER TABLE that have no effect here, since there is
+    /// no row-level security.
     fn alters_nothing(&mut self) -> bool {
-        self.take_keywords(&["enable", "trigger", "user"])
-            || self.take_keywords(&["disable", "trigger", "user"])
-            || self.take_keywords(&["disable", "row", "level", "security"])
+        self.take_keywords(&["disable", "row", "level", "security"])
             || self.take_keywords(&["no", "force", "row", "level", "security"])
     }
 

@@ -9,6 +9,11 @@ impl Parser<'_> {
     pub(super) fn comment(&mut self) -> Result<Statement> {
         self.expect_keyword("comment")?;
         self.expect_keyword("on")?;
+        match self.take_one_of(&["function", "routine", "trigger"]) {
+            Some("trigger") => return self.comment_on_trigger(),
+            Some(_) => return self.comment_on_routine(),
+            None => {}
+        }
         const OBJECTS: &[&str] = &[
             "table",
             "column",
@@ -44,6 +49,11 @@ impl Parser<'_> {
                 }
             }
         };
+        let text = self.comment_text()?;
+        Ok(Statement::Comment(Comment { object, path, text }))
+    }
+
+    pub(super) fn comment_text(&mut self) -> Result<Option<String>> {
         self.expect_keyword("is")?;
         let text = match self.token(0) {
             Token::String(text) => Some(text.clone()),
@@ -52,7 +62,6 @@ impl Parser<'_> {
         };
         self.advance();
         // An empty comment removes the existing one, as in PostgreSQL.
-        let text = text.filter(|text| !text.is_empty());
-        Ok(Statement::Comment(Comment { object, path, text }))
+        Ok(text.filter(|text| !text.is_empty()))
     }
 }

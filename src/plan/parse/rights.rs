@@ -131,9 +131,14 @@ impl Parser<'_> {
                 return Ok(On::Schemas(self.list(Self::name)?));
             }
             Some("table" | "sequence") => self.advance(),
+            Some("function" | "routine") if !self.mark_ahead(1, ",") => {
+                self.advance();
+                self.list(Self::signature)?;
+                return Ok(On::Relations(Vec::new()));
+            }
             Some(
-                "function" | "procedure" | "routine" | "type" | "domain" | "language"
-                | "tablespace" | "foreign" | "large" | "parameter",
+                "procedure" | "type" | "domain" | "language" | "tablespace" | "foreign" | "large"
+                | "parameter",
             ) if !self.mark_ahead(1, ",") => {
                 return self.unsupported(&format!("{verb} other than CONNECT ON DATABASE"));
             }

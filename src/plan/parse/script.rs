@@ -1,17 +1,51 @@
-//! DO, and the blocks of PL/pgSQL with their declarations.
+//! DO, the bodies of routines, and the blocks of PL/pgSQL with their declarations.
 //!
-//! Not handled: cursors, aliases and collations of variables, and FOREACH … SLICE.
+//! Not handled: cursors, collations of variables, and FOREACH … SLICE.
 
 mod control;
 mod raise;
+mod returns;
 mod step;
 
 use super::lexer::Token;
-use super::{Parser, alone};
+use super::{Parser, alone, parse};
+use crate::catalog::routine::{Language, Routine};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::script::{Block, Declaration, Declared, Handler, Query, Target, condition};
+use crate::plan::script::{
+    Block, Body, Conflict, Declaration, Declared, Handler, Query, Source, Step, Target, condition,
+};
 use crate::plan::statement::SessionStatement;
 use crate::plan::syntax::Statement;
+use crate::types::Type;
+
+/// Parses the body of a routine. One in SQL becomes a block that returns the rows of its last
+/// statement.
+pub fn parse_body(routine: &Routine) -> Result<Body> {
+    if routine.language == Language::PlPgSql {
+        let body = alone(&routine.body, |it| it.script()).map_err(Error::without_position)?;
+        return returns::check(&body.block, Some(routine)).map(|()| body);
+    }
+    let statements = parse(&routine.body).map_err(Error::without_position)?;
+    let mut steps: Vec<_> = statements
+        .into_iter()
+        .map(|it| Step::Perform(it.text))
+        .collect();
+    if routine.result != Type::Void.oid()
+        && let Some(Step::Perform(last)) = steps.pop()
+    {
+        steps.push(Step::ReturnRows(Source::Written(last)));
+    }
+    let block = Block {
+        label: None,
+        declarations: Vec::new(),
+        steps,
+        handlers: Vec::new(),
+    };
+    Ok(Body {
+        block,
+        conflict: Conflict::Column,
+    })
+}
 
 impl<'a> Parser<'a> {
     pub(super) fn do_statement(&mut self) -> Result<Statement> {
@@ -19,15 +53,29 @@ impl<'a> Parser<'a> {
         self.script_language()?;
         let body = self.string()?;
         self.script_language()?;
-        let block = alone(&body, |parser| {
-            let label = parser.script_label()?;
-            let block = parser.script_block(label)?;
-            parser.take_mark(";");
-            control::check_jumps(&block)?;
-            Ok(block)
-        });
-        let block = block.map_err(Error::without_position)?;
-        Ok(Statement::Session(SessionStatement::Do(block)))
+        let body = alone(&body, |it| it.script()).map_err(Error::without_position)?;
+        returns::check(&body.block, None)?;
+        Ok(Statement::Session(SessionStatement::Do(body)))
+    }
+
+    fn script(&mut self) -> Result<Body> {
+        let mut conflict = Conflict::Error;
+        while self.take_operator("#") {
+            if !self.take_keyword("variable_conflict") {
+                return self.unsupported("this option of PL/pgSQL");
+            }
+            conflict = match self.take_one_of(&["error", "use_variable", "use_column"]) {
+                Some("use_variable") => Conflict::Variable,
+                Some("use_column") => Conflict::Column,
+                Some(_) => Conflict::Error,
+                None => return self.unexpected(),
+            };
+        }
+        let label = self.script_label()?;
+        let block = self.script_block(label)?;
+        self.take_mark(";");
+        control::check_jumps(&block)?;
+        Ok(Body { block, conflict })
     }
 
     fn script_language(&mut self) -> Result<()> {
@@ -96,8 +144,8 @@ impl<'a> Parser<'a> {
 
     fn declaration(&mut self) -> Result<Declaration> {
         let name = self.label()?.text;
-        if let Some("alias" | "cursor" | "scroll" | "no" | "refcursor") = self.word(0) {
-            return self.unsupported("a cursor or alias in PL/pgSQL");
+        if let Some("cursor" | "scroll" | "no" | "refcursor") = self.word(0) {
+            return self.unsupported("a cursor in PL/pgSQL");
         }
         let is_constant = self.take_keyword("constant");
         let ty = self.declared_type()?;
@@ -127,6 +175,9 @@ impl<'a> Parser<'a> {
     fn declared_type(&mut self) -> Result<Declared> {
         if self.take_keyword("record") {
             return Ok(Declared::Record);
+        }
+        if self.take_keywords(&["alias", "for"]) {
+            return self.variable_name().map(Declared::Alias);
         }
         let (first, start) = (self.at, self.place().0 as usize);
         let mut last = start;
@@ -174,11 +225,19 @@ impl<'a> Parser<'a> {
     }
 
     fn script_target(&mut self) -> Result<Target> {
-        let mut path = vec![self.label()?.text];
+        let mut path = vec![self.variable_name()?];
         while self.take_mark(".") {
             path.push(self.label()?.text);
         }
         Ok(path)
+    }
+
+    fn variable_name(&mut self) -> Result<String> {
+        let Token::Parameter(number) = self.token(0) else {
+            return Ok(self.label()?.text);
+        };
+        self.advance();
+        Ok(format!("${number}"))
     }
 
     fn expect_assignment(&mut self) -> Result<()> {

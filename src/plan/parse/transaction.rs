@@ -170,7 +170,7 @@ impl Parser<'_> {
     }
 
     /// Parses the name of a setting, which can have a prefix with a dot.
-    fn setting_name(&mut self) -> Result<String> {
+    pub(super) fn setting_name(&mut self) -> Result<String> {
         let mut name = self.label()?.text;
         while self.take_mark(".") {
             name.push('.');

@@ -178,6 +178,13 @@ impl Parser<'_> {
         if self.starts_view() {
             return self.create_view();
         }
+        let or_replace = self.take_keywords(&["or", "replace"]);
+        match self.take_one_of(&["function", "trigger"]) {
+            Some("function") => return self.create_routine(or_replace),
+            Some(_) => return self.create_trigger(or_replace),
+            None if or_replace => return self.refused_object("CREATE OR REPLACE"),
+            None => {}
+        }
         if self.take_keywords(&["unique", "index"]) {
             return self.create_index(true);
         }
@@ -402,6 +409,8 @@ impl Parser<'_> {
             Some("database") => self.alter_database(),
             Some("default") => self.alter_default_privileges(),
             Some("schema") => self.alter_schema(),
+            Some("function" | "routine") => self.alter_routine(),
+            Some("trigger") => self.alter_trigger(),
             Some(word @ ("type" | "domain")) => self.alter_type(word == "domain"),
             Some(_) => self.refused_object("ALTER"),
             None => self.unexpected(),
@@ -440,9 +449,8 @@ impl Parser<'_> {
                 }));
             }
             Some("owned") => return self.drop_owned(),
-            Some("function" | "trigger") if self.word(1) == Some("if") => {
-                return self.drop_missing();
-            }
+            Some("function" | "routine") => return self.drop_routines(),
+            Some("trigger") => return self.drop_trigger(),
             Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {
                 self.advance();

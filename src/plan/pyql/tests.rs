@@ -159,6 +159,7 @@ fn planned(schema: &Arc<Schema>, translation: &Translation) -> Result<Plan> {
         sequences: None,
         variables: Arc::new(NoVariables),
         effects: None,
+        calling: Default::default(),
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

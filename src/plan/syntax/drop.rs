@@ -1,17 +1,6 @@
 //! The syntax of DROP.
 
-use super::{Name, Path, TypeName};
-
-/// DROP … IF EXISTS of a kind of object that cannot be created.
-#[derive(Clone, Debug, PartialEq)]
-pub enum DropMissing {
-    /// The names, each with the types of its input arguments.
-    Functions(Vec<(Path, Vec<TypeName>)>),
-    Trigger {
-        name: Name,
-        table: Path,
-    },
-}
+use super::Path;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drop {

@@ -1,10 +1,10 @@
 //! The schema `information_schema`.
 //!
-//! Not included: routines and parameters (all functions are built in), element
-//! types, and privileges on columns.
+//! Not included: the built-in functions among the routines, and privileges on columns.
 
 mod column;
 mod constraint;
+mod routine;
 mod table;
 mod user_type;
 mod view;
@@ -17,7 +17,7 @@ use crate::types::Value;
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because
 /// they describe objects that do not exist here:
-/// triggers, foreign tables, role memberships.
+/// foreign tables, role memberships.
 const SOURCES: &[(&str, Source)] = &[
     ("attributes", user_type::attributes),
     ("character_sets", table::character_sets),
@@ -34,13 +34,17 @@ const SOURCES: &[(&str, Source)] = &[
     ("enabled_roles", table::enabled_roles),
     ("information_schema_catalog_name", table::catalog_name),
     ("key_column_usage", constraint::key_columns),
+    ("parameters", routine::parameters),
     ("referential_constraints", constraint::referential),
     ("role_table_grants", table::privileges),
+    ("routines", routine::routines),
     ("schemata", table::schemata),
     ("sequences", table::sequences),
     ("table_constraints", constraint::table_constraints),
     ("table_privileges", table::privileges),
     ("tables", table::tables),
+    ("triggered_update_columns", routine::update_columns),
+    ("triggers", routine::triggers),
     ("view_column_usage", view::column_usage),
     ("view_table_usage", view::table_usage),
     ("views", view::views),

@@ -196,6 +196,7 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
     let extended =
         |class, object| dependency((class, object), EXTENSION_CLASS, OWN_EXTENSION, 0, 'e');
     rows.extend(super::user_type::dependencies(view));
+    rows.extend(super::routine::dependencies(view));
 
     let schema = Namespace::Pyql.oid();
     rows.push(extended(NAMESPACE, schema));

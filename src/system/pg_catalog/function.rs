@@ -40,6 +40,11 @@ const COLUMNS: &[&str] = &[
     "proallargtypes",
     "proargmodes",
     "proargnames",
+    "prosecdef",
+    "proleakproof",
+    "pronargdefaults",
+    "proargdefaults",
+    "proconfig",
 ];
 
 struct Described<'a> {
@@ -78,7 +83,18 @@ pub(crate) fn functions(view: &CatalogView) -> Rows {
         .row(None)
     });
     let procedures = Procedure::ALL.into_iter().map(called);
-    Rows::new(COLUMNS, own.chain(support).chain(procedures).collect())
+    let routines = view
+        .schema
+        .routines
+        .values()
+        .map(|it| super::routine::described(it, view));
+    Rows::new(
+        COLUMNS,
+        own.chain(support)
+            .chain(procedures)
+            .chain(routines)
+            .collect(),
+    )
 }
 
 /// The row of a procedure, which CALL runs.

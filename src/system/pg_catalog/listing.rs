@@ -21,6 +21,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
     let tables = object::relations(view).filter(|shown| shown.kind == 'r');
     let row = |shown: object::Shown<'_>| {
         let keyed = !shown.table.foreign_keys.is_empty()
+            || view.schema.triggers.contains_key(&shown.table.id)
             || (!shown.is_system() && view.schema.children_of(shown.table.id).next().is_some());
         vec![
             Value::text(shown.table.namespace.name()),
@@ -60,6 +61,7 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
     };
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
     rows.extend(super::extension::descriptions(view));
+    rows.extend(super::routine::descriptions(view));
     if !view.schema.is_public_dropped && !view.schema.comments.contains_key(&CommentTarget::Schema)
     {
         let public = oid(Namespace::Public.oid());

@@ -13,6 +13,7 @@ mod constraint;
 mod extension;
 mod function;
 mod listing;
+mod routine;
 mod session;
 mod support;
 mod user_type;
@@ -24,7 +25,7 @@ use crate::catalog::schema::Namespace;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
-/// describe objects that do not exist here: triggers, policies, publications…
+/// describe objects that do not exist here: policies, publications…
 const SOURCES: &[(&str, Source)] = &[
     ("pg_am", support::access_methods),
     ("pg_amop", support::family_operators),
@@ -70,6 +71,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_statio_user_tables", listing::user_tables),
     ("pg_tables", listing::tables),
     ("pg_tablespace", support::tablespaces),
+    ("pg_trigger", routine::triggers),
     ("pg_type", pg_type::types),
     ("pg_user", cluster::users),
     ("pg_views", view::views),

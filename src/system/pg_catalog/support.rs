@@ -8,6 +8,7 @@ use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::properties::Collation;
+use crate::catalog::routine::Language;
 use crate::catalog::schema::Namespace;
 use crate::plan::coerce::{self, Strength};
 use crate::plan::function::names::TABLESPACES;
@@ -112,12 +113,19 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
 
 /// Only `internal`, since all functions are built in.
 pub(crate) fn languages(_: &CatalogView) -> Rows {
-    let row = vec![
-        oid(super::function::INTERNAL),
-        Value::text("internal"),
-        oid(SYSTEM_ROLE),
-    ];
-    Rows::new(&["oid", "lanname", "lanowner"], vec![row])
+    let row = |number, name: &str| {
+        let flags = [name == "plpgsql", name != "internal"].map(Value::Bool);
+        [oid(number), Value::text(name), oid(SYSTEM_ROLE)]
+            .into_iter()
+            .chain(flags)
+            .collect()
+    };
+    let mut rows = vec![row(super::function::INTERNAL, "internal")];
+    rows.extend([Language::Sql, Language::PlPgSql].map(|it| row(it.oid(), it.name())));
+    Rows::new(
+        &["oid", "lanname", "lanowner", "lanispl", "lanpltrusted"],
+        rows,
+    )
 }
 
 pub(crate) fn tablespaces(_: &CatalogView) -> Rows {

@@ -113,6 +113,7 @@ pub(crate) fn constant_context(schema: &Arc<Schema>) -> Context {
         sequences: None,
         variables: Arc::new(NoVariables),
         effects: None,
+        calling: Default::default(),
         limits: Arc::default(),
         folding_units: AtomicUsize::new(FOLDING_UNITS),
         clock_read: AtomicBool::new(false),

@@ -117,6 +117,9 @@ impl Step<'_> {
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::RenameIndex { .. }
             | SchemaChange::SetTriggers { .. }
+            | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutRoutine(_)
+            | SchemaChange::DropRoutine(_)
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)

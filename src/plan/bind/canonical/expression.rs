@@ -27,6 +27,9 @@ impl<'a> Rewriter<'a> {
                 return Ok(());
             }
             Node::Call(call) => {
+                if let Some(id) = self.notes.routines.get(&expr.place) {
+                    call.name = vec![name(&crate::catalog::routine::stored_name(*id))];
+                }
                 if let (Some(ty), [operand]) = (
                     self.notes.called_types.get(&expr.place),
                     call.arguments.as_mut_slice(),

@@ -1,6 +1,7 @@
 //! Prints calls with their clauses, windows, sort keys and subqueries.
 
 use super::{Around, Form, Printer, type_named};
+use crate::catalog::routine::stored_id;
 use crate::plan::expression::Exclusion;
 use crate::plan::function::string::quote_identifier;
 use crate::plan::function::{names, registry};
@@ -180,7 +181,11 @@ impl Printer<'_> {
     /// Prints a call that has no syntax of its own.
     pub(super) fn plain_call(&mut self, call: &Call) {
         let mut name = call.registered_name();
-        if self.form != Form::Stored && name == "pyql_random_uuid" {
+        let routine = stored_id(name).and_then(|id| self.context.schema.routines.get(&id));
+        if let Some(routine) = routine.filter(|_| self.form != Form::Stored) {
+            self.push(&names::routine_prefix(routine, self.context));
+            name = &routine.name;
+        } else if self.form != Form::Stored && name == "pyql_random_uuid" {
             name = "gen_random_uuid";
             if let Some(namespace) = self.context.schema.namespace_of(Some("pgcrypto")) {
                 self.push(&format!("{}.", quote_identifier(namespace.name())));

@@ -23,6 +23,7 @@ const ERROR_ITEMS: &[&str] = &[
     "message_text",
     "pg_exception_detail",
     "pg_exception_hint",
+    "pg_exception_context",
     "column_name",
     "constraint_name",
     "table_name",
@@ -79,7 +80,7 @@ impl Parser<'_> {
     pub(super) fn diagnostics(&mut self) -> Result<Step> {
         let items = match self.take_one_of(&["current", "stacked"]) {
             Some("stacked") => ERROR_ITEMS,
-            _ => &["row_count"],
+            _ => &["row_count", "pg_context"],
         };
         self.expect_keyword("diagnostics")?;
         let assigned = self.list(|it| {

@@ -46,7 +46,7 @@ impl Parser<'_> {
             Some("case") => self.case_step()?,
             Some("exit") => self.jump_step(Jump::Exit)?,
             Some("continue") => self.jump_step(Jump::Continue)?,
-            Some("return") => Step::Jump(Jump::Return, None),
+            Some("return") => self.return_step()?,
             Some("raise") if self.is_mark(";") => Step::RaiseAgain,
             Some("raise") => Step::Raise(self.raise()?),
             Some("get") => self.diagnostics()?,

@@ -1,14 +1,24 @@
 //! The variables of a script, and the names by which its statements know them.
 
+use std::sync::Arc;
+
 use crate::error::{Error, Result, SqlState};
-use crate::plan::script::{Named, no_field, not_assigned};
+use crate::plan::script::{Conflict, Named, no_field, not_assigned};
 use crate::types::{Type, Value};
 
 /// A value with its type.
 pub(super) type Typed = (Value, Type);
 
 /// The variables of the blocks and loops around a statement, the innermost last. The first is FOUND.
-pub(super) struct Variables(pub(super) Vec<Variable>);
+pub(super) struct Variables {
+    all: Vec<Variable>,
+    conflict: Conflict,
+    /// The names that statements can use, and their places. `None` after a change of these.
+    visible: Option<(Arc<[Named]>, Vec<Place>)>,
+}
+
+/// The place of a variable, and that of one of its fields.
+pub(super) type Place = (usize, Option<usize>);
 
 pub(super) struct Variable {
     pub(super) name: String,
@@ -22,6 +32,8 @@ pub(super) struct Variable {
     pub(super) not_null: bool,
     /// Its domain or composite type, whose constraints its values must satisfy.
     pub(super) constrained: Option<Type>,
+    /// The place of the variable for which it is only another name.
+    pub(super) alias_of: Option<usize>,
 }
 
 impl Variable {
@@ -35,6 +47,14 @@ impl Variable {
             is_constant: false,
             not_null: false,
             constrained: None,
+            alias_of: None,
+        }
+    }
+
+    pub(super) fn alias(name: &str, place: usize) -> Variable {
+        Variable {
+            alias_of: Some(place),
+            ..Variable::new(name, Type::Unknown, Value::Null)
         }
     }
 
@@ -47,31 +67,59 @@ impl Variable {
 }
 
 impl Variables {
-    pub(super) fn new() -> Variables {
-        Variables(vec![Variable::new("found", Type::Bool, Value::Bool(false))])
+    pub(super) fn new(conflict: Conflict) -> Variables {
+        Variables {
+            all: vec![Variable::new("found", Type::Bool, Value::Bool(false))],
+            conflict,
+            visible: None,
+        }
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.len()
+        self.all.len()
+    }
+
+    pub(super) fn at(&self, place: usize) -> &Variable {
+        &self.all[place]
     }
 
     pub(super) fn add(&mut self, variable: Variable) {
-        self.0.push(variable);
+        self.all.push(variable);
+        self.visible = None;
     }
 
     /// Ends all but the first ones.
     pub(super) fn keep(&mut self, count: usize) {
-        self.0.truncate(count);
+        self.visible.take_if(|_| count < self.all.len());
+        self.all.truncate(count);
+    }
+
+    pub(super) fn put(&mut self, place: usize, (value, ty): Typed) {
+        let variable = &mut self.all[place];
+        self.visible.take_if(|_| variable.ty != ty);
+        (variable.value, variable.ty) = (value, ty);
     }
 
     pub(super) fn set_found(&mut self, found: bool) {
-        self.0[0].value = Value::Bool(found);
+        self.all[0].value = Value::Bool(found);
     }
 
     /// All names that a statement can use, and their values. Each field has a name of its own.
-    pub(super) fn visible(&self) -> (Vec<Named>, Vec<Value>) {
-        let (mut names, mut values) = (Vec::<Named>::new(), Vec::new());
-        for variable in self.0.iter().rev() {
+    pub(super) fn visible(&mut self) -> (Arc<[Named]>, Vec<Value>) {
+        let (names, places) = self.visible.take().unwrap_or_else(|| self.names());
+        let value = |(at, field): &Place| match field {
+            None => self.all[*at].value.clone(),
+            Some(field) => field_at(&self.all[*at].value, *field),
+        };
+        let values = places.iter().map(value).collect();
+        self.visible = Some((names.clone(), places));
+        (names, values)
+    }
+
+    fn names(&self) -> (Arc<[Named]>, Vec<Place>) {
+        let (mut names, mut places, conflict) = (Vec::<Named>::new(), Vec::new(), self.conflict);
+        for (at, variable) in self.all.iter().enumerate().rev() {
+            let at = variable.alias_of.unwrap_or(at);
             let labelled = variable
                 .label
                 .clone()
@@ -80,49 +128,56 @@ impl Variables {
                 if names.iter().any(|it| it.path == path) {
                     continue;
                 }
-                for (at, (field, ty)) in fields(&variable.ty).iter().enumerate() {
-                    let path = path.iter().chain([field]).cloned().collect();
+                for (field, (name, ty)) in fields(&self.all[at].ty).iter().enumerate() {
+                    let path = path.iter().chain([name]).cloned().collect();
                     names.push(Named {
                         path,
                         ty: ty.clone(),
+                        conflict,
                     });
-                    values.push(field_at(&variable.value, at));
+                    places.push((at, Some(field)));
                 }
                 names.push(Named {
                     path,
-                    ty: variable.ty.clone(),
+                    ty: self.all[at].ty.clone(),
+                    conflict,
                 });
-                values.push(variable.value.clone());
+                places.push((at, None));
             }
         }
-        (names, values)
+        (names.into(), places)
     }
 
-    /// Returns the place of the variable that a target names, and that of its field if it names one.
-    pub(super) fn find(&self, target: &[String]) -> Result<(usize, Option<usize>)> {
-        let found = self
-            .0
-            .iter()
-            .enumerate()
-            .rev()
-            .find_map(|(at, it)| match target {
-                [name, rest @ ..] if *name == it.name && (rest.is_empty() || it.ty.is_record()) => {
-                    Some((at, it, rest))
+    /// Finds the variable that a path begins with. Also returns the rest of the path.
+    pub(super) fn named<'p>(&self, path: &'p [String]) -> Result<(usize, &'p [String])> {
+        let found = self.all.iter().enumerate().rev().find_map(|(at, it)| {
+            let at = it.alias_of.unwrap_or(at);
+            match path {
+                [name, rest @ ..]
+                    if *name == it.name && (rest.is_empty() || self.all[at].ty.is_record()) =>
+                {
+                    Some((at, rest))
                 }
                 [label, name, rest @ ..]
                     if it.label.as_ref() == Some(label) && *name == it.name =>
                 {
-                    Some((at, it, rest))
+                    Some((at, rest))
                 }
                 _ => None,
-            });
-        let unknown = || {
+            }
+        });
+        found.ok_or_else(|| {
             Error::new(
                 SqlState::SYNTAX_ERROR,
-                format!("\"{}\" is not a known variable", target.join(".")),
+                format!("\"{}\" is not a known variable", path.join(".")),
             )
-        };
-        let (at, variable, rest) = found.ok_or_else(unknown)?;
+        })
+    }
+
+    /// Finds what an assignment changes.
+    pub(super) fn find(&self, target: &[String]) -> Result<Place> {
+        let (at, rest) = self.named(target)?;
+        let variable = &self.all[at];
         match rest {
             _ if variable.is_constant => {
                 let message = format!("variable \"{}\" is declared CONSTANT", variable.name);
@@ -138,8 +193,8 @@ impl Variables {
         }
     }
 
-    pub(super) fn get(&self, (at, field): (usize, Option<usize>)) -> Typed {
-        let Variable { ty, value, .. } = &self.0[at];
+    pub(super) fn get(&self, (at, field): Place) -> Typed {
+        let Variable { ty, value, .. } = &self.all[at];
         match field {
             None => (value.clone(), ty.clone()),
             Some(field) => (field_at(value, field), fields(ty)[field].1.clone()),

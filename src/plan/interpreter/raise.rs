@@ -2,12 +2,12 @@
 
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::function::routine_text;
 use crate::plan::script::{Raise, Target, condition};
-use crate::session::reply::Notice;
 use crate::types::{Type, Value};
 
-/// The levels of messages from the least severe one. `info` is always sent.
-const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"];
+/// The levels of messages that are no errors.
+const LEVELS: [&str; 5] = ["DEBUG", "LOG", "NOTICE", "WARNING", "INFO"];
 
 impl Script<'_> {
     pub(super) async fn raise(&mut self, raise: &Raise) -> Result<()> {
@@ -37,12 +37,10 @@ impl Script<'_> {
             }
         }
         let message = message.unwrap_or_else(|| state.to_string());
-        let rank = |level: &str| {
-            LEVELS
-                .iter()
-                .position(|it| level.to_uppercase().starts_with(it))
-        };
-        let Some(level) = rank(raise.level) else {
+        let Some(level) = LEVELS
+            .iter()
+            .find(|it| it.eq_ignore_ascii_case(raise.level))
+        else {
             if state == SqlState::SUCCESS {
                 state = SqlState::RAISE_EXCEPTION;
             }
@@ -50,16 +48,7 @@ impl Script<'_> {
                 .into_iter()
                 .fold(Error::new(state, message), with_field));
         };
-        if Some(level) >= rank(&self.session.least_message()) {
-            self.notice_bytes += size_of::<Notice>() + message.len();
-            self.session.limits.check_gathered(self.notice_bytes)?;
-            self.session.notices.push(Notice {
-                severity: LEVELS[level],
-                state,
-                message,
-            });
-        }
-        Ok(())
+        self.host.notice(level, state, message)
     }
 
     pub(super) async fn assert(&mut self, condition: &str, message: Option<&str>) -> Result<()> {
@@ -87,10 +76,22 @@ impl Script<'_> {
         })
     }
 
+    /// Names the running function. Lines and callers are not known.
+    fn place(&self) -> String {
+        let name = self
+            .routine
+            .and_then(|it| routine_text::name(it.0.into(), true, &self.context));
+        format!(
+            "PL/pgSQL function {}",
+            name.as_deref().unwrap_or("inline_code_block")
+        )
+    }
+
     pub(super) fn diagnostics(&mut self, items: &[(Target, &'static str)]) -> Result<()> {
         for (target, item) in items {
             let value = match *item {
                 "row_count" => (Value::Int(self.row_count as i64), Type::Int8),
+                "pg_context" | "pg_exception_context" => (Value::text(self.place()), Type::Text),
                 item => {
                     let error = self.handled("GET STACKED DIAGNOSTICS")?;
                     (

@@ -2,33 +2,17 @@
 
 use std::sync::Arc;
 
+use super::host::Found;
 use super::variables::Typed;
 use super::{Script, null};
-use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
-use crate::plan::Plan;
-use crate::plan::evaluate::{evaluate, is_evaluable, volatility};
-use crate::plan::expression::Expression;
-use crate::plan::function::Volatility;
-use crate::plan::query::Body;
+use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::script::{Destination, Source};
 use crate::plan::statement::{SessionStatement, Statement, TransactionStatement};
-use crate::session::cancel::check_cancel;
-use crate::session::reply::{Reply, Tag};
-use crate::types::{Row, Type, Value, row_bytes};
-
-/// The result of a statement.
-#[derive(Default)]
-pub(super) struct Found {
-    /// The type of its rows; `None` if it returns none.
-    pub(super) ty: Option<Type>,
-    /// As many as were asked for.
-    pub(super) rows: Vec<Row>,
-    /// The number of rows that it has written or returned.
-    count: u64,
-    /// Whether it is an INSERT, UPDATE or DELETE.
-    writes_rows: bool,
-}
+use crate::plan::{Derived, Plan};
+use crate::plan::{parse, visit};
+use crate::types::{Type, Value};
 
 impl Script<'_> {
     pub(super) async fn statement(
@@ -36,9 +20,8 @@ impl Script<'_> {
         source: &Source,
         destination: Option<&Destination>,
     ) -> Result<()> {
-        let found = self
-            .rows_of(source, usize::from(destination.is_some()))
-            .await?;
+        let kept = destination.map_or(0, |it| 1 + usize::from(it.is_strict));
+        let found = self.rows_of(source, kept).await?;
         let is_written = matches!(source, Source::Written(_));
         self.row_count = found.count;
         if is_written && (found.writes_rows || found.ty.is_some()) {
@@ -96,17 +79,17 @@ impl Script<'_> {
             values.push(self.value(parameter).await?);
         }
         let mut found = Found::default();
-        for statement in self.session.split(&sql)? {
-            found = self.run_with(&statement, &values, kept).await?;
+        for statement in self
+            .context
+            .limits
+            .run_on(sql.len(), || parse::parse(&sql))?
+        {
+            found = self.run_with(&statement.text, &values, kept).await?;
         }
         Ok(found)
     }
 
     /// Runs a statement that sees no variables.
-    pub(super) async fn run_text(&mut self, sql: &str) -> Result<()> {
-        self.run_with(sql, &[], 0).await.map(drop)
-    }
-
     pub(super) async fn run_with(
         &mut self,
         sql: &str,
@@ -117,7 +100,7 @@ impl Script<'_> {
             .iter()
             .map(|(value, ty)| (value.clone(), Some(ty.clone())))
             .unzip();
-        let plan = self.session.plan(sql, &types)?;
+        let plan = self.host.plan_with(sql, &types)?;
         self.run(&plan, values, kept).await
     }
 
@@ -128,7 +111,7 @@ impl Script<'_> {
 
     /// Computes an expression.
     pub(super) async fn value(&mut self, query: &str) -> Result<Typed> {
-        let found = self.run_written(query, 1).await?;
+        let found = self.run_written(query, 2).await?;
         let columns = found
             .ty
             .as_ref()
@@ -180,30 +163,18 @@ impl Script<'_> {
     /// Plans a statement of the script's text. Returns the values of its variables, too.
     pub(super) fn plan(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
         let (names, mut values) = self.variables.visible();
-        let is_valid = |plan: &&Arc<Plan>| {
-            plan.variables.as_deref().is_none_or(|it| *it == *names)
-                && self.session.is_current(plan)
-                && !self.session.changes_schema()
-        };
-        let plan = match self.plans.get(sql).filter(is_valid) {
-            Some(plan) => plan.clone(),
+        let plan = match self.plans.get(sql, &names, &self.context) {
+            Some(plan) => plan,
             None => {
-                let (plan, lasts) = self.session.plan_in_script(sql, &names.into())?;
-                self.plans.extend(lasts.then(|| (sql.into(), plan.clone())));
+                let (plan, lasts) = self.host.plan(sql, &names)?;
+                if lasts {
+                    self.plans.keep(sql, &plan, &self.context);
+                }
                 plan
             }
         };
         values.truncate(plan.variables.as_ref().map_or(0, |it| it.len()));
         Ok((plan, values))
-    }
-
-    /// Lets other tasks run. Statements that never wait would keep cancel requests and the time
-    /// limit from being noticed. A script also ends with the rights of its user.
-    pub(super) async fn pause(&mut self) -> Result<()> {
-        tokio::task::yield_now().await;
-        self.session.check_access()?;
-        self.session.definition()?;
-        check_cancel(&self.session.token())
     }
 
     async fn run(
@@ -212,95 +183,89 @@ impl Script<'_> {
         parameters: Vec<Value>,
         kept: usize,
     ) -> Result<Found> {
-        check_allowed(plan, parameters.len())?;
+        check_allowed(plan, parameters.len(), self.output.is_volatile)?;
         let columns = plan
             .columns
             .iter()
             .map(|it| (it.name.clone(), it.ty.clone()));
-        let mut found = Found {
-            ty: (!plan.columns.is_empty()).then(|| Type::Row(columns.collect())),
-            ..Found::default()
-        };
+        let ty = (!plan.columns.is_empty()).then(|| Type::Row(columns.collect()));
         if let Some(expressions) = without_tables(plan) {
-            let context = self.session.context(&self.session.schema()?);
             let row = expressions
                 .iter()
-                .map(|it| evaluate(it, parameters.as_slice(), &context));
-            (found.rows, found.count) = (vec![row.collect::<Result<_>>()?], 1);
-            return Ok(found);
+                .map(|it| evaluate(it, parameters.as_slice(), &self.context));
+            let rows = vec![row.collect::<Result<_>>()?];
+            return Ok(Found {
+                ty,
+                rows,
+                count: 1,
+                writes_rows: false,
+            });
         }
-        self.pause().await?;
-        let (rows, tag) = match Box::pin(self.session.execute_plan(plan, parameters.into())).await?
-        {
-            Reply::Rows { rows, tag } => (rows, tag),
-            Reply::Done { tag } => (RowStream::Ready(Vec::new()), tag),
-            _ => return Ok(found),
-        };
-        self.gather(rows, kept, &mut found).await?;
-        if let Tag::Complete(tag) = tag {
-            found.writes_rows = ["INSERT", "UPDATE", "DELETE"]
-                .iter()
-                .any(|it| tag.starts_with(it));
-            found.count = tag
-                .rsplit(' ')
-                .next()
-                .and_then(|it| it.parse().ok())
-                .unwrap_or(found.count);
-        }
-        Ok(found)
-    }
-
-    /// Counts all rows, and keeps the first ones.
-    async fn gather(&self, rows: RowStream, kept: usize, found: &mut Found) -> Result<()> {
-        let mut bytes = 0;
-        let mut add = |mut batch: Vec<Row>| {
-            found.count += batch.len() as u64;
-            batch.truncate(kept - found.rows.len());
-            bytes += batch.iter().map(|row| row_bytes(row)).sum::<usize>();
-            found.rows.extend(batch);
-            self.session.limits.check_gathered(bytes)
-        };
-        match rows {
-            RowStream::Ready(all) => add(all),
-            RowStream::Flowing(mut batches) => {
-                while let Some(batch) = batches.recv().await {
-                    add(batch?)?;
-                }
-                Ok(())
-            }
-        }
+        let limited = limited(plan, kept);
+        let found = self
+            .host
+            .run(limited.as_ref().unwrap_or(plan), parameters, kept)
+            .await?;
+        self.context = self.host.context()?;
+        Ok(Found { ty, ..found })
     }
 }
 
-fn check_allowed(plan: &Plan, parameters: usize) -> Result<()> {
+/// A query of which only the first rows are wanted must not write or lock for the others.
+fn limited(plan: &Plan, kept: usize) -> Option<Arc<Plan>> {
+    let Statement::Query(query) = &plan.statement else {
+        return None;
+    };
+    let acts = plan.calls_writer || plan.locking || plan.has_effects();
+    if !acts || !matches!(kept, 1 | 2) || query.limit.is_some() || query.without_clauses().is_some()
+    {
+        return None;
+    }
+    let mut query = query.clone();
+    query.limit = Some(Expression::constant(Value::Int(kept as i64), Type::Int8));
+    Some(Arc::new(Plan {
+        statement: Statement::Query(query),
+        derived: Derived::default(),
+        ..plan.clone()
+    }))
+}
+
+fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> {
     use TransactionStatement::{Constraints, Lock};
-    let refused = match &plan.statement {
+    let verb = match &plan.statement {
         _ if plan.parameters.len() > parameters => {
             let message = format!("there is no parameter ${}", plan.parameters.len());
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
         }
         Statement::Transaction(Constraints { .. } | Lock { .. }) => return Ok(()),
-        Statement::Transaction(_) => "transaction control",
-        Statement::Copy(_) => "COPY",
-        Statement::Session(SessionStatement::Do(_)) => "another DO",
+        Statement::Transaction(_) => {
+            return Err(Error::unsupported(
+                "transaction control in DO or a function",
+            ));
+        }
+        Statement::Copy(_) => return Err(Error::unsupported("COPY in DO or a function")),
+        Statement::Session(SessionStatement::Do(_)) => {
+            return Err(Error::unsupported("DO in DO or a function"));
+        }
+        _ if may_write => return Ok(()),
+        Statement::Insert(_) => "INSERT",
+        Statement::Update(_) => "UPDATE",
+        Statement::Delete(_) => "DELETE",
+        Statement::Compound(_) => "SELECT",
+        Statement::Truncate { .. } => "TRUNCATE TABLE",
+        Statement::Schema(statement) => statement.tag,
         _ => return Ok(()),
     };
-    Err(Error::unsupported(format!("{refused} in DO")))
+    let message = format!("{verb} is not allowed in a non-volatile function");
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
 /// The columns of a query that is only a list of expressions without effects. It needs no replica.
 fn without_tables(plan: &Plan) -> Option<&[Expression]> {
-    let query = plan.plain_query()?;
-    let Body::Select(select) = &query.body else {
-        return None;
-    };
-    let has_clauses = !select.from.is_empty()
-        || select.filter.is_some()
-        || select.grouped
-        || query.limit.is_some()
-        || query.offset.is_some()
-        || !query.order_by.is_empty();
-    let is_pure = |it| is_evaluable(it) && volatility(it) < Volatility::Volatile;
-    (!has_clauses && !plan.has_effects() && select.projection.iter().all(is_pure))
-        .then_some(&select.projection)
+    let expressions = plan.plain_query()?.without_clauses()?;
+    let mut waits = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.waits());
+    let is_plain = expressions
+        .iter()
+        .all(|it| is_evaluable(it) && !visit::any(it, &mut waits));
+    (is_plain && !plan.has_effects()).then_some(expressions)
 }

@@ -1,6 +1,6 @@
 //! Declares variables, and assigns values to them.
 
-use super::variables::{Typed, Variable, field_at, fields};
+use super::variables::{Place, Typed, Variable, field_at, fields};
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::{Binding, row_type};
@@ -19,6 +19,12 @@ impl Script<'_> {
     ) -> Result<()> {
         let (ty, constrained) = match &declaration.ty {
             Declared::Record => (Type::Record, None),
+            Declared::Alias(other) => {
+                let (place, _) = self.variables.named(std::slice::from_ref(other))?;
+                self.variables
+                    .add(Variable::alias(&declaration.name, place).under(label));
+                return Ok(());
+            }
             Declared::Row(query) => {
                 let (plan, _) = self.plan(query)?;
                 (
@@ -106,8 +112,9 @@ impl Script<'_> {
     pub(super) fn store_row(&mut self, targets: &[Target], (row, ty): Typed) -> Result<()> {
         for (at, target) in targets.iter().enumerate() {
             let place = self.variables.find(target)?;
-            let is_whole =
-                targets.len() == 1 && place.1.is_none() && self.variables.0[place.0].ty.is_record();
+            let is_whole = targets.len() == 1
+                && place.1.is_none()
+                && self.variables.at(place.0).ty.is_record();
             let value = match fields(&ty).get(at) {
                 _ if is_whole => (
                     Value::Record(
@@ -125,8 +132,8 @@ impl Script<'_> {
         Ok(())
     }
 
-    fn set(&mut self, (at, field): (usize, Option<usize>), (value, from): Typed) -> Result<()> {
-        let variable = &self.variables.0[at];
+    fn set(&mut self, (at, field): Place, (value, from): Typed) -> Result<()> {
+        let variable = self.variables.at(at);
         let takes_type = variable.is_record && field.is_none();
         let ty = match &from {
             Type::Row(fields) if takes_type => row_type(fields.clone())?,
@@ -160,21 +167,20 @@ impl Script<'_> {
             (Some(declared), _) => self.check(value.clone(), declared)?,
             (None, _) => {}
         }
-        let variable = &mut self.variables.0[at];
-        (variable.value, variable.ty) = (value, ty);
+        self.variables.put(at, (value, ty));
         Ok(())
     }
 
     /// Checks the constraints of the domains in a type.
-    fn check(&self, value: Value, declared: &Type) -> Result<()> {
-        let context = self.session.context(&self.session.schema()?);
+    pub(super) fn check(&self, value: Value, declared: &Type) -> Result<()> {
+        let context = &*self.context;
         let binding = Binding {
             schema: &context.schema,
             system: &context.system,
-            context: &context,
+            context,
         };
         let checked = binding.checked_as(Expression::constant(value, declared.base()), declared)?;
-        evaluate(&checked, &[] as &[Value], &context).map(drop)
+        evaluate(&checked, &[] as &[Value], context).map(drop)
     }
 
     /// Converts a value as an assignment of SQL does, or else by way of its text.
@@ -200,11 +206,11 @@ impl Script<'_> {
                 Type::Unknown,
             ),
         };
-        let context = self.session.context(&self.session.schema()?);
+        let context = &*self.context;
         evaluate(
             &coerce(constant, to, Strength::Assignment, context.io())?,
             &[] as &[Value],
-            &context,
+            context,
         )
     }
 
@@ -214,6 +220,6 @@ impl Script<'_> {
             true => (self.converted((value, ty), &Type::Text)?, Type::Text),
             false => (value, ty),
         };
-        Ok((!value.is_null()).then(|| text::to_text(&value, &ty, self.session.io_for(&[]))))
+        Ok((!value.is_null()).then(|| text::to_text(&value, &ty, self.context.io())))
     }
 }

@@ -82,7 +82,7 @@ impl Script<'_> {
 
     /// Runs the statements once. Returns the jump that ends the loop, if any.
     async fn round(&mut self, body: Body<'_>) -> Flow {
-        self.pause().await?;
+        self.host.pause().await?;
         let jump = self.steps(body.steps).await?;
         Ok(jump
             .filter(|it| !matches!(it, Jump::Continue(named) if body.is_named(named.as_deref()))))
@@ -117,13 +117,14 @@ impl Script<'_> {
         }
         let (outer, direction) = (self.variables.count(), if is_reverse { -1 } else { 1 });
         let (mut jump, mut has_run) = (None, false);
+        self.variables
+            .add(Variable::new(name, Type::Int4, Value::Null).under(body.label));
         while jump.is_none() && (last - next) * direction >= 0 {
-            self.variables
-                .add(Variable::new(name, Type::Int4, Value::Int(next)).under(body.label));
+            self.variables.put(outer, (Value::Int(next), Type::Int4));
             jump = self.round(body).await?;
-            self.variables.keep(outer);
             (next, has_run) = (next + step * direction, true);
         }
+        self.variables.keep(outer);
         self.variables.set_found(has_run);
         Ok(jump)
     }

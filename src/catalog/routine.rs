@@ -1,0 +1,178 @@
+//! The functions that users define. They are called routines here, to tell them from the
+//! built-in ones. Nodes run them; the databases of replicas never get them.
+
+use serde::{Deserialize, Serialize};
+
+use super::namespace::Namespace;
+use crate::types::id::ObjectId;
+
+/// Stored texts call a routine by this prefix and its id, which no renaming changes.
+const STORED_PREFIX: &str = "_pyql_routine_";
+
+/// The oid of the pseudo-type `trigger`.
+pub const TRIGGER: u32 = 2279;
+
+/// The oids and names of the pseudo-types that only signatures have.
+pub const PSEUDO_TYPES: [(u32, &str); 7] = [
+    (TRIGGER, "trigger"),
+    (2277, "anyarray"),
+    (2283, "anyelement"),
+    (2776, "anynonarray"),
+    (3500, "anyenum"),
+    (5077, "anycompatible"),
+    (5078, "anycompatiblearray"),
+];
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Routine {
+    pub id: ObjectId,
+    pub namespace: Namespace,
+    pub name: String,
+    pub parameters: Vec<Parameter>,
+    /// The oid of its type; `record` if it has several outputs.
+    pub result: u32,
+    pub returns_set: bool,
+    pub language: Language,
+    /// As it was written. Its names are looked up when it runs.
+    pub body: String,
+    pub options: Options,
+    pub comment: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Parameter {
+    pub mode: Mode,
+    /// Empty if it has none.
+    pub name: String,
+    /// The oid of its type.
+    pub ty: u32,
+    /// As canonical PostgreSQL text.
+    pub default: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    In,
+    Out,
+    InOut,
+    Variadic,
+    /// A column of RETURNS TABLE.
+    Table,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Language {
+    Sql,
+    PlPgSql,
+}
+
+/// What ALTER FUNCTION can change. Letters are those of `pg_proc`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Options {
+    pub volatility: char,
+    /// Whether the result is NULL, without a call, if an argument is NULL.
+    pub is_strict: bool,
+    /// The values that settings have while it runs.
+    pub settings: Vec<(String, Vec<String>)>,
+    /// This and the following are only shown in the catalogs.
+    pub is_security_definer: bool,
+    pub is_leakproof: bool,
+    pub parallel: char,
+    pub cost: f32,
+    pub rows: f32,
+}
+
+impl Routine {
+    pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
+        self.parameters.iter().filter(|it| it.mode.is_input())
+    }
+
+    pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
+        self.parameters.iter().filter(|it| it.mode.is_output())
+    }
+
+    /// The oids of the types that tell it from others with its name.
+    pub fn signature(&self) -> Vec<u32> {
+        self.inputs().map(|it| it.ty).collect()
+    }
+
+    /// The oids of all types in its heading.
+    pub fn types(&self) -> impl Iterator<Item = u32> {
+        self.parameters.iter().map(|it| it.ty).chain([self.result])
+    }
+
+    pub fn is_variadic(&self) -> bool {
+        self.parameters.iter().any(|it| it.mode == Mode::Variadic)
+    }
+
+    pub fn is_volatile(&self) -> bool {
+        self.options.volatility == 'v'
+    }
+
+    pub fn is_immutable(&self) -> bool {
+        self.options.volatility == 'i'
+    }
+}
+
+impl Mode {
+    pub fn is_input(self) -> bool {
+        matches!(self, Mode::In | Mode::InOut | Mode::Variadic)
+    }
+
+    pub fn is_output(self) -> bool {
+        matches!(self, Mode::Out | Mode::InOut | Mode::Table)
+    }
+}
+
+impl Language {
+    pub fn name(self) -> &'static str {
+        match self {
+            Language::Sql => "sql",
+            Language::PlPgSql => "plpgsql",
+        }
+    }
+
+    /// Its oid in `pg_language`.
+    pub fn oid(self) -> u32 {
+        match self {
+            Language::Sql => 14,
+            Language::PlPgSql => 13_563,
+        }
+    }
+}
+
+impl Options {
+    /// Those of a routine that specifies none.
+    pub fn usual(returns_set: bool) -> Options {
+        Options {
+            volatility: 'v',
+            is_strict: false,
+            settings: Vec::new(),
+            is_security_definer: false,
+            is_leakproof: false,
+            parallel: 'u',
+            cost: 100.0,
+            rows: if returns_set { 1000.0 } else { 0.0 },
+        }
+    }
+}
+
+pub fn pseudo_type_name(oid: u32) -> Option<&'static str> {
+    PSEUDO_TYPES.iter().find(|it| it.0 == oid).map(|it| it.1)
+}
+
+/// The name by which stored texts call a routine.
+pub fn stored_name(id: ObjectId) -> String {
+    format!("{STORED_PREFIX}{}", id.0)
+}
+
+/// The id in a [`stored_name`].
+pub fn stored_id(name: &str) -> Option<ObjectId> {
+    name.strip_prefix(STORED_PREFIX)?.parse().ok().map(ObjectId)
+}
+
+/// The routines that a stored text calls.
+pub fn called_in(text: &str) -> impl Iterator<Item = ObjectId> {
+    let calls = text.match_indices(STORED_PREFIX);
+    calls.filter_map(|(at, _)| stored_id(text[at..].split_once('(')?.0))
+}

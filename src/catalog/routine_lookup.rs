@@ -1,0 +1,41 @@
+//! Finds the routines and triggers of a schema.
+
+use std::sync::Arc;
+
+use super::routine::Routine;
+use super::schema::{Namespace, Schema, Table};
+use super::trigger::Trigger;
+use crate::types::id::{ObjectId, TableId};
+
+impl Schema {
+    pub fn routine_with(&self, oid: i64) -> Option<&Arc<Routine>> {
+        self.routines.get(&ObjectId(u32::try_from(oid).ok()?))
+    }
+
+    /// The routines that a name means in these namespaces, without those that another one
+    /// with the same signature hides.
+    pub fn routines_named(&self, searched: &[Namespace], name: &str) -> Vec<&Arc<Routine>> {
+        let mut found: Vec<&Arc<Routine>> = Vec::new();
+        for namespace in searched {
+            for routine in self.routines.values() {
+                if routine.name == name
+                    && routine.namespace == *namespace
+                    && found.iter().all(|it| it.signature() != routine.signature())
+                {
+                    found.push(routine);
+                }
+            }
+        }
+        found
+    }
+
+    /// In the order in which they fire.
+    pub fn triggers_of(&self, table: TableId) -> &[Arc<Trigger>] {
+        self.triggers.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn all_triggers(&self) -> impl Iterator<Item = (&Arc<Table>, &Arc<Trigger>)> {
+        let tables = self.triggers.keys().filter_map(|id| self.table(*id));
+        tables.flat_map(|table| self.triggers_of(table.id).iter().map(move |it| (table, it)))
+    }
+}

@@ -1,0 +1,62 @@
+//! Triggers. The leader fires them while it evaluates a statement, and logs only the rows
+//! that result, so replicas never fire one.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{ColumnId, ObjectId};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Trigger {
+    pub id: ObjectId,
+    pub name: String,
+    /// BEFORE, as opposed to AFTER.
+    pub is_before: bool,
+    /// FOR EACH ROW, as opposed to FOR EACH STATEMENT.
+    pub is_for_rows: bool,
+    pub events: BTreeSet<Event>,
+    /// Those of UPDATE OF.
+    pub columns: Vec<ColumnId>,
+    /// That of WHEN, as PostgreSQL text over `old` and `new`.
+    pub condition: Option<String>,
+    pub routine: ObjectId,
+    pub arguments: Vec<String>,
+    /// As in `pg_trigger.tgenabled`: `O`, `A` (always), `R` (on replicas) or `D` (disabled).
+    pub enabled: char,
+    pub comment: Option<String>,
+}
+
+/// In the order in which PostgreSQL prints them, with their bits in `pg_trigger.tgtype`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Event {
+    Insert = 4,
+    Delete = 8,
+    Update = 16,
+    Truncate = 32,
+}
+
+impl Trigger {
+    pub fn is_enabled(&self) -> bool {
+        matches!(self.enabled, 'O' | 'A')
+    }
+
+    pub fn timing(&self) -> &'static str {
+        if self.is_before { "BEFORE" } else { "AFTER" }
+    }
+
+    pub fn level(&self) -> &'static str {
+        if self.is_for_rows { "ROW" } else { "STATEMENT" }
+    }
+}
+
+impl Event {
+    pub fn name(self) -> &'static str {
+        match self {
+            Event::Insert => "INSERT",
+            Event::Delete => "DELETE",
+            Event::Update => "UPDATE",
+            Event::Truncate => "TRUNCATE",
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a statement needs from its session to call routines.
+
+use futures::future::BoxFuture;
+
+use crate::error::Result;
+use crate::leader::transaction::OpenTransaction;
+use crate::plan::invocation::Invocation;
+use crate::types::Value;
+
+/// A session that can run routines.
+pub trait Caller: Send + Sync {
+    /// Runs a routine in the statement's transaction. Returns one value, or those of a set.
+    fn call<'a>(
+        &'a mut self,
+        transaction: &'a mut OpenTransaction,
+        invocation: &'a Invocation,
+    ) -> BoxFuture<'a, Result<Vec<Value>>>;
+
+    fn mark(&self) -> CallerMark;
+
+    /// Forgets the notices and notifications since a mark, because the statement starts again.
+    fn rewind(&mut self, mark: CallerMark);
+}
+
+/// How many of each a session has had.
+#[derive(Clone, Copy)]
+pub struct CallerMark {
+    pub effects: usize,
+    pub notices: usize,
+}

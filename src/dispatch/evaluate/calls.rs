@@ -1,0 +1,213 @@
+//! Computes expressions and queries that call routines which run statements, in the rounds
+//! that [`crate::plan::replay`] describes.
+
+use std::sync::Arc;
+
+use super::caller::CallerMark;
+use super::collecting::{collecting, is_call};
+use super::evaluator::Evaluator;
+use crate::dispatch::read::{self, Question};
+use crate::endpoint::Level;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::leader::transaction::Closer;
+use crate::plan::context::Context;
+use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::expression::ExpressionKind;
+use crate::plan::invocation::Invocation;
+use crate::plan::query::Query;
+use crate::plan::replay::{Collecting, Replay};
+use crate::plan::visit;
+use crate::types::id::Index;
+use crate::types::{Row, Value};
+
+impl Evaluator<'_> {
+    /// Does work on expressions, which gets a context and the statement's parameters.
+    pub(super) async fn computed<T: Send>(
+        &mut self,
+        work: impl Fn(&Context, &[Value]) -> Result<T> + Send + Sync,
+    ) -> Result<T> {
+        if self.caller.is_none() {
+            return work(&self.context, &self.parameters);
+        }
+        let (context, replay) = self.replaying(Collecting::Nothing);
+        loop {
+            let parameters = &*self.parameters;
+            let done = context.limits.run(|| {
+                replay.rewind((0, 0));
+                work(&context, parameters)
+            });
+            if !Box::pin(self.answer(&replay)).await? {
+                return done;
+            }
+        }
+    }
+
+    /// Whether the rows of a query must be read by [`Evaluator::read_all`].
+    pub(super) fn calls_in(&self, query: &Query) -> bool {
+        self.caller.is_some() && visit::any_within(query, &mut is_call)
+    }
+
+    /// Returns the rows of a question, and the index at which they were read.
+    pub(super) async fn read_all(
+        &mut self,
+        question: Question,
+    ) -> Result<(Index, Vec<Row>), Refused> {
+        match self.calls_in(&question.query) {
+            true => Box::pin(self.read_in_rounds(question)).await,
+            false => read::read_all(&self.transaction.cluster, &question).await,
+        }
+    }
+
+    /// All rounds read one snapshot, without what the routines write.
+    async fn read_in_rounds(
+        &mut self,
+        mut question: Question,
+    ) -> Result<(Index, Vec<Row>), Refused> {
+        let (cluster, user) = (self.transaction.cluster.clone(), self.transaction.user);
+        let mut _closer = None;
+        if question.snapshot.is_none() {
+            let held =
+                read::hold_snapshot(&cluster, None, question.level, question.schema, user).await?;
+            _closer = Some(Closer::new(&cluster, &held));
+            question.level = Level::Evaluate(held.index);
+            question.snapshot = Some(held);
+        }
+        let (context, replay) = self.replaying(collecting(&question.query));
+        question.context = Arc::new(context);
+        loop {
+            replay.rewind((0, 0));
+            let rows = read::read_all(&cluster, &question).await;
+            if !self.answer(&replay).await? {
+                return rows.and_then(|rows| Ok(replay.check_complete().map(|()| rows)?));
+            }
+        }
+    }
+
+    /// Runs a query that calls routines, which may even change the schema.
+    pub async fn query_with_calls(&mut self, query: Arc<Query>) -> Result<Vec<Row>, Refused> {
+        self.only_reads = true;
+        let (place, mark) = (
+            self.transaction.place(),
+            self.caller.as_ref().map(|it| it.mark()),
+        );
+        let expressions = query
+            .without_clauses()
+            .filter(|all| all.iter().all(is_evaluable));
+        let rows = match expressions {
+            Some(all) => {
+                let row = self.computed(|context, parameters| {
+                    all.iter()
+                        .map(|it| evaluate(it, parameters, context))
+                        .collect()
+                });
+                row.await.map(|row| vec![row]).map_err(Refused::from)
+            }
+            None => self.rows_locked(query).await,
+        };
+        if let Err(refused) = &rows {
+            self.transaction.return_to(&place);
+            self.rewind_caller(mark, matches!(refused, Refused::Replan));
+        }
+        rows
+    }
+
+    /// Lets STABLE routines see the transaction's rows as they are now, before the statement writes.
+    pub async fn freeze(&mut self) -> Result<(), Refused> {
+        let converted: Vec<_> = self
+            .transaction
+            .conversions
+            .iter()
+            .map(|it| it.table)
+            .collect();
+        self.load_converted_tables(&converted).await?;
+        let rows = self.transaction.written.overlay()?.unwrap_or_default();
+        self.at_start = Some((self.transaction.changes.len(), rows));
+        Ok(())
+    }
+
+    fn replaying(&self, collecting: Collecting) -> (Context, Arc<Replay>) {
+        let (mut context, replay) = (
+            self.context.over(&self.context.schema),
+            Arc::new(Replay::new(collecting)),
+        );
+        context.calling.replay = Some(replay.clone());
+        (context, replay)
+    }
+
+    /// Runs the calls that a round has wanted. Returns whether there were any.
+    async fn answer(&mut self, replay: &Replay) -> Result<bool> {
+        let all = replay.take_wanted();
+        for wanted in &all {
+            let outer = self.transaction.frozen.clone();
+            if wanted.is_stable && outer.is_none() {
+                let is_current = |it: &(usize, _)| it.0 == self.transaction.changes.len();
+                self.transaction.frozen = self.at_start.clone().filter(is_current).map(|it| it.1);
+            }
+            let called = self.call(&wanted.invocation).await;
+            self.transaction.frozen = outer;
+            match called {
+                Ok(result) => self
+                    .context
+                    .limits
+                    .check_gathered(replay.answer(wanted, result))?,
+                // If it is needed, the next round wants it first.
+                Err(error) if wanted.is_guess && error.state() != SqlState::QUERY_CANCELED => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(!all.is_empty())
+    }
+
+    /// Runs a routine in the session.
+    pub(super) async fn call(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
+        let name = &invocation.routine.name;
+        let Some(caller) = &mut self.caller else {
+            return Err(Error::unsupported(format!(
+                "calling the function {name}, which runs statements, at this place"
+            )));
+        };
+        let changes = self.transaction.changes.len();
+        let result = caller.call(self.transaction, invocation).await?;
+        self.has_called = true;
+        let is_altered = |id: &_| {
+            self.transaction
+                .with_temporary(self.schema.stored().clone())
+                .table(*id)
+                != self.schema.table(*id)
+        };
+        if !self.only_reads
+            && (self.transaction.changes.len() != changes
+                || self
+                    .tables
+                    .iter()
+                    .filter(|it| it.is_temporary())
+                    .any(is_altered))
+        {
+            return Err(Error::unsupported(format!(
+                "a schema change by the function {name} in the middle of a write"
+            )));
+        }
+        Ok(result)
+    }
+
+    /// Drops the notifications of a statement that has failed. If it starts again, its notices, too.
+    pub(super) fn rewind_caller(&mut self, mark: Option<CallerMark>, starts_again: bool) {
+        if let (Some(caller), Some(mut mark)) = (&mut self.caller, mark) {
+            mark.notices = if starts_again {
+                mark.notices
+            } else {
+                usize::MAX
+            };
+            caller.rewind(mark);
+        }
+    }
+}
+
+/// Whether a query calls a routine that may change something.
+pub(super) fn calls_writer(query: &Query) -> bool {
+    visit::any_within(
+        query,
+        &mut |part| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.needs_session() && function.changes()),
+    )
+}

@@ -1,0 +1,86 @@
+//! Decides which calls one round of a query may collect; see [`crate::plan::replay`].
+
+use crate::plan::evaluate::walk;
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::query::{Body, Distinct, From, Query, SortBy};
+use crate::plan::replay::Collecting;
+use crate::plan::visit;
+
+/// Whether this part of an expression calls a routine that needs the session.
+pub(super) fn is_call(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.needs_session())
+}
+
+pub(super) fn collecting(query: &Query) -> Collecting {
+    match () {
+        // With NULL for a result, it might never end.
+        () if is_recursive(&mut query.clone()) => Collecting::Nothing,
+        () if is_independent(query) => Collecting::All,
+        () => Collecting::Harmless,
+    }
+}
+
+fn is_recursive(query: &mut Query) -> bool {
+    let mut found = query.with.iter().any(|it| it.recursive);
+    visit::subqueries_mut(query, &mut |inner| found |= is_recursive(inner));
+    found
+}
+
+/// Whether no result determines which calls are made: all are in the select list, of the query
+/// or of its only subquery.
+fn is_independent(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else {
+        return false;
+    };
+    let sorts_by_result = query.order_by.iter().any(|key| matches!(key.by, SortBy::Column(at) if visit::any(&select.projection[at], &mut is_call)));
+    let has_sets = count(query, |it| {
+        matches!(&it.kind, ExpressionKind::Call { function, .. } if function.is_set())
+            && visit::any(it, &mut is_call)
+    }) > 0;
+    if select.distinct != Distinct::No || query.limit.is_some() && (sorts_by_result || has_sets) {
+        return false;
+    }
+    let calls_any = |it: &Expression| it.called_routine().is_some();
+    match &select.from[..] {
+        [From::Subquery { query: inner, .. }] if count(inner, is_call) > 0 => {
+            select.filter.is_none()
+                && query.limit.is_none()
+                && count(query, calls_any) == count(inner, calls_any)
+                && is_independent(inner)
+        }
+        _ => select.projection.iter().map(independent).sum::<usize>() == count(query, is_call),
+    }
+}
+
+fn count(query: &Query, is_counted: impl Fn(&Expression) -> bool) -> usize {
+    let mut all = 0;
+    visit::any_within(query, &mut |part| {
+        all += usize::from(is_counted(part));
+        false
+    });
+    all
+}
+
+/// The number of calls in an expression whose results determine neither the arguments of a routine
+/// nor whether it is called.
+fn independent(part: &Expression) -> usize {
+    match &part.kind {
+        _ if is_call(part) => 1,
+        ExpressionKind::Call { function, .. } if function.calls_routine() => 0,
+        ExpressionKind::Call { .. } | ExpressionKind::Cast { .. } => {
+            walk::children(part).into_iter().map(independent).sum()
+        }
+        ExpressionKind::Aggregate(aggregate) => aggregate.arguments.iter().map(independent).sum(),
+        ExpressionKind::Case {
+            branches,
+            otherwise,
+            ..
+        } => branches
+            .iter()
+            .map(|it| &it.1)
+            .chain(otherwise.as_deref())
+            .map(independent)
+            .sum(),
+        _ => 0,
+    }
+}

@@ -1,0 +1,26 @@
+//! The AFTER triggers that wait for the end of a statement.
+
+use std::sync::Arc;
+
+use crate::catalog::trigger::Event;
+use crate::plan::constraints::triggers::Armed;
+use crate::types::Value;
+use crate::types::id::TableId;
+
+#[derive(Default)]
+pub struct Fired {
+    /// The events for which the triggers FOR EACH STATEMENT were fired or queued.
+    pub(super) begun: Vec<(TableId, Event)>,
+    pub(super) rows: Vec<Due>,
+    /// The approximate size of `rows`.
+    pub(super) bytes: usize,
+    pub(super) statements: Vec<Due>,
+}
+
+/// A trigger whose condition holds, with the values of OLD and NEW.
+pub(super) struct Due {
+    pub(super) armed: Arc<Armed>,
+    pub(super) event: Event,
+    pub(super) old: Value,
+    pub(super) new: Value,
+}

@@ -1,0 +1,251 @@
+//! Fires triggers, in PostgreSQL's order: those BEFORE the statement, those BEFORE each row as
+//! it is written, then those AFTER the rows and AFTER the statement.
+//!
+//! Their routines run here, once. What they write becomes part of the transaction, so replicas
+//! only ever get rows.
+
+use std::sync::Arc;
+
+use super::evaluator::{Attempt, Evaluator};
+use super::fired::Due;
+use super::scope::Relations;
+use crate::catalog::trigger::Event;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Mode};
+use crate::leader::transaction::ReadState;
+use crate::plan::bind::{NEW, OLD};
+use crate::plan::constraints::Rules;
+use crate::plan::constraints::triggers::Armed;
+use crate::plan::evaluate::holds;
+use crate::plan::invocation::{Firing, Invocation};
+use crate::types::encode::row_hash;
+use crate::types::{Row, Value, row_bytes};
+
+/// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
+#[derive(Clone, Copy)]
+pub(super) struct RowEvent<'a> {
+    pub(super) old: Option<&'a Row>,
+    pub(super) new: Option<&'a Row>,
+    /// The positions of the columns that an UPDATE names.
+    pub(super) set: &'a [usize],
+}
+
+impl<'a> RowEvent<'a> {
+    pub(super) fn insert(row: &'a Row) -> RowEvent<'a> {
+        RowEvent {
+            old: None,
+            new: Some(row),
+            set: &[],
+        }
+    }
+
+    fn event(self) -> Event {
+        match (self.old, self.new) {
+            (None, _) => Event::Insert,
+            (_, None) => Event::Delete,
+            _ => Event::Update,
+        }
+    }
+}
+
+impl Evaluator<'_> {
+    /// Whether each row must be written before the next is computed, because routines may look.
+    pub(super) fn is_stepwise(&self, rules: &Rules) -> bool {
+        self.caller.is_some() || !rules.triggers.is_empty()
+    }
+
+    /// Fires the triggers BEFORE a statement, and queues those AFTER it. Each fires only once,
+    /// however often foreign keys lead to its table.
+    pub(super) async fn begin_statement(
+        &mut self,
+        rules: &Rules,
+        events: &[Event],
+        set: &[usize],
+    ) -> Result<()> {
+        let later = self.fired.statements.len();
+        for &event in events.iter().filter(|_| !rules.triggers.is_empty()) {
+            if self.fired.begun.contains(&(rules.table.id, event)) {
+                continue;
+            }
+            self.fired.begun.push((rules.table.id, event));
+            let mut after = Vec::new();
+            for armed in rules
+                .triggers
+                .iter()
+                .filter(|it| !it.trigger.is_for_rows && it.fires(event, set))
+            {
+                match self.due(armed, event, (None, None)).await? {
+                    Some(due) if armed.trigger.is_before => drop(self.fire(due).await?),
+                    due => after.extend(due),
+                }
+            }
+            self.fired.statements.splice(later..later, after);
+        }
+        Ok(())
+    }
+
+    /// Fires the triggers BEFORE a row, which may change the new one. Returns `false` if the row
+    /// is to be skipped.
+    pub(super) async fn before_row(
+        &mut self,
+        rules: &Rules,
+        old: Option<&Row>,
+        mut new: Option<&mut Row>,
+        set: &[usize],
+    ) -> Result<bool> {
+        let event = RowEvent {
+            old,
+            new: new.as_deref(),
+            set,
+        }
+        .event();
+        for armed in for_rows(rules, true, event, set) {
+            let Some(due) = self.due(armed, event, (old, new.as_deref())).await? else {
+                continue;
+            };
+            match (self.fire(due).await?, &mut new) {
+                (Value::Record(fields), Some(new)) => armed.take_record(&fields, new),
+                (Value::Record(_), None) => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The same for an existing row, which is claimed first.
+    pub(super) async fn before_change(
+        &mut self,
+        rules: &Rules,
+        (old, new): (&Row, Option<&mut Row>),
+        set: &[usize],
+        read_state: ReadState,
+    ) -> Attempt<bool> {
+        let (table, key, verb) = (
+            rules.table.id,
+            rules.key_of(old),
+            if new.is_some() { "updated" } else { "deleted" },
+        );
+        let claim = ClaimKey::primary(table, &key);
+        self.claim_key(table, claim, Mode::NoKeyUpdate, read_state)
+            .await?;
+        if !self.before_row(rules, Some(old), new, set).await? {
+            return Ok(false);
+        }
+        let written = &self.transaction.written;
+        let is_outdated = self.has_called
+            && match written.row_with(table, claim, Some(&key))? {
+                Some(now) => row_hash(&now) != row_hash(old),
+                None => table.is_temporary() || written.has_written(table, &key)?,
+            };
+        if is_outdated {
+            let message = format!(
+                "tuple to be {verb} was already modified by an operation triggered by the current command"
+            );
+            let hint = "Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows.";
+            return Err(
+                Error::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message)
+                    .hint(hint)
+                    .into(),
+            );
+        }
+        Ok(true)
+    }
+
+    /// Queues the triggers AFTER a row that was written.
+    pub(super) async fn after_row(&mut self, rules: &Rules, change: RowEvent<'_>) -> Result<()> {
+        let event = change.event();
+        for armed in for_rows(rules, false, event, change.set) {
+            if let Some(due) = self.due(armed, event, (change.old, change.new)).await? {
+                let rows = change.old.into_iter().chain(change.new);
+                self.fired.bytes += size_of::<Due>() + rows.map(|it| row_bytes(it)).sum::<usize>();
+                self.context.limits.check_gathered(self.fired.bytes)?;
+                self.fired.rows.push(due);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fires the queued triggers, after the statement's foreign keys were checked.
+    pub(super) async fn end_statement(&mut self) -> Result<()> {
+        let fired = std::mem::take(&mut self.fired);
+        for due in fired.rows.into_iter().chain(fired.statements) {
+            self.fire(due).await?;
+            tokio::task::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    /// `None` if the trigger has a condition that is not true.
+    async fn due(
+        &mut self,
+        armed: &Arc<Armed>,
+        event: Event,
+        (old, new): (Option<&Row>, Option<&Row>),
+    ) -> Result<Option<Due>> {
+        if let Some(condition) = &armed.condition {
+            let relations =
+                [(OLD, old), (NEW, new)].map(|(id, row)| (id, row.map_or(&[][..], Vec::as_slice)));
+            let scope = Relations {
+                relations: &relations,
+                others: &[],
+                parameters: &[],
+            };
+            let is_true = match armed.condition_calls {
+                true => {
+                    Box::pin(self.computed(|context, _| holds(condition, &scope, context))).await?
+                }
+                false => holds(condition, &scope, &self.context)?,
+            };
+            if !is_true {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Due {
+            armed: armed.clone(),
+            event,
+            old: armed.record(old),
+            new: armed.record(new),
+        }))
+    }
+
+    async fn fire(
+        &mut self,
+        Due {
+            armed,
+            event,
+            old,
+            new,
+        }: Due,
+    ) -> Result<Value> {
+        let invocation = Invocation {
+            routine: armed.routine.clone(),
+            arguments: Vec::new(),
+            result: armed.row_type.clone(),
+            firing: Some(Firing {
+                trigger: armed.trigger.clone(),
+                table: armed.table.clone(),
+                event,
+                old,
+                new,
+            }),
+        };
+        match armed.needs_session {
+            true => Ok(Box::pin(self.call(&invocation))
+                .await?
+                .pop()
+                .unwrap_or(Value::Null)),
+            false => self.context.run_alone(&invocation),
+        }
+    }
+}
+
+fn for_rows<'r>(
+    rules: &'r Rules,
+    is_before: bool,
+    event: Event,
+    set: &'r [usize],
+) -> impl Iterator<Item = &'r Arc<Armed>> {
+    rules.triggers.iter().filter(move |it| {
+        it.trigger.is_for_rows && it.trigger.is_before == is_before && it.fires(event, set)
+    })
+}

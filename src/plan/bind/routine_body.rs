@@ -1,0 +1,116 @@
+//! Checks the body of a new routine, as far as PostgreSQL does: the syntax of PL/pgSQL, and the
+//! names and the result of SQL.
+
+use super::Binding;
+use super::define::Definer;
+use super::variable::plan_in_script;
+use crate::catalog::routine::{Language, Routine};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::coerce::{Strength, can_coerce};
+use crate::plan::function::names::type_name;
+use crate::plan::parse::{self, parse_body};
+use crate::plan::query::OutputColumn;
+use crate::plan::script::{Conflict, Named};
+use crate::plan::syntax::Statement;
+use crate::types::Type;
+
+impl Definer<'_> {
+    pub(super) fn check_body(&self, routine: &Routine) -> Result<()> {
+        let context = &self.binding.context.over(&self.schema);
+        if context
+            .variables
+            .get("check_function_bodies")
+            .is_some_and(|it| it == "off")
+        {
+            return Ok(());
+        }
+        parse_body(routine)?;
+        // The types of a polymorphic one are only known in a call.
+        let types: Option<Vec<_>> = routine
+            .types()
+            .map(|it| self.schema.type_with(it).map(|it| it.base()))
+            .collect();
+        let Some(mut types) = types
+            .filter(|_| routine.language == Language::Sql && routine.options.settings.is_empty())
+        else {
+            return Ok(());
+        };
+        let result = types.pop().unwrap_or(Type::Void);
+        let inputs = types
+            .into_iter()
+            .zip(&routine.parameters)
+            .filter(|it| it.1.mode.is_input());
+        let names = parameter_names(routine, &inputs.map(|it| it.0).collect::<Vec<_>>());
+        let names = names.into_iter().map(|it| it.0).collect();
+        let (binding, mut columns) = (
+            Binding {
+                schema: &self.schema,
+                context,
+                ..self.binding
+            },
+            Vec::new(),
+        );
+        for parsed in parse::parse(&routine.body)? {
+            use Statement::{Delete, Insert, Query, Update};
+            columns = match parsed.statement {
+                Query(_) | Insert(_) | Update(_) | Delete(_) => {
+                    plan_in_script(&parsed, &binding, &names)
+                        .map_err(Error::without_position)?
+                        .columns
+                }
+                _ => Vec::new(),
+            };
+        }
+        mismatch(&columns, &result).map_or(Ok(()), |detail| {
+            let message = format!(
+                "return type mismatch in function declared to return {}",
+                type_name(&result)
+            );
+            Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).detail(detail))
+        })
+    }
+}
+
+/// Why the columns of the last statement cannot be the result.
+fn mismatch(columns: &[OutputColumn], result: &Type) -> Option<String> {
+    Some(match columns {
+        _ if *result == Type::Void => return None,
+        [] => "Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING."
+            .to_owned(),
+        _ if result.is_record() => return None,
+        [only] if can_coerce(&only.ty, result, Strength::Assignment) => return None,
+        [only] => format!("Actual return type is {}.", type_name(&only.ty)),
+        _ => "Final statement must return exactly one column.".to_owned(),
+    })
+}
+
+/// The names by which a routine in SQL knows its inputs and their fields, each with the place
+/// of the input.
+pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(Named, usize)> {
+    let mut all = Vec::new();
+    for (at, (input, ty)) in routine.inputs().zip(types).enumerate() {
+        let mut paths = vec![vec![format!("${}", at + 1)]];
+        if !input.name.is_empty() {
+            paths.extend([
+                vec![input.name.clone()],
+                vec![routine.name.clone(), input.name.clone()],
+            ]);
+        }
+        for path in paths {
+            let fields = ty.fields().into_iter().flat_map(|it| it.iter());
+            let fields =
+                fields.map(|(name, ty)| ([&path[..], std::slice::from_ref(name)].concat(), ty));
+            for (path, ty) in fields.chain([(path.clone(), ty)]) {
+                all.push((
+                    Named {
+                        path,
+                        ty: ty.clone(),
+                        conflict: Conflict::Column,
+                    },
+                    at,
+                ));
+            }
+        }
+    }
+    all
+}

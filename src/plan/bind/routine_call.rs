@@ -1,0 +1,334 @@
+//! Calls of routines: finds the one that a call means, and completes its arguments.
+
+use std::sync::Arc;
+
+use super::call::argument_places;
+use super::scope::Clause;
+use super::{Binder, dotted};
+use crate::catalog::routine::{Routine, TRIGGER, stored_id};
+use crate::catalog::schema::{Namespace, Schema};
+use crate::error::{Error, Result, SqlState};
+use crate::plan::coerce::Strength;
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::function::resolve::{self, Chosen};
+use crate::plan::function::{Parameter, registry};
+use crate::plan::reach::Reach;
+use crate::plan::syntax::{Call, Expr, Name, Node, Place};
+use crate::types::{Type, Value};
+
+/// How the arguments of a call fit a routine.
+struct Fit<'a> {
+    routine: &'a Arc<Routine>,
+    /// For each argument the place of its input.
+    inputs: Vec<usize>,
+    /// Whether the last input is an array of several arguments.
+    is_spread: bool,
+}
+
+impl<'a> Binder<'a> {
+    /// The routines that a path can mean. Temporary ones are only found with their schema.
+    pub(super) fn routines(&self, path: &[Name]) -> Result<Vec<&'a Arc<Routine>>> {
+        let schema = &**self.binding.schema;
+        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.routines.is_empty())
+        else {
+            return Ok(Vec::new());
+        };
+        if let Some(id) = stored_id(&name.text) {
+            return Ok(Vec::from_iter(schema.routines.get(&id)));
+        }
+        let mut searched = self.searched(qualifiers)?;
+        searched.retain(|it| *it != Namespace::Temporary || !qualifiers.is_empty());
+        Ok(schema.routines_named(&searched, &name.text))
+    }
+
+    /// The name of a function in FROM and of its column.
+    pub(super) fn routine_label(&self, call: &Call) -> String {
+        let name = call.name.last().map_or("", |it| &it.text);
+        let routine = stored_id(name).and_then(|id| self.binding.schema.routines.get(&id));
+        routine.map_or(name, |it| &it.name).to_owned()
+    }
+
+    /// The name of the only OUT parameter of the routine that an expression calls.
+    pub(super) fn output_name(&self, call: &Expression) -> Option<String> {
+        let mut outputs = self
+            .binding
+            .schema
+            .routine_with(call.called_routine()?.0)?
+            .outputs();
+        let only = outputs
+            .next()
+            .filter(|it| !it.name.is_empty() && outputs.next().is_none())?;
+        Some(only.name.clone())
+    }
+
+    /// Binds a call, unless it means no routine.
+    pub(super) fn routine_call(&mut self, call: &Call, place: Place) -> Result<Option<Expression>> {
+        let routines = self.routines(&call.name)?;
+        let Some((name, qualifiers)) = call
+            .name
+            .split_last()
+            .filter(|_| !routines.is_empty() && call.over.is_none())
+        else {
+            return Ok(None);
+        };
+        let schema = &**self.binding.schema;
+        let fits: Vec<_> = routines
+            .into_iter()
+            .filter_map(|it| Fit::of(it, call))
+            .collect();
+        let built_in: Vec<_> = registry::named(&name.text)
+            .filter(|it| self.finds_function(qualifiers, it))
+            .collect();
+        // Stored texts name a routine by its id.
+        if !built_in.is_empty() && (fits.is_empty() || self.stored) {
+            return Ok(None);
+        }
+        let arguments = self.expressions(&call.arguments)?;
+        let types: Vec<Type> = arguments.iter().map(|it| it.ty.clone()).collect();
+        let candidates = fits
+            .iter()
+            .enumerate()
+            .filter_map(|(at, it)| Some((at, it.parameters(schema)?)));
+        let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
+        let Some(chosen) = chosen.map_err(|error| error.with_position(self.position(place)))?
+        else {
+            return Ok(None);
+        };
+        let fit = &fits[chosen.place];
+        self.only_plain(call, &name.text, place)?;
+        if let Some(notes) = &mut self.notes {
+            notes.routines.insert(place, fit.routine.id);
+        }
+        let arguments = self.complete(fit, &chosen, arguments, &argument_places(call))?;
+        let result = result_type(fit.routine, &|oid| {
+            chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?)
+        })?;
+        self.called(fit.routine, arguments, result, place).map(Some)
+    }
+
+    /// Binds `t.f` as the call `f(t)`, if a routine takes the row of this table. Definitions could
+    /// not store that form.
+    pub(super) fn computed_column(
+        &mut self,
+        path: &[Name],
+        place: Place,
+    ) -> Result<Option<Expression>> {
+        let ([row, name], None, false) = (path, &self.notes, self.as_written) else {
+            return Ok(None);
+        };
+        let (row, name) = (vec![row.clone()], vec![name.clone()]);
+        let ty = self
+            .qualified_item(&row, &row)
+            .ok()
+            .and_then(|(_, item)| item.table.as_ref()?.row_type_oid());
+        if !self
+            .routines(&name)?
+            .iter()
+            .any(|it| ty.is_some_and(|ty| it.signature().first() == Some(&ty)))
+        {
+            return Ok(None);
+        }
+        let call = Call {
+            name,
+            arguments: vec![Expr {
+                place,
+                node: Node::Star(row),
+            }],
+            names: Vec::new(),
+            star: false,
+            distinct: false,
+            variadic: false,
+            has_keywords: false,
+            order_by: Vec::new(),
+            within: Vec::new(),
+            filter: None,
+            over: None,
+        };
+        self.function_call(&call, place).map(Some)
+    }
+
+    /// Returns an argument of the right type for each input.
+    fn complete(
+        &mut self,
+        fit: &Fit<'_>,
+        chosen: &Chosen,
+        arguments: Vec<Expression>,
+        places: &[Place],
+    ) -> Result<Vec<Expression>> {
+        let (schema, count) = (self.binding.schema, fit.routine.inputs().count());
+        let mut given: Vec<Vec<Expression>> = vec![Vec::new(); count];
+        for (at, argument) in arguments.into_iter().enumerate() {
+            given[fit.inputs[at]].push(match &chosen.arguments[at] {
+                Type::Record => argument,
+                ty => self.coerce(argument, ty, Strength::Implicit, places[at])?,
+            });
+        }
+        let mut complete = Vec::with_capacity(count);
+        for (input, mut given) in fit.routine.inputs().zip(given) {
+            let ty = chosen.type_of(&parameter(input.ty, schema).ok_or_else(no_type)?)?;
+            let value = match (&input.default, given.pop()) {
+                (_, Some(last)) if fit.is_spread && complete.len() + 1 == count => {
+                    given.push(last);
+                    Expression {
+                        kind: ExpressionKind::Array(given),
+                        ty,
+                    }
+                }
+                (_, Some(only)) => only,
+                (default, None) => {
+                    let default = self.stored_expression(default.as_deref().unwrap_or("NULL"))?;
+                    self.coerce(default, &ty, Strength::Assignment, Place(0))?
+                }
+            };
+            complete.push(match schema.type_with(input.ty).filter(Type::is_domain) {
+                Some(domain) => self.guarded(value, &domain)?,
+                None => value,
+            });
+        }
+        Ok(complete)
+    }
+
+    fn called(
+        &mut self,
+        routine: &Routine,
+        mut arguments: Vec<Expression>,
+        ty: Type,
+        place: Place,
+    ) -> Result<Expression> {
+        let reach = Reach::of(routine, self.binding.schema);
+        let clause = self
+            .scopes
+            .last()
+            .map(|it| it.clause)
+            .filter(|_| !self.stored);
+        let is_key = matches!(clause, Some(Clause::Index | Clause::Predicate));
+        let is_kept =
+            self.stored || self.as_written || self.notes.is_some() || clause == Some(Clause::From);
+        if reach == Reach::default()
+            && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
+            && let Some(inlined) = self.inlined(routine, &arguments, &ty)
+            && (!is_key || crate::plan::evaluate::is_immutable(&inlined))
+        {
+            return Ok(inlined);
+        }
+        if is_key && routine.is_immutable() {
+            return self.unsupported(
+                "an index on a function that is more than one immutable expression in SQL",
+                place,
+            );
+        }
+        if reach.needs_session && matches!(clause, Some(Clause::Check | Clause::Generated)) {
+            return self.unsupported(
+                "a function that runs statements in a check or a generated column",
+                place,
+            );
+        }
+        let parts = [
+            "pyql_call",
+            if reach.needs_session { "_session" } else { "" },
+            if routine.returns_set { "_rows" } else { "" },
+            match reach {
+                Reach {
+                    needs_session: true,
+                    changes: true,
+                    ..
+                } => "_changing",
+                _ if reach.is_volatile || routine.is_volatile() => "_volatile",
+                _ => "",
+            },
+        ];
+        let function = registry::named(&parts.concat())
+            .next()
+            .ok_or_else(|| Error::internal("no way to call a function"))?;
+        arguments.insert(
+            0,
+            Expression::constant(Value::Int(routine.id.0.into()), Type::Oid),
+        );
+        Ok(Expression {
+            kind: ExpressionKind::Call {
+                function,
+                arguments,
+            },
+            ty,
+        })
+    }
+}
+
+impl<'a> Fit<'a> {
+    fn of(routine: &'a Arc<Routine>, call: &Call) -> Option<Fit<'a>> {
+        let (all, count) = (routine.inputs().collect::<Vec<_>>(), call.arguments.len());
+        let is_spread =
+            routine.is_variadic() && !call.variadic && call.names.is_empty() && count >= all.len();
+        let last = if is_spread { all.len() - 1 } else { usize::MAX };
+        let mut inputs: Vec<usize> = (0..count - call.names.len())
+            .map(|at| at.min(last))
+            .collect();
+        for name in &call.names {
+            inputs.push(
+                all.iter()
+                    .position(|it| it.name == name.text)
+                    .filter(|at| !inputs.contains(at))?,
+            );
+        }
+        let is_complete = all
+            .iter()
+            .enumerate()
+            .all(|(at, it)| it.default.is_some() || inputs.contains(&at));
+        (is_complete && inputs.iter().all(|at| *at < all.len())).then_some(Fit {
+            routine,
+            inputs,
+            is_spread,
+        })
+    }
+
+    /// The parameter for each argument.
+    fn parameters(&self, schema: &Schema) -> Option<Vec<Parameter>> {
+        let types = self.routine.signature();
+        let of_input = |at: &usize| {
+            Some(match parameter(types[*at], schema)? {
+                whole if !self.is_spread || at + 1 < types.len() => whole,
+                Parameter::Of(array) => Parameter::Of(array.element().base()),
+                Parameter::CompatibleArray => Parameter::Compatible,
+                _ => Parameter::AnyElement,
+            })
+        };
+        self.inputs.iter().map(of_input).collect()
+    }
+}
+
+/// What a type in the heading of a routine accepts.
+pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
+    Some(match crate::catalog::routine::pseudo_type_name(oid) {
+        Some("anyelement") => Parameter::AnyElement,
+        Some("anyarray") => Parameter::AnyArray,
+        Some("anynonarray") => Parameter::AnyNonArray,
+        Some("anyenum") => Parameter::AnyEnum,
+        Some("anycompatible") => Parameter::Compatible,
+        Some("anycompatiblearray") => Parameter::CompatibleArray,
+        _ if oid == TRIGGER => Parameter::Of(Type::Void),
+        _ => Parameter::Of(schema.type_with(oid)?.base()),
+    })
+}
+
+/// The type of a routine's result, with the names and types of its outputs if it has several.
+fn result_type(routine: &Routine, type_of: &dyn Fn(u32) -> Result<Type>) -> Result<Type> {
+    if routine.outputs().count() < 2 {
+        return type_of(routine.result);
+    }
+    let fields = routine.outputs().zip(1..).map(|(it, number)| {
+        let name = if it.name.is_empty() {
+            format!("column{number}")
+        } else {
+            it.name.clone()
+        };
+        Ok((name, type_of(it.ty)?))
+    });
+    fields.collect::<Result<_>>().map(Type::Row)
+}
+
+fn no_type() -> Error {
+    Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        "a type of the function no longer exists",
+    )
+}

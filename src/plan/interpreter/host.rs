@@ -1,0 +1,53 @@
+//! What a script needs from the place where it runs.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use crate::error::{Result, SqlState};
+use crate::plan::Plan;
+use crate::plan::context::Context;
+use crate::plan::script::Named;
+use crate::plan::statement::TransactionStatement;
+use crate::types::{Row, Type, Value};
+
+/// A session, or an expression that calls a routine which needs none.
+pub trait Host: Send {
+    /// The context for expressions, with the current schema and settings.
+    fn context(&self) -> Result<Arc<Context>>;
+
+    /// Plans a statement of the script's text. Also returns whether the plan may be kept.
+    fn plan(&mut self, sql: &str, variables: &Arc<[Named]>) -> Result<(Arc<Plan>, bool)>;
+
+    /// Plans a statement that has parameters instead of variables.
+    fn plan_with(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>>;
+
+    /// Runs a statement, and keeps so many of its rows.
+    fn run<'a>(
+        &'a mut self,
+        plan: &'a Arc<Plan>,
+        parameters: Vec<Value>,
+        kept: usize,
+    ) -> BoxFuture<'a, Result<Found>>;
+
+    fn savepoint(&mut self, statement: TransactionStatement) -> BoxFuture<'_, Result<()>>;
+
+    /// Called in each round of a loop. Fails if the script must end.
+    fn pause(&mut self) -> BoxFuture<'_, Result<()>>;
+
+    /// Sends a message, unless the client wants only more severe ones.
+    fn notice(&mut self, severity: &'static str, state: SqlState, message: String) -> Result<()>;
+}
+
+/// The result of a statement.
+#[derive(Default)]
+pub struct Found {
+    /// The type of its rows; `None` if it returns none.
+    pub ty: Option<Type>,
+    /// As many as were asked for.
+    pub rows: Vec<Row>,
+    /// The number of rows that it has written or returned.
+    pub count: u64,
+    /// Whether it is an INSERT, UPDATE or DELETE.
+    pub writes_rows: bool,
+}

@@ -1,0 +1,37 @@
+//! One call of a routine, with everything that its body can see of the call.
+
+use std::sync::Arc;
+
+use crate::catalog::routine::Routine;
+use crate::catalog::schema::Table;
+use crate::catalog::trigger::{Event, Trigger};
+use crate::error::{Error, SqlState};
+use crate::types::{Type, Value};
+
+pub struct Invocation {
+    pub routine: Arc<Routine>,
+    /// For each input its value and type.
+    pub arguments: Vec<(Value, Type)>,
+    /// The type of the result, or of each of its values if it is a set.
+    pub result: Type,
+    pub firing: Option<Firing>,
+}
+
+/// Why a trigger calls its routine. The result has the row type of the table.
+pub struct Firing {
+    pub trigger: Arc<Trigger>,
+    pub table: Arc<Table>,
+    pub event: Event,
+    /// Records, or NULL.
+    pub old: Value,
+    pub new: Value,
+}
+
+/// The error for routines that call each other too deeply.
+pub fn too_deep() -> Error {
+    Error::new(
+        SqlState::STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded",
+    )
+    .hint("Functions or triggers call each other too deeply.")
+}

@@ -1,0 +1,111 @@
+//! The statements that define functions and triggers.
+
+use std::collections::BTreeSet;
+
+use super::{Expr, Name, Path, TypeName};
+use crate::catalog::routine::Mode;
+use crate::catalog::trigger::Event;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum RoutineStatement {
+    Create(CreateRoutine),
+    /// ALTER or COMMENT ON FUNCTION.
+    Alter(Signature, RoutineAction),
+    Drop {
+        routines: Vec<Signature>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    CreateTrigger(CreateTrigger),
+    /// ALTER, DROP or COMMENT ON TRIGGER, with its name and table.
+    AlterTrigger(Name, Path, TriggerAction),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateRoutine {
+    pub path: Path,
+    pub or_replace: bool,
+    /// Including the columns of RETURNS TABLE.
+    pub parameters: Vec<ParameterDefinition>,
+    pub result: Option<WrittenType>,
+    pub returns_set: bool,
+    pub language: Option<String>,
+    pub body: Option<String>,
+    pub options: Vec<RoutineOption>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ParameterDefinition {
+    pub mode: Mode,
+    pub name: String,
+    pub ty: WrittenType,
+    pub default: Option<Expr>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct WrittenType {
+    pub name: TypeName,
+    /// Whether it is the name of a column, followed by `%TYPE`.
+    pub is_of_column: bool,
+}
+
+/// The name of a routine, and the types of its inputs unless the name is unique.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Signature {
+    pub path: Path,
+    pub types: Option<Vec<WrittenType>>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum RoutineAction {
+    Options(Vec<RoutineOption>),
+    Rename(Name),
+    Move(String),
+    Comment(Option<String>),
+}
+
+/// See [`crate::catalog::routine::Options`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum RoutineOption {
+    Volatility(char),
+    Strict(bool),
+    SecurityDefiner(bool),
+    Leakproof(bool),
+    Parallel(char),
+    Cost(f32),
+    Rows(f32),
+    /// `None` stands for RESET.
+    Set(String, Option<Vec<String>>),
+    ResetAll,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateTrigger {
+    pub name: Name,
+    pub or_replace: bool,
+    pub table: Path,
+    pub is_before: bool,
+    pub is_for_rows: bool,
+    pub events: BTreeSet<Event>,
+    pub columns: Vec<Name>,
+    /// With its text.
+    pub condition: Option<(Expr, String)>,
+    pub routine: Path,
+    pub arguments: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum TriggerAction {
+    Rename(Name),
+    Comment(Option<String>),
+    Drop { if_exists: bool },
+}
+
+/// What ALTER TABLE enables or disables.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Triggers {
+    /// Including those by which PostgreSQL implements foreign keys.
+    All,
+    User,
+    Named(Name),
+}

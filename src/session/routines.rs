@@ -1,0 +1,97 @@
+//! Runs routines that need the session, in the middle of the statement that calls them. That
+//! statement lends its transaction back for each call.
+
+use futures::future::BoxFuture;
+
+use super::Session;
+use super::script::InSession;
+use super::variables::SessionVariables;
+use crate::dispatch::evaluate::{Caller, CallerMark};
+use crate::error::{Error, Result};
+use crate::leader::transaction::OpenTransaction;
+use crate::plan::interpreter;
+use crate::plan::invocation::{Invocation, too_deep};
+use crate::types::Value;
+
+/// The maximum number of such routines that run inside each other.
+const DEPTH_MAX: u32 = 64;
+
+impl Caller for Session {
+    fn call<'a>(
+        &'a mut self,
+        transaction: &'a mut OpenTransaction,
+        invocation: &'a Invocation,
+    ) -> BoxFuture<'a, Result<Vec<Value>>> {
+        Box::pin(async move {
+            if self.call_depth >= DEPTH_MAX {
+                return Err(too_deep());
+            }
+            let stand_in = OpenTransaction::new(self.cluster.clone(), transaction.isolation, true);
+            self.block.transaction = Some(std::mem::replace(transaction, stand_in));
+            let is_trigger = u32::from(invocation.firing.is_some());
+            self.call_depth += 1;
+            self.trigger_depth += is_trigger;
+            let ran = self.call_apart(invocation).await;
+            self.call_depth -= 1;
+            self.trigger_depth -= is_trigger;
+            let lost = || Error::internal("a function has ended its transaction");
+            *transaction = self.block.transaction.take().ok_or_else(lost)?;
+            ran
+        })
+    }
+
+    fn mark(&self) -> CallerMark {
+        CallerMark {
+            effects: self.effects.savepoint(),
+            notices: self.notices.len(),
+        }
+    }
+
+    fn rewind(&mut self, mark: CallerMark) {
+        self.effects.roll_back(mark.effects);
+        self.notices.truncate(mark.notices);
+    }
+}
+
+impl Session {
+    /// Keeps the statements of a routine apart from the one that calls it: they have effects of
+    /// their own, and are not in the receipt.
+    async fn call_apart(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
+        let (outer, due) = self.effects.suspend_statement();
+        let before = &self.block.recorded;
+        let (count, bytes, lacked) = (before.results.len(), before.bytes, before.lacks_results);
+        let ran = match self.apply_effects(due) {
+            Ok(()) => self.call_with_settings(invocation).await,
+            Err(error) => Err(error),
+        };
+        // Another leader could give the result again, but not what the session has got.
+        let has_changed_session =
+            self.relayed.is_some() && (self.is_bound() || self.effects.has_locked());
+        let recorded = &mut self.block.recorded;
+        recorded.results.truncate(count);
+        (recorded.bytes, recorded.lacks_results) = (bytes, lacked || has_changed_session);
+        self.effects
+            .resume_statement(outer, self.shared_variables());
+        ran
+    }
+
+    async fn call_with_settings(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
+        let mut outside = Vec::new();
+        let ran = async {
+            for (name, values) in &invocation.routine.options.settings {
+                let before = self.variables.get(name).ok();
+                self.set(name, Some(&SessionVariables::joined(name, values)?), true)?;
+                outside.push((name, before));
+            }
+            let program = self.limits.run_on(invocation.routine.body.len(), || {
+                self.programs.get(invocation)
+            })?;
+            interpreter::call(&program, invocation, &mut InSession(self)).await
+        };
+        let ran = ran.await;
+        for (name, value) in outside {
+            self.set(name, value.as_deref(), true)?;
+        }
+        ran
+    }
+}

@@ -1,0 +1,168 @@
+//! Hands the plan of a query, a write or a schema change to the data cluster.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use super::Session;
+use super::parsed::Consistency;
+use super::reply::{Reply, done, reply_of};
+use crate::dispatch::{Call, RunResult};
+use crate::endpoint::Level;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::leader::transaction::OpenTransaction;
+use crate::plan::Plan;
+use crate::plan::statement::Statement;
+use crate::types::Value;
+
+/// The maximum number of times that a statement is planned again because the
+/// schema has changed.
+pub(super) const REPLANS_MAX: usize = 10;
+
+impl Session {
+    pub(super) fn nothing(
+        &mut self,
+        plan: &Plan,
+        tag: &'static str,
+        notice: Option<&String>,
+    ) -> Reply {
+        self.record(
+            plan,
+            &[],
+            &RunResult::Wrote {
+                rows: 0,
+                returning: None,
+            },
+        );
+        if let Some(message) = notice {
+            self.notice(message.clone());
+        }
+        done(tag)
+    }
+
+    /// Runs a plan on the data cluster. Plans it again if the schema has
+    /// changed.
+    pub(super) async fn run(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply> {
+        let mut plan = plan.clone();
+        for _ in 0..REPLANS_MAX {
+            // The new plan may fire a trigger that the old one did not know.
+            if plan.needs_session && !self.in_block() {
+                return Box::pin(self.run_with_effects(&plan, parameters)).await;
+            }
+            match self.run_once(&plan, parameters.clone()).await {
+                Ok(reply) => return Ok(reply),
+                Err(Refused::Error(error)) => return Err(error),
+                Err(Refused::Replan) if plan.text.is_empty() => {
+                    return Err(Error::new(
+                        SqlState::SERIALIZATION_FAILURE,
+                        "the schema changed; repeat the request",
+                    ));
+                }
+                Err(Refused::Replan) => {
+                    plan = self.replan(&plan).await?;
+                    // `IF EXISTS`, after another session has dropped the table.
+                    if let Statement::Nothing { tag, notice } = &plan.statement {
+                        return Ok(self.nothing(&plan, tag, notice.as_ref()));
+                    }
+                }
+            }
+        }
+        Err(Error::unavailable("the schema changes too fast"))
+    }
+
+    pub(super) async fn run_once(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply, Refused> {
+        let schema = self.schema()?;
+        if plan.schema_version != schema.planning_version()
+            && (!plan.is_system_query() || !schema.routines.is_empty())
+        {
+            return Err(Refused::Replan);
+        }
+        self.enter_transaction(&plan.statement, plan.locking || plan.needs_session)?;
+        let restarts = matches!(
+            plan.statement,
+            Statement::Schema(_) | Statement::Truncate { .. }
+        );
+        let sequences = match self.block.sequences() {
+            None if restarts => Some(Arc::default()),
+            own => own,
+        };
+        let context = self.context_with(&schema, sequences.clone());
+        let temporary = self.temporary.clone();
+        let call = Call {
+            plan,
+            parameters,
+            context,
+            schema,
+            level: self.level().await?,
+            replica: self.parsed.replica,
+            isolation: self.block.isolation(&self.parsed),
+            read_only: self.block.is_read_only(&self.parsed),
+            wait_limits: self.wait_limits(),
+            used_sequence: self.used_sequence.clone(),
+            sequences,
+            temporary: &temporary,
+            relayed: self.relayed,
+            user: self.user.clone(),
+            session: plan.system.then(|| Arc::new(self.objects())),
+        };
+        let ran = match self.block.transaction.take_if(|_| plan.needs_session) {
+            Some(transaction) => self.run_calling(&call, transaction).await,
+            None => {
+                self.dispatch
+                    .run(&self.cluster, &call, self.block.open_transaction())
+                    .await
+            }
+        };
+        let parameters = call.parameters;
+        if let Statement::Schema(statement) = &plan.statement
+            && !matches!(ran, Err(Refused::Replan))
+        {
+            for message in &statement.notices {
+                self.notice(message.clone());
+            }
+        }
+        let ran = ran?;
+        self.record(plan, &parameters, &ran);
+        self.seen = self.seen.max(self.cluster.replicas.stable());
+        Ok(reply_of(plan, ran))
+    }
+
+    fn run_calling<'a>(
+        &'a mut self,
+        call: &'a Call<'_>,
+        transaction: OpenTransaction,
+    ) -> BoxFuture<'a, Result<RunResult, Refused>> {
+        let mut transaction = Box::new(transaction);
+        Box::pin(async move {
+            let dispatch = self.dispatch.clone();
+            let outer = self.statement_time.replace(call.context.statement_time);
+            let ran = dispatch.run_calling(call, &mut transaction, self).await;
+            self.statement_time = outer;
+            self.block.transaction = Some(*transaction);
+            ran
+        })
+    }
+
+    pub(super) async fn level(&self) -> Result<Level> {
+        Ok(match self.parsed.consistency {
+            Consistency::Any => Level::Any,
+            Consistency::Session => Level::Session(self.seen),
+            Consistency::Quorum => {
+                // All in-sync replicas have applied what was acknowledged
+                // before this check.
+                Box::pin(self.dispatch.prove_leadership()).await?;
+                Level::Quorum(self.cluster.replicas.unclaimed())
+            }
+            Consistency::Strong => Level::Strong,
+        })
+    }
+}

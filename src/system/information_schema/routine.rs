@@ -1,0 +1,215 @@
+//! The routines and triggers of users.
+
+use super::super::CatalogView;
+use super::super::relation::Rows;
+use super::super::value::{int, optional, yes_or_no};
+use super::catalog;
+use super::column::{type_facts, type_path};
+use crate::catalog::routine::{Mode, Routine, pseudo_type_name};
+use crate::catalog::schema::Table;
+use crate::catalog::trigger::{Event, Trigger};
+use crate::plan::function::routine_text;
+use crate::types::{Row, Value};
+
+pub(super) fn routines(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "specific_catalog",
+        "specific_schema",
+        "specific_name",
+        "data_type",
+        "type_udt_catalog",
+        "type_udt_schema",
+        "type_udt_name",
+        "routine_catalog",
+        "routine_schema",
+        "routine_name",
+        "routine_type",
+        "dtd_identifier",
+        "routine_body",
+        "routine_definition",
+        "external_language",
+        "parameter_style",
+        "is_deterministic",
+        "sql_data_access",
+        "is_null_call",
+        "schema_level_routine",
+        "max_dynamic_result_sets",
+        "security_type",
+        "as_locator",
+        "is_udt_dependent",
+    ];
+    let rows = view.schema.routines.values().map(|it| {
+        let (mut row, language) = (
+            typed(view, it, it.result),
+            it.language.name().to_uppercase(),
+        );
+        row.push(catalog(view));
+        let body = if language == "SQL" { "SQL" } else { "EXTERNAL" };
+        row.extend(
+            [
+                it.namespace.name(),
+                &it.name,
+                "FUNCTION",
+                "0",
+                body,
+                &it.body,
+                &language,
+                "GENERAL",
+            ]
+            .map(Value::text),
+        );
+        row.extend([
+            yes_or_no(it.is_immutable()),
+            Value::text("MODIFIES"),
+            yes_or_no(it.options.is_strict),
+            yes_or_no(true),
+            int(0),
+        ]);
+        row.extend(
+            [
+                if it.options.is_security_definer {
+                    "DEFINER"
+                } else {
+                    "INVOKER"
+                },
+                "NO",
+                "NO",
+            ]
+            .map(Value::text),
+        );
+        row
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(super) fn parameters(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "specific_catalog",
+        "specific_schema",
+        "specific_name",
+        "data_type",
+        "udt_catalog",
+        "udt_schema",
+        "udt_name",
+        "ordinal_position",
+        "parameter_mode",
+        "is_result",
+        "as_locator",
+        "dtd_identifier",
+        "parameter_name",
+        "parameter_default",
+    ];
+    let mut rows = Vec::new();
+    for routine in view.schema.routines.values() {
+        for (parameter, number) in routine.parameters.iter().zip(1..) {
+            let mode = match parameter.mode {
+                Mode::In | Mode::Variadic => "IN",
+                Mode::Out | Mode::Table => "OUT",
+                Mode::InOut => "INOUT",
+            };
+            let mut row = typed(view, routine, parameter.ty);
+            row.push(int(number));
+            row.extend([mode, "NO", "NO", &number.to_string()].map(Value::text));
+            row.push(optional(Some(&*parameter.name).filter(|it| !it.is_empty())));
+            row.push(optional(
+                routine_text::default(parameter, &view.context).as_deref(),
+            ));
+            rows.push(row);
+        }
+    }
+    Rows::new(COLUMNS, rows)
+}
+
+/// The unique path of a routine, followed by the description and the path of a type.
+fn typed(view: &CatalogView, routine: &Routine, oid: u32) -> Row {
+    let mut row = vec![
+        catalog(view),
+        Value::text(routine.namespace.name()),
+        Value::text(format!("{}_{}", routine.name, routine.id.0)),
+    ];
+    let pseudo = optional(pseudo_type_name(oid));
+    match view.schema.type_with(oid) {
+        Some(ty) => row.extend(
+            type_facts(&ty)
+                .into_iter()
+                .take(1)
+                .chain(type_path(view, &ty)),
+        ),
+        None => row.extend([
+            pseudo.clone(),
+            catalog(view),
+            Value::text("pg_catalog"),
+            pseudo,
+        ]),
+    }
+    row
+}
+
+pub(super) fn triggers(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "trigger_catalog",
+        "trigger_schema",
+        "trigger_name",
+        "event_object_catalog",
+        "event_object_schema",
+        "event_object_table",
+        "event_manipulation",
+        "action_statement",
+        "action_orientation",
+        "action_timing",
+        "action_order",
+        "action_condition",
+    ];
+    let mut rows = Vec::new();
+    for (table, trigger) in view.schema.all_triggers() {
+        for event in trigger.events.iter().filter(|it| **it != Event::Truncate) {
+            let is_alike = |it: &Trigger| {
+                (it.is_before, it.is_for_rows) == (trigger.is_before, trigger.is_for_rows)
+                    && it.events.contains(event)
+            };
+            let order = view
+                .schema
+                .triggers_of(table.id)
+                .iter()
+                .filter(|it| is_alike(it) && it.name <= trigger.name)
+                .count();
+            let (mut row, action) = (
+                placed(view, table, trigger),
+                routine_text::action(trigger, &view.context),
+            );
+            row.extend([event.name(), &action, trigger.level(), trigger.timing()].map(Value::text));
+            row.extend([
+                int(order as u64),
+                optional(routine_text::condition(trigger, table, &view.context, false).as_deref()),
+            ]);
+            rows.push(row);
+        }
+    }
+    Rows::new(COLUMNS, rows)
+}
+
+pub(super) fn update_columns(view: &CatalogView) -> Rows {
+    let rows = view.schema.all_triggers().flat_map(|(table, trigger)| {
+        let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
+        columns.map(|it| {
+            [
+                placed(view, table, trigger),
+                vec![Value::text(it.name.as_str())],
+            ]
+            .concat()
+        })
+    });
+    Rows::new(&[], rows.collect())
+}
+
+/// The path of a trigger, and that of its table.
+fn placed(view: &CatalogView, table: &Table, trigger: &Trigger) -> Row {
+    let path = |name: &str| {
+        [
+            catalog(view),
+            Value::text(table.namespace.name()),
+            Value::text(name),
+        ]
+    };
+    [path(&trigger.name), path(&table.name)].concat()
+}

@@ -1,0 +1,224 @@
+//! The routines and triggers of users, with their comments and dependencies.
+
+use super::super::CatalogView;
+use super::super::object;
+use super::super::relation::Rows;
+use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
+use crate::catalog::routine::{Mode, Routine, called_in};
+use crate::catalog::schema::FIRST_USER_OID;
+use crate::plan::function::string::quote_identifier;
+use crate::types::{Row, Type, Value};
+
+/// The oids of catalogs.
+const TYPE: u32 = 1247;
+const FUNCTION: u32 = 1255;
+const CLASS: u32 = 1259;
+const DEFAULT: u32 = 2604;
+const CONSTRAINT: u32 = 2606;
+const NAMESPACE: u32 = 2615;
+const RULE: u32 = 2618;
+const TRIGGER: u32 = 2620;
+
+/// A row of `pg_proc`, with the columns that [`super::function`] lists.
+pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
+    let (all, options) = (&routine.parameters, &routine.options);
+    let (has_modes, has_names) = (
+        all.iter().any(|it| it.mode != Mode::In),
+        all.iter().any(|it| !it.name.is_empty()),
+    );
+    let only_if = |is_there: bool, value| if is_there { value } else { Value::Null };
+    let variadic = all
+        .iter()
+        .find(|it| it.mode == Mode::Variadic)
+        .and_then(|it| view.schema.type_with(it.ty));
+    let defaults: Vec<&str> = all.iter().filter_map(|it| it.default.as_deref()).collect();
+    let settings = options.settings.iter().map(|(name, values)| {
+        let values = values.iter().map(|it| {
+            if name == "search_path" {
+                quote_identifier(it)
+            } else {
+                it.clone()
+            }
+        });
+        Value::text(format!("{name}={}", values.collect::<Vec<_>>().join(", ")))
+    });
+    let modes = all.iter().map(|it| match it.mode {
+        Mode::In => 'i',
+        Mode::Out => 'o',
+        Mode::InOut => 'b',
+        Mode::Variadic => 'v',
+        Mode::Table => 't',
+    });
+    vec![
+        oid(routine.id.0),
+        Value::text(routine.name.as_str()),
+        oid(routine.namespace.oid()),
+        oid(view.owner()),
+        oid(routine.language.oid()),
+        Value::Float(options.cost.into()),
+        Value::Float(options.rows.into()),
+        oid(variadic.map_or(0, |it| it.element().oid())),
+        letter('f'),
+        Value::Bool(options.is_strict),
+        Value::Bool(routine.returns_set),
+        letter(options.volatility),
+        letter(options.parallel),
+        int(routine.inputs().count() as u64),
+        oid(routine.result),
+        oid_vector(routine.signature()),
+        Value::text(routine.body.as_str()),
+        only_if(has_modes, list(Type::Oid, all.iter().map(|it| oid(it.ty)))),
+        only_if(has_modes, list(Type::InternalChar, modes.map(letter))),
+        only_if(
+            has_names,
+            list(
+                Type::Text,
+                all.iter().map(|it| Value::text(it.name.as_str())),
+            ),
+        ),
+        Value::Bool(options.is_security_definer),
+        Value::Bool(options.is_leakproof),
+        int(defaults.len() as u64),
+        only_if(!defaults.is_empty(), Value::text(defaults.join(", "))),
+        only_if(!options.settings.is_empty(), list(Type::Text, settings)),
+    ]
+}
+
+pub(crate) fn triggers(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "tgrelid",
+        "tgname",
+        "tgfoid",
+        "tgtype",
+        "tgenabled",
+        "tgnargs",
+        "tgattr",
+        "tgargs",
+        "tgqual",
+    ];
+    let rows = view.schema.all_triggers().map(|(table, it)| {
+        let events: i64 = it.events.iter().map(|it| *it as i64).sum();
+        let arguments: Vec<u8> = it
+            .arguments
+            .iter()
+            .flat_map(|it| it.bytes().chain([0]))
+            .collect();
+        vec![
+            oid(it.id.0),
+            oid(table.id.0),
+            Value::text(it.name.as_str()),
+            oid(it.routine.0),
+            Value::Int(i64::from(it.is_for_rows) + 2 * i64::from(it.is_before) + events),
+            letter(it.enabled),
+            int(it.arguments.len() as u64),
+            int2_vector(it.columns.iter().map(|it| it.0.into())),
+            Value::Bytes(arguments.into()),
+            optional(it.condition.as_deref()),
+        ]
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+/// The rows of `pg_description`.
+pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
+    let routines = view
+        .schema
+        .routines
+        .values()
+        .map(|it| (it.id, FUNCTION, &it.comment));
+    let triggers = view
+        .schema
+        .all_triggers()
+        .map(|(_, it)| (it.id, TRIGGER, &it.comment));
+    routines.chain(triggers).filter_map(|(id, class, text)| {
+        Some(vec![
+            oid(id.0),
+            oid(class),
+            Value::Int(0),
+            Value::text(text.as_deref()?),
+        ])
+    })
+}
+
+/// The rows of `pg_depend`, by which pg_dump orders its output.
+pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
+    let (schema, mut rows, mut texts) = (&view.schema, Vec::new(), Vec::new());
+    let mut add = |of: (u32, u32), on: (u32, u32), kind| {
+        rows.push(vec![
+            oid(of.0),
+            oid(of.1),
+            oid(0),
+            oid(on.0),
+            oid(on.1),
+            oid(0),
+            letter(kind),
+        ])
+    };
+    for routine in schema.routines.values() {
+        let own = (FUNCTION, routine.id.0);
+        add(own, (NAMESPACE, routine.namespace.oid()), 'n');
+        routine
+            .types()
+            .filter(|it| *it >= FIRST_USER_OID)
+            .for_each(|ty| add(own, (TYPE, ty), 'n'));
+        let tables = routine.types().filter_map(|it| schema.table_of_type(it));
+        tables.for_each(|table| add(own, (CLASS, table.id.0), 'n'));
+        texts.extend(
+            routine
+                .parameters
+                .iter()
+                .flat_map(|it| &it.default)
+                .map(|it| (own, it)),
+        );
+    }
+    for (table, trigger) in schema.all_triggers() {
+        let own = (TRIGGER, trigger.id.0);
+        add(own, (CLASS, table.id.0), 'a');
+        add(own, (FUNCTION, trigger.routine.0), 'n');
+        texts.extend(trigger.condition.iter().map(|it| (own, it)));
+    }
+    for (own, text) in texts.into_iter().chain(other_texts(view)) {
+        called_in(text).for_each(|id| add(own, (FUNCTION, id.0), 'n'));
+    }
+    rows
+}
+
+/// The stored texts of tables, domains and views, each with the catalog and oid of its object.
+fn other_texts(view: &CatalogView) -> Vec<((u32, u32), &String)> {
+    let (schema, mut texts) = (&view.schema, Vec::new());
+    for shown in object::tables(view) {
+        for (_, column) in shown.table.visible() {
+            let own = (DEFAULT, super::class::default_oid(shown.oid(), column));
+            texts.extend(
+                column
+                    .default
+                    .iter()
+                    .chain(&column.generated)
+                    .map(|it| (own, it)),
+            );
+        }
+        texts.extend(
+            shown
+                .table
+                .checks
+                .iter()
+                .map(|it| ((CONSTRAINT, it.id.0), &it.expression)),
+        );
+    }
+    for ty in schema.types.values() {
+        texts.extend(
+            ty.default
+                .iter()
+                .chain(ty.checks.iter().map(|it| &it.expression))
+                .map(|it| ((TYPE, ty.defined.oid), it)),
+        );
+    }
+    texts.extend(
+        schema
+            .views
+            .values()
+            .map(|it| ((RULE, it.rule.0), &it.query)),
+    );
+    texts
+}
