@@ -20,6 +20,8 @@ COPY g FROM STDIN (FORMAT csv);
 4,4,4,D,5
 \.
 COPY g (total) TO STDOUT;
+COPY g FROM STDIN WHERE total > 0;
+\.
 SELECT * FROM g ORDER BY id;
 BEGIN;
 ALTER TABLE g ADD label text GENERATED ALWAYS AS (name || '-' || id::text) STORED NOT NULL UNIQUE;

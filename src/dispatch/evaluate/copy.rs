@@ -101,7 +101,7 @@ impl Evaluator<'_> {
         if copying.empty.is_none() {
             copying.empty = Some(self.claim_empty(&copying.table).await?);
         }
-        let rules = self.rules(&copying.table)?;
+        let rules = self.rules_of_copy(copying)?;
         if !rules.triggers.is_empty() || copying.calls_session() {
             let taken = Box::pin(self.take_each(copying, &rules, sent)).await;
             return taken.map_err(Interrupted::into_refused);
@@ -139,6 +139,14 @@ impl Evaluator<'_> {
         self.spill_if_large()
             .await
             .map_err(Interrupted::into_refused)
+    }
+
+    /// Fails if the table was altered since the COPY began. Its rules are shared with other sessions.
+    fn rules_of_copy(&self, copying: &Copying) -> Result<Arc<Rules>> {
+        match self.schema.table(copying.table.id) == Some(&copying.table) {
+            true => self.rules(&copying.table),
+            false => Err(Refused::Replan.into_error()),
+        }
     }
 
     /// Inserts rows one after the other, with their triggers.
@@ -199,7 +207,7 @@ impl Evaluator<'_> {
     pub async fn copy_end(&mut self, copying: &mut Copying) -> Result<(), Refused> {
         self.pending = std::mem::take(&mut copying.pending);
         self.fired = std::mem::take(&mut copying.fired);
-        let rules = self.rules(&copying.table)?;
+        let rules = self.rules_of_copy(copying)?;
         self.begin_statement(&rules, &[Event::Insert], &[]).await?;
         self.check_references()
             .await

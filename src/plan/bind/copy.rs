@@ -5,6 +5,7 @@ use super::scope::{Clause, Item, Scope};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::{Copy as Planned, CopyDirection, CopyForce, CopyFormat};
 use crate::plan::syntax::{Copy, CopySource};
+use crate::plan::visit;
 
 impl Binder<'_> {
     pub(super) fn force_columns(&self, copy: &Copy, planned: &mut Planned) -> Result<()> {
@@ -75,7 +76,15 @@ impl Binder<'_> {
             clause: Clause::CopyWhere,
             ..Scope::default()
         });
-        planned.filter = Some(Box::new((self.condition(filter, "WHERE")?, relation)));
+        let (condition, mut is_generated) = (self.condition(filter, "WHERE")?, false);
+        visit::columns(&condition, &mut |_, at| {
+            is_generated |= table.columns[at].generated.is_some()
+        });
+        if is_generated {
+            let message = "generated columns are not supported in COPY FROM WHERE conditions";
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        planned.filter = Some(Box::new((condition, relation)));
         self.scopes.pop();
         Ok(())
     }
