@@ -64,7 +64,29 @@ pub(crate) async fn are_applied_once(group: &Group) -> Vec<String> {
         );
     }
     over_rest(group, &clients[1], &mut wrong).await;
+    by_functions(&clients, &mut wrong).await;
     wrong.0
+}
+
+/// What functions and triggers write is not repeated either.
+async fn by_functions(clients: &[Client; 2], wrong: &mut Differences) {
+    let define = "CREATE TABLE noted (id serial);
+        CREATE FUNCTION note() RETURNS int LANGUAGE sql AS 'INSERT INTO noted DEFAULT VALUES RETURNING id';
+        CREATE FUNCTION noting() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM note(); RETURN NEW; END';
+        CREATE TRIGGER noting BEFORE UPDATE ON paid FOR EACH ROW EXECUTE FUNCTION noting()";
+    wrong.check(define, &answer(&clients[0], define).await, "");
+    for (sql, expected) in [
+        ("SET LOCAL pyql.request_id = 'f'; SELECT note()", "1"),
+        (
+            "SET LOCAL pyql.request_id = 'g'; UPDATE paid SET amount = 31 WHERE amount = 30 RETURNING amount",
+            "31",
+        ),
+        ("SELECT count(*) FROM noted", "2"),
+    ] {
+        for client in clients {
+            wrong.check(sql, &answer(client, sql).await, expected);
+        }
+    }
 }
 
 async fn over_rest(group: &Group, client: &Client, wrong: &mut Differences) {

@@ -150,3 +150,15 @@ DROP FUNCTION touch();
 DROP FUNCTION tell CASCADE;
 INSERT INTO told VALUES (2);
 \df touch
+
+-- Types that conditions and defaults name
+CREATE TYPE state AS ENUM ('new', 'done');
+CREATE TABLE jobs (state state);
+CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE FUNCTION usual(s state DEFAULT 'new') RETURNS state LANGUAGE sql AS 'SELECT s';
+CREATE TRIGGER skip BEFORE INSERT ON jobs FOR EACH ROW WHEN (NEW.state = 'new') EXECUTE FUNCTION skip();
+ALTER TYPE state RENAME TO phase;
+ALTER TYPE phase RENAME VALUE 'new' TO 'open';
+INSERT INTO jobs VALUES (usual()), ('done') RETURNING *;
+\d jobs
+\df usual

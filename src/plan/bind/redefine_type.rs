@@ -82,9 +82,30 @@ impl Definer<'_> {
         }
         self.put_types(types)?;
         self.edit_view_defaults(&redefinition)?;
+        self.edit_routines(&redefinition)?;
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))
+    }
+
+    /// Edits the defaults of parameters and the conditions of triggers.
+    fn edit_routines(&mut self, redefinition: &Redefinition<'_>) -> Result<()> {
+        let before = redefinition.before;
+        for old in before.routines.values() {
+            let mut routine = (**old).clone();
+            for text in routine.parameters.iter_mut().flat_map(|it| &mut it.default) {
+                redefinition.edit(text)?;
+            }
+            self.put_routine(routine)?;
+        }
+        for table in before.triggers.keys() {
+            let mut triggers = self.triggers(*table);
+            for text in triggers.iter_mut().flat_map(|it| &mut it.condition) {
+                redefinition.edit(text)?;
+            }
+            self.put_triggers(*table, triggers)?;
+        }
+        Ok(())
     }
 
     fn edit_view_defaults(&mut self, redefinition: &Redefinition<'_>) -> Result<()> {

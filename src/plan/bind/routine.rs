@@ -315,7 +315,7 @@ impl Definer<'_> {
         Ok(())
     }
 
-    fn put_routine(&mut self, routine: Routine) -> Result<()> {
+    pub(super) fn put_routine(&mut self, routine: Routine) -> Result<()> {
         match self
             .schema
             .routines

@@ -317,7 +317,7 @@ impl Definer<'_> {
         }
     }
 
-    fn triggers(&self, table: TableId) -> Vec<Trigger> {
+    pub(super) fn triggers(&self, table: TableId) -> Vec<Trigger> {
         self.schema
             .triggers_of(table)
             .iter()
@@ -325,7 +325,7 @@ impl Definer<'_> {
             .collect()
     }
 
-    fn put_triggers(&mut self, table: TableId, triggers: Vec<Trigger>) -> Result<()> {
+    pub(super) fn put_triggers(&mut self, table: TableId, triggers: Vec<Trigger>) -> Result<()> {
         match triggers == self.triggers(table) {
             true => Ok(()),
             false => self.change(SchemaChange::PutTriggers { table, triggers }),
