@@ -1,7 +1,7 @@
 //! Answers a request that is sent again without applying it again.
 //!
 //! A client sends one again under its `pyql.request_id`. A node does so when it has lost the
-//! leader. The transaction of either has a [`Receipt`] in the log; if there is one already, the
+//! leader. The transaction of either has a receipt in the log; if there is one already, the
 //! writes are answered from it in their order.
 
 use std::collections::VecDeque;
