@@ -171,6 +171,11 @@ pub fn stored_id(name: &str) -> Option<ObjectId> {
     name.strip_prefix(STORED_PREFIX)?.parse().ok().map(ObjectId)
 }
 
+/// Whether a stored text calls a routine.
+pub fn has_calls(text: &str) -> bool {
+    called_in(text).next().is_some()
+}
+
 /// The routines that a stored text calls.
 pub fn called_in(text: &str) -> impl Iterator<Item = ObjectId> {
     let calls = text.match_indices(STORED_PREFIX);

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::evaluate::{Done, Relations, row_of_values};
-use crate::catalog::routine::called_in;
+use crate::catalog::routine::has_calls;
 use crate::catalog::schema::{Schema, Table};
 use crate::catalog::temporary::names_temporary;
 use crate::error::Result;
@@ -74,12 +74,7 @@ impl Caller<'_> {
     /// Converts the statement into a point write if possible.
     pub fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
         let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
-        let calls = |table: &Table| {
-            table
-                .checks
-                .iter()
-                .any(|it| called_in(&it.expression).next().is_some())
-        };
+        let calls = |table: &Table| table.checks.iter().any(|it| has_calls(&it.expression));
         match statement {
             // Replicas run no routines.
             Statement::Insert(it) if has_triggers(&it.table) => Ok(None),

@@ -257,6 +257,16 @@ pub enum GuardPart {
 }
 
 impl Expression {
+    /// Whether it is a call of a set-returning function.
+    pub fn is_set_call(&self) -> bool {
+        matches!(&self.kind, ExpressionKind::Call { function, .. } if function.is_set())
+    }
+
+    /// Whether it is a call of a routine that needs the session.
+    pub fn is_session_call(&self) -> bool {
+        matches!(&self.kind, ExpressionKind::Call { function, .. } if function.needs_session())
+    }
+
     /// The oid of the routine that it calls, and the arguments for that.
     pub fn called_routine(&self) -> Option<(i64, &[Expression])> {
         match &self.kind {

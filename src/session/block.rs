@@ -61,6 +61,14 @@ pub(super) struct Recorded {
     pub(super) is_cancelled: bool,
 }
 
+/// How far the results of [`Recorded`] have come.
+#[derive(Clone, Copy)]
+pub(super) struct ResultsMark {
+    count: usize,
+    pub(super) bytes: usize,
+    lacks_results: bool,
+}
+
 impl Recorded {
     /// Adds the result of a statement with its size. `None` stands for one that cannot be kept.
     pub(super) fn add(&mut self, result: Option<(WriteResult, usize)>) {
@@ -71,6 +79,20 @@ impl Recorded {
             }
             None => self.lacks_results = true,
         }
+    }
+
+    pub(super) fn mark(&self) -> ResultsMark {
+        ResultsMark {
+            count: self.results.len(),
+            bytes: self.bytes,
+            lacks_results: self.lacks_results,
+        }
+    }
+
+    /// Forgets what was added since a mark.
+    pub(super) fn rewind(&mut self, mark: ResultsMark) {
+        self.results.truncate(mark.count);
+        (self.bytes, self.lacks_results) = (mark.bytes, mark.lacks_results);
     }
 }
 

@@ -64,8 +64,7 @@ impl Session {
         statement: &SessionStatement,
     ) -> Result<Reply> {
         let is_alone = self.begin_if_alone();
-        let (variables, before) = (self.variables.clone(), &self.block.recorded);
-        let (count, bytes, lacked) = (before.results.len(), before.bytes, before.lacks_results);
+        let (variables, before) = (self.variables.clone(), self.block.recorded.mark());
         let reply = self.utility(statement, &[], Arc::default()).await;
         if self.relayed.is_some() && self.block.recorded.client.is_none() {
             let is_plain = self.variables == variables && !self.is_bound();
@@ -74,14 +73,12 @@ impl Session {
                     tag: Tag::Complete(tag),
                 }) if is_plain => {
                     let result = WriteResult::of_schema_change(&plan.text, tag);
-                    WriteResult::beside(bytes, None, &[]).map(|(_, bytes)| (result, bytes))
+                    WriteResult::beside(before.bytes, None, &[]).map(|(_, bytes)| (result, bytes))
                 }
                 _ => None,
             };
-            let recorded = &mut self.block.recorded;
-            recorded.results.truncate(count);
-            (recorded.bytes, recorded.lacks_results) = (bytes, lacked);
-            recorded.add(result);
+            self.block.recorded.rewind(before);
+            self.block.recorded.add(result);
         }
         self.end_if_alone(is_alone, reply).await
     }

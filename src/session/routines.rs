@@ -58,8 +58,7 @@ impl Session {
     /// their own, and are not in the receipt.
     async fn call_apart(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
         let (outer, due) = self.effects.suspend_statement();
-        let before = &self.block.recorded;
-        let (count, bytes, lacked) = (before.results.len(), before.bytes, before.lacks_results);
+        let before = self.block.recorded.mark();
         let ran = match self.apply_effects(due) {
             Ok(()) => self.call_with_settings(invocation).await,
             Err(error) => Err(error),
@@ -67,9 +66,8 @@ impl Session {
         // Another leader could give the result again, but not what the session has got.
         let has_changed_session =
             self.relayed.is_some() && (self.is_bound() || self.effects.has_locked());
-        let recorded = &mut self.block.recorded;
-        recorded.results.truncate(count);
-        (recorded.bytes, recorded.lacks_results) = (bytes, lacked || has_changed_session);
+        self.block.recorded.rewind(before);
+        self.block.recorded.lacks_results |= has_changed_session;
         self.effects
             .resume_statement(outer, self.shared_variables());
         ran

@@ -26,17 +26,17 @@ const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"]
 pub(super) struct InSession<'a>(pub(super) &'a mut Session);
 
 impl Session {
+    /// Runs DO, in the transaction block of [`Session::run_as_one`].
     pub(super) fn run_script<'a>(&'a mut self, body: &'a Body) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let is_alone = self.begin_if_alone();
             self.statement_time = Some(self.now());
             let ran = interpreter::run(body, &mut InSession(self)).await;
             self.statement_time = None;
-            self.end_if_alone(is_alone, ran.map(|()| done("DO"))).await
+            ran.map(|()| done("DO"))
         })
     }
 
-    /// Runs CREATE SCHEMA and the statements inside it.
+    /// Runs CREATE SCHEMA and the statements inside it, likewise.
     pub(super) fn create_schema<'a>(
         &'a mut self,
         name: Option<&'a str>,
@@ -44,13 +44,9 @@ impl Session {
     ) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
             let name = quote(name.unwrap_or(&self.user.name));
-            let is_alone = self.begin_if_alone();
-            let ran = self
-                .fill_schema(&name, inside)
-                .await
-                .map_err(Error::without_position);
-            self.end_if_alone(is_alone, ran.map(|()| done("CREATE SCHEMA")))
-                .await
+            let ran = self.fill_schema(&name, inside).await;
+            ran.map(|()| done("CREATE SCHEMA"))
+                .map_err(Error::without_position)
         })
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::caller::CallerMark;
-use super::collecting::{collecting, is_call};
+use super::collecting::collecting;
 use super::evaluator::Evaluator;
 use crate::dispatch::read::{self, Question};
 use crate::endpoint::Level;
@@ -13,7 +13,7 @@ use crate::leader::refused::Refused;
 use crate::leader::transaction::Closer;
 use crate::plan::context::Context;
 use crate::plan::evaluate::{evaluate, is_evaluable};
-use crate::plan::expression::ExpressionKind;
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::invocation::Invocation;
 use crate::plan::query::Query;
 use crate::plan::replay::{Collecting, Replay};
@@ -45,7 +45,7 @@ impl Evaluator<'_> {
 
     /// Whether the rows of a query must be read by [`Evaluator::read_all`].
     pub(super) fn calls_in(&self, query: &Query) -> bool {
-        self.caller.is_some() && visit::any_within(query, &mut is_call)
+        self.caller.is_some() && visit::any_within(query, &mut Expression::is_session_call)
     }
 
     /// Returns the rows of a question, and the index at which they were read.

@@ -6,11 +6,6 @@ use crate::plan::query::{Body, Distinct, From, Query, SortBy};
 use crate::plan::replay::Collecting;
 use crate::plan::visit;
 
-/// Whether this part of an expression calls a routine that needs the session.
-pub(super) fn is_call(part: &Expression) -> bool {
-    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.needs_session())
-}
-
 pub(super) fn collecting(query: &Query) -> Collecting {
     match () {
         // With NULL for a result, it might never end.
@@ -32,23 +27,27 @@ fn is_independent(query: &Query) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    let sorts_by_result = query.order_by.iter().any(|key| matches!(key.by, SortBy::Column(at) if visit::any(&select.projection[at], &mut is_call)));
-    let has_sets = count(query, |it| {
-        matches!(&it.kind, ExpressionKind::Call { function, .. } if function.is_set())
-            && visit::any(it, &mut is_call)
-    }) > 0;
+    let has_call = |it: &Expression| visit::any(it, &mut Expression::is_session_call);
+    let sorts_by_result = query
+        .order_by
+        .iter()
+        .any(|key| matches!(key.by, SortBy::Column(at) if has_call(&select.projection[at])));
+    let has_sets = count(query, |it| it.is_set_call() && has_call(it)) > 0;
     if select.distinct != Distinct::No || query.limit.is_some() && (sorts_by_result || has_sets) {
         return false;
     }
     let calls_any = |it: &Expression| it.called_routine().is_some();
     match &select.from[..] {
-        [From::Subquery { query: inner, .. }] if count(inner, is_call) > 0 => {
+        [From::Subquery { query: inner, .. }] if count(inner, Expression::is_session_call) > 0 => {
             select.filter.is_none()
                 && query.limit.is_none()
                 && count(query, calls_any) == count(inner, calls_any)
                 && is_independent(inner)
         }
-        _ => select.projection.iter().map(independent).sum::<usize>() == count(query, is_call),
+        _ => {
+            select.projection.iter().map(independent).sum::<usize>()
+                == count(query, Expression::is_session_call)
+        }
     }
 }
 
@@ -65,7 +64,7 @@ fn count(query: &Query, is_counted: impl Fn(&Expression) -> bool) -> usize {
 /// nor whether it is called.
 fn independent(part: &Expression) -> usize {
     match &part.kind {
-        _ if is_call(part) => 1,
+        _ if part.is_session_call() => 1,
         ExpressionKind::Call { function, .. } if function.calls_routine() => 0,
         ExpressionKind::Call { .. } | ExpressionKind::Cast { .. } => {
             walk::children(part).into_iter().map(independent).sum()

@@ -68,7 +68,7 @@ impl Copying {
             .iter()
             .map(|it| &it.1)
             .chain(self.filter.as_deref().map(|it| &it.0));
-        all.any(|it| visit::any(it, &mut super::collecting::is_call))
+        all.any(|it| visit::any(it, &mut Expression::is_session_call))
     }
 }
 

@@ -129,7 +129,6 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Inserts the rows of a query into an empty table, with hidden keys. Returns their number.
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
         let is_new =
@@ -143,6 +142,7 @@ impl Evaluator<'_> {
         }
     }
 
+    /// Inserts the rows of a query into an empty table, with hidden keys. Returns their number.
     async fn fill(&mut self, id: TableId, query: &Query) -> Result<u64, Refused> {
         let Some(table) = self.schema.table(id).cloned() else {
             return Ok(0);

@@ -169,7 +169,6 @@ impl Evaluator<'_> {
             proposed,
             ..
         } = upsert;
-        let mut new = existing.clone();
         if let Some(given) = &update.query {
             let rows = vec![vec![existing.clone()], vec![(*proposed).clone()]];
             let computed = self.rows_of_memory_query(given, rows).await?;
@@ -179,6 +178,7 @@ impl Evaluator<'_> {
             if update.filter.is_some() && values.last() != Some(&Value::Bool(true)) {
                 return Ok(None);
             }
+            let mut new = existing.clone();
             for ((place, _), value) in update.set.iter().zip(values) {
                 new[*place] = value;
             }
@@ -189,19 +189,17 @@ impl Evaluator<'_> {
             (update.excluded, proposed.as_slice()),
         ];
         let computed = self.computed(|context, parameters| {
-            let (scope, mut new) = (
-                Relations {
-                    relations: &relations,
-                    others: &[],
-                    parameters,
-                },
-                new.clone(),
-            );
+            let scope = Relations {
+                relations: &relations,
+                others: &[],
+                parameters,
+            };
             if let Some(filter) = &update.filter
                 && evaluate(filter, &scope, context)? != Value::Bool(true)
             {
                 return Ok(None);
             }
+            let mut new = existing.clone();
             for (place, expression) in &update.set {
                 new[*place] = evaluate(expression, &scope, context)?;
             }

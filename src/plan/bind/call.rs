@@ -19,7 +19,7 @@ pub(super) type Sorted = (Expression, bool, bool);
 impl Binder<'_> {
     pub(super) fn function_call(&mut self, call: &Call, place: Place) -> Result<Expression> {
         if let Some(called) = self.routine_call(call, place)? {
-            if matches!(&called.kind, ExpressionKind::Call { function, .. } if function.is_set()) {
+            if called.is_set_call() {
                 self.note_set_call(place)?;
             }
             return Ok(called);

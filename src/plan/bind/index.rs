@@ -10,7 +10,7 @@ use super::scope::Clause;
 use super::typed_value::uses_label;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::properties::Collation;
-use crate::catalog::routine::called_in;
+use crate::catalog::routine::has_calls;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate;
@@ -103,8 +103,7 @@ impl Definer<'_> {
     /// Replicas compute this text and run no routines, so it has their bodies instead.
     fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> String {
         let text = self.text_of(expr, bound, Some(table));
-        let calls = called_in(&text).next().is_some();
-        if calls {
+        if has_calls(&text) {
             self.deparse(bound, Some(table))
         } else {
             text

@@ -26,7 +26,10 @@ impl Binder<'_> {
         result: &Type,
     ) -> Option<Expression> {
         let is_plain = |it: &Expression| {
-            is_evaluable(it) && !visit::is_volatile(it) && !it.ty.is_record() && !calls_session(it)
+            is_evaluable(it)
+                && !visit::is_volatile(it)
+                && !it.ty.is_record()
+                && !visit::any(it, &mut Expression::is_session_call)
         };
         let is_possible = routine.language == Language::Sql
             && routine.options.settings.is_empty()
@@ -82,13 +85,6 @@ impl Binder<'_> {
             }
         })
     }
-}
-
-fn calls_session(expression: &Expression) -> bool {
-    visit::any(
-        expression,
-        &mut |it| matches!(&it.kind, ExpressionKind::Call { function, .. } if function.needs_session()),
-    )
 }
 
 /// Replaces the parameters by the arguments, until these have `room` parts.

@@ -197,7 +197,7 @@ pub(super) fn yields_rows(select: &BoundSelect, order_by: &[SortKey]) -> bool {
 }
 
 fn take_calls(part: &mut Expression, relation: RelationId, calls: &mut Vec<Expression>) {
-    if !is_set_call(part) {
+    if !part.is_set_call() {
         return walk::each_child(part, &mut |child| take_calls(child, relation, calls));
     }
     let known = calls.iter().position(|call| call == part);
@@ -228,9 +228,5 @@ fn misplacement(part: &Expression) -> Option<&'static str> {
 }
 
 fn has_set_call(expression: &Expression) -> bool {
-    visit::any(expression, &mut is_set_call)
-}
-
-fn is_set_call(expression: &Expression) -> bool {
-    matches!(&expression.kind, ExpressionKind::Call { function, .. } if function.is_set())
+    visit::any(expression, &mut Expression::is_set_call)
 }

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::catalog::routine::called_in;
+use crate::catalog::routine::has_calls;
 use crate::catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
@@ -141,7 +141,7 @@ pub struct Reference {
 /// Whether an expression may contain names of objects as constants of types such
 /// as regclass, or calls of routines. These depend on the schema.
 fn names_objects(expression: &str) -> bool {
-    expression.contains("::reg") || called_in(expression).next().is_some()
+    expression.contains("::reg") || has_calls(expression)
 }
 
 impl Rules {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::catalog::routine::{Routine, called_in};
+use crate::catalog::routine::{Routine, has_calls};
 use crate::catalog::schema::Table;
 use crate::catalog::trigger::{Event, Trigger};
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ impl Armed {
                 condition: text
                     .map(|it| bind::trigger_condition(it, table, binding))
                     .transpose()?,
-                condition_calls: text.is_some_and(|it| called_in(it).next().is_some()),
+                condition_calls: text.is_some_and(has_calls),
             }))
         };
         schema

@@ -47,9 +47,7 @@ fn fold_in_place(expression: &mut Expression, steadiness: Volatility, context: &
         }
         _ => walk::children(expression).into_iter().all(is_constant),
     };
-    let calls_row_function =
-        matches!(&expression.kind, Kind::Call { function, .. } if function.is_set());
-    if !ready || calls_row_function || volatility(expression) > steadiness {
+    if !ready || expression.is_set_call() || volatility(expression) > steadiness {
         return;
     }
     if let Some(value) = computed(expression, context) {

@@ -4,19 +4,14 @@ use super::super::CatalogView;
 use super::super::object::{self, Shown};
 use super::super::relation::Rows;
 use super::super::value::{letter, oid, optional};
+use super::catalog_oid::{CLASS, CONSTRAINT, DEFAULT, EXTENSION, FUNCTION, NAMESPACE, RULE, TYPE};
 use super::class::{self, numbers};
-use super::extension::{EXTENSION_CLASS, members};
+use super::extension::members;
 use crate::catalog::extension::OWN_EXTENSION;
 use crate::catalog::schema::{Action, ForeignKey, Namespace};
 use crate::plan::function::{definitions, names};
 use crate::plan::procedure::Procedure;
 use crate::types::{Row, Value};
-
-const FUNCTION: u32 = 1255;
-const CLASS: u32 = 1259;
-const DEFAULT: u32 = 2604;
-const CONSTRAINT: u32 = 2606;
-const NAMESPACE: u32 = 2615;
 
 const COLUMNS: &[&str] = &[
     "oid",
@@ -193,8 +188,7 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
     }
     rows.extend(view_dependencies(view));
     rows.extend(default_dependencies(view));
-    let extended =
-        |class, object| dependency((class, object), EXTENSION_CLASS, OWN_EXTENSION, 0, 'e');
+    let extended = |class, object| dependency((class, object), EXTENSION, OWN_EXTENSION, 0, 'e');
     rows.extend(super::user_type::dependencies(view));
     rows.extend(super::routine::dependencies(view));
 
@@ -212,15 +206,9 @@ fn extension_dependencies(view: &CatalogView) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, extension) in &view.schema.extensions {
         let (id, namespace) = (extension.id.0, extension.namespace.oid());
-        rows.push(dependency(
-            (EXTENSION_CLASS, id),
-            NAMESPACE,
-            namespace,
-            0,
-            'n',
-        ));
+        rows.push(dependency((EXTENSION, id), NAMESPACE, namespace, 0, 'n'));
         let members = members(name).into_iter();
-        rows.extend(members.map(|it| dependency(it, EXTENSION_CLASS, id, 0, 'e')));
+        rows.extend(members.map(|it| dependency(it, EXTENSION, id, 0, 'e')));
     }
     rows
 }
@@ -241,8 +229,6 @@ fn dependency(of: (u32, u32), class: u32, on: u32, column: u16, kind: char) -> R
 
 /// The dependencies of the rule of each view on the view and on what its query uses.
 fn view_dependencies(view: &CatalogView) -> Vec<Row> {
-    const RULE: u32 = 2618;
-    const TYPE: u32 = 1247;
     let mut rows = Vec::new();
     for defined in view.schema.views.values() {
         let on =

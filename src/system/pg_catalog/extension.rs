@@ -4,16 +4,11 @@ use super::super::object::SYSTEM_ROLE;
 use super::super::relation::Rows;
 use super::super::value::{oid, optional};
 use super::super::{CatalogView, pg_type};
+use super::catalog_oid::{EXTENSION, FUNCTION, OPERATOR, OPERATOR_CLASS};
 use crate::catalog::extension::{AVAILABLE, Available};
 use crate::catalog::index_method::OperatorClass;
 use crate::plan::function::{oids, registry};
 use crate::types::{Row, Value};
-
-/// The oids of the catalogs that list extensions and their members.
-pub(super) const EXTENSION_CLASS: u32 = 3079;
-const FUNCTION: u32 = 1255;
-const OPERATOR_CLASS: u32 = 2616;
-const OPERATOR: u32 = 2617;
 
 pub(crate) fn extensions(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
@@ -84,12 +79,7 @@ fn is_installed(view: &CatalogView, it: &Available) -> bool {
 pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
     view.schema.all_extensions().filter_map(|(_, it)| {
         let text = Value::text(it.comment?);
-        Some(vec![
-            oid(it.id.0),
-            oid(EXTENSION_CLASS),
-            Value::Int(0),
-            text,
-        ])
+        Some(vec![oid(it.id.0), oid(EXTENSION), Value::Int(0), text])
     })
 }
 

@@ -4,6 +4,7 @@ use super::super::CatalogView;
 use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::{oid, optional};
+use super::catalog_oid::{CLASS, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
 use crate::catalog::schema::{CommentTarget, Namespace};
 use crate::plan::function::{definitions, names};
 use crate::types::{Row, Value};
@@ -39,14 +40,11 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
 /// The comments on objects of the data cluster.
 pub(crate) fn descriptions(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &["objoid", "classoid", "objsubid", "description"];
-    const CLASS: u32 = 1259;
-    const CONSTRAINT: u32 = 2606;
-    const NAMESPACE: u32 = 2615;
     let row = |(on, text): (&CommentTarget, &String)| {
         let (object, class, column) = match on {
             CommentTarget::Relation(id) => (id.0, CLASS, 0),
             CommentTarget::Column(table, column) => (table.0, CLASS, column.0),
-            CommentTarget::Type(id) => (id.0, super::user_type::TYPE, 0),
+            CommentTarget::Type(id) => (id.0, TYPE, 0),
             CommentTarget::Constraint(id) => (id.0, CONSTRAINT, 0),
             CommentTarget::Schema => (Namespace::Public.oid(), NAMESPACE, 0),
             CommentTarget::Namespace(oid) => (*oid, NAMESPACE, 0),
@@ -73,7 +71,6 @@ pub(crate) fn descriptions(view: &CatalogView) -> Rows {
 
 /// The comment on the data cluster itself.
 pub(crate) fn shared_descriptions(view: &CatalogView) -> Rows {
-    const DATABASE: u32 = 1262;
     let text = view.schema.comments.get(&CommentTarget::Database);
     let row = |text: &String| {
         let database = oid(view.cluster.id.oid());

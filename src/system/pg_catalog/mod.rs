@@ -7,6 +7,7 @@
 //! whose rows would have to be invented (pg_timezone_names, …). Queries of them
 //! fail with 42P01 instead of returning no rows.
 
+mod catalog_oid;
 mod class;
 mod cluster;
 mod constraint;

@@ -4,20 +4,11 @@ use super::super::CatalogView;
 use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
+use super::catalog_oid::{CLASS, CONSTRAINT, DEFAULT, FUNCTION, NAMESPACE, RULE, TRIGGER, TYPE};
 use crate::catalog::routine::{Mode, Routine, called_in};
 use crate::catalog::schema::FIRST_USER_OID;
 use crate::plan::function::string::quote_identifier;
 use crate::types::{Row, Type, Value};
-
-/// The oids of catalogs.
-const TYPE: u32 = 1247;
-const FUNCTION: u32 = 1255;
-const CLASS: u32 = 1259;
-const DEFAULT: u32 = 2604;
-const CONSTRAINT: u32 = 2606;
-const NAMESPACE: u32 = 2615;
-const RULE: u32 = 2618;
-const TRIGGER: u32 = 2620;
 
 /// A row of `pg_proc`, with the columns that [`super::function`] lists.
 pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {

@@ -1,5 +1,6 @@
 //! The labels of enums, and the dependencies of and on defined types.
 
+use super::catalog_oid::{CLASS, CONSTRAINT, EXTENSION, NAMESPACE, TYPE};
 use crate::plan::function::names;
 use crate::plan::parse::casts;
 use crate::system::CatalogView;
@@ -8,12 +9,6 @@ use crate::system::value::{letter, oid};
 use crate::types::Type;
 use crate::types::ty::Shape;
 use crate::types::{Row, Value, label};
-
-pub(super) const TYPE: u32 = 1247;
-const CLASS: u32 = 1259;
-const CONSTRAINT: u32 = 2606;
-const NAMESPACE: u32 = 2615;
-const EXTENSION: u32 = 3079;
 
 pub(crate) fn labels(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();

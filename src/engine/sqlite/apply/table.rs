@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::expression::TableExpression;
 use super::searches::Searches;
-use crate::catalog::routine::called_in;
+use crate::catalog::routine::has_calls;
 use crate::catalog::schema::{Check, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
 use crate::engine::sqlite::quote;
 use crate::engine::sqlite::schema::{all_names, has_side_table, side_table_name};
@@ -122,11 +122,7 @@ impl StoredTable {
         let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
         // Only the leader runs routines, and it has evaluated those checks.
-        for check in table
-            .checks
-            .iter()
-            .filter(|it| called_in(&it.expression).next().is_none())
-        {
+        for check in table.checks.iter().filter(|it| !has_calls(&it.expression)) {
             let condition = TableExpression::parse(&check.expression, table, schema)?;
             checks.push((check.clone(), condition));
         }

@@ -49,7 +49,7 @@ impl Renderer<'_> {
             *expression = leaves.place(sql, &expression.ty)?;
             return Ok(());
         }
-        if walk::is_set_call(expression) {
+        if expression.is_set_call() {
             return Err(Error::unsupported("a set-returning function at this place"));
         }
         self.children_over_leaves(expression, leaves)

@@ -29,7 +29,7 @@ pub(super) fn as_membership(query: &Query) -> Option<(Vec<Expression>, Query)> {
         && !select
             .projection
             .iter()
-            .any(|it| walk::any(it, &walk::is_set_call));
+            .any(|it| walk::any(it, &Expression::is_set_call));
     let own = visit::relations_of(&select.from);
     let from_alone = of_select(plain(Vec::new(), select.from.clone(), None));
     if !is_plain || visit::depends_on_outside(&from_alone) {

@@ -224,7 +224,7 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let mut leaves = Leaves::default();
         for call in &mut calls {
-            match walk::is_set_call(call) {
+            match call.is_set_call() {
                 true => self.children_over_leaves(call, &mut leaves)?,
                 false => self.over_leaves(call, &mut leaves)?,
             }

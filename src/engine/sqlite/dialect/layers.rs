@@ -61,7 +61,7 @@ impl Renderer<'_> {
             return Some(self.split_at(query, select, Level::Groups, Vec::new()));
         }
         let has = |test: &dyn Fn(&Expression) -> bool| above().any(|part| walk::any(part, test));
-        if has(&compares_window_with_query) || (has(&walk::is_set_call) && has(&is_window)) {
+        if has(&compares_window_with_query) || (has(&Expression::is_set_call) && has(&is_window)) {
             return Some(self.split_at(query, select, Level::Windows, Vec::new()));
         }
         let keys: Vec<Expression> = volatile(select.group_by.iter());
@@ -314,7 +314,7 @@ fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
     let waits = |(place, column): (usize, &Expression)| {
         let is_sorted = |key: &crate::plan::query::SortKey| key.by == SortBy::Column(place);
         visit::is_volatile(column)
-            && !walk::any(column, &walk::is_set_call)
+            && !walk::any(column, &Expression::is_set_call)
             && !keys.contains(column)
             && !query.order_by.iter().any(is_sorted)
     };

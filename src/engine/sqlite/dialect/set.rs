@@ -108,7 +108,7 @@ impl Renderer<'_> {
     /// Moves the set-returning functions in a select list into FROM, where they
     /// run in parallel.
     pub(super) fn without_set_calls<'a>(&mut self, select: &'a Select) -> Result<Cow<'a, Select>> {
-        let has_set_call = |e: &Expression| walk::any(e, &walk::is_set_call);
+        let has_set_call = |e: &Expression| walk::any(e, &Expression::is_set_call);
         if !select.projection.iter().any(has_set_call) {
             return Ok(Cow::Borrowed(select));
         }
@@ -148,10 +148,10 @@ impl Renderer<'_> {
 /// Replaces set-returning calls with columns, if their arguments contain no
 /// other such call.
 fn take_set_calls(expression: &mut Expression, relation: RelationId, calls: &mut Vec<Expression>) {
-    let is_innermost = walk::is_set_call(expression)
+    let is_innermost = expression.is_set_call()
         && !children(expression)
             .into_iter()
-            .any(|argument| walk::any(argument, &walk::is_set_call));
+            .any(|argument| walk::any(argument, &Expression::is_set_call));
     if !is_innermost {
         return each_child(expression, &mut |child| {
             take_set_calls(child, relation, calls);

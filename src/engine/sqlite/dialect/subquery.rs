@@ -196,7 +196,7 @@ fn has_at_most_one_row(query: &Query) -> bool {
     };
     let single = match &query.body {
         Body::Select(select) => {
-            let set_call = |e: &Expression| walk::any(e, &walk::is_set_call);
+            let set_call = |e: &Expression| walk::any(e, &Expression::is_set_call);
             let grand_total = select.grouped && select.group_by.is_empty();
             let no_rows_read = select.from.is_empty() && !select.grouped;
             (grand_total || no_rows_read) && !select.projection.iter().any(set_call)

@@ -21,7 +21,7 @@ pub(super) fn is_fixed(expression: &Expression) -> bool {
     use ExpressionKind as K;
     !any(expression, &|e| match &e.kind {
         K::Column { .. } => true,
-        _ => needs_engine(e) || is_volatile_call(e) || is_set_call(e),
+        _ => needs_engine(e) || is_volatile_call(e) || e.is_set_call(),
     })
 }
 
@@ -57,14 +57,6 @@ pub(super) fn has_volatile_columns(query: &Query) -> bool {
         Body::SetOperation { left, right, .. } => {
             has_volatile_columns(left) || has_volatile_columns(right)
         }
-    }
-}
-
-/// Whether it is a call of a set-returning function.
-pub(super) fn is_set_call(expression: &Expression) -> bool {
-    match &expression.kind {
-        ExpressionKind::Call { function, .. } => function.is_set(),
-        _ => false,
     }
 }
 
