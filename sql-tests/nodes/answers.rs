@@ -22,6 +22,9 @@ const LOG_TIME: Duration = Duration::from_millis(400);
 /// More bytes than a node keeps of the rows of a COPY.
 const LARGE: usize = 1_200_000;
 
+/// More bytes than the log keeps of a result.
+const LARGE_RESULT: usize = 100_000;
+
 /// A way to insert one row into the table `t`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
@@ -32,9 +35,17 @@ enum Way {
     LargeCopy,
     BesideTemporaryTable,
     LargeBody,
+    WithQuery,
+    WithQueryAndCommit,
+    LargeResult,
+    LargeResultOfPrepared,
+    SecondTransaction,
+    SecondRequest,
+    ScriptThatSets,
+    Execute,
 }
 
-const WAYS: [Way; 7] = [
+const WAYS: [Way; 15] = [
     Way::Script,
     Way::LastOfTransaction,
     Way::LargeRequest,
@@ -42,6 +53,14 @@ const WAYS: [Way; 7] = [
     Way::LargeCopy,
     Way::BesideTemporaryTable,
     Way::LargeBody,
+    Way::WithQuery,
+    Way::WithQueryAndCommit,
+    Way::LargeResult,
+    Way::LargeResultOfPrepared,
+    Way::SecondTransaction,
+    Way::SecondRequest,
+    Way::ScriptThatSets,
+    Way::Execute,
 ];
 
 /// Clients of a follower get their answers after the leader was killed.
@@ -85,9 +104,19 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
     );
     wrong.check("DROP USER", &dropped, "");
     wrong.check("a table over REST", &created, "1");
-    for (way, inserted) in WAYS.into_iter().zip(inserted) {
+    for ((way, inserted), client) in WAYS.into_iter().zip(inserted).zip(&clients) {
         println!("{way:?}: {inserted}");
-        let may_end = matches!(way, Way::LargeCopy | Way::BesideTemporaryTable);
+        let may_end = !matches!(
+            way,
+            Way::Script
+                | Way::LastOfTransaction
+                | Way::LargeRequest
+                | Way::Copy
+                | Way::LargeBody
+                | Way::WithQuery
+                | Way::WithQueryAndCommit
+                | Way::SecondRequest
+        );
         let expected = match inserted.as_str() {
             "57P01" if may_end => "0",
             "40001" if way == Way::LastOfTransaction => "0",
@@ -95,6 +124,10 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
         };
         let rows = values(&connect(own, way).await, "SELECT count(*) FROM t").await;
         wrong.check(&format!("{way:?}"), &rows, expected);
+        if !may_end && way != Way::LastOfTransaction {
+            let later = answer(client, "SELECT count(*) FROM t").await;
+            wrong.check(&format!("the session of {way:?}"), &later, expected);
+        }
     }
     wrong.check(
         "a new data cluster",
@@ -176,6 +209,13 @@ async fn prepare(admin: &Client, node: &Sandbox, way: Way) -> Client {
     match way {
         Way::LastOfTransaction => values(&client, "BEGIN; DELETE FROM t").await,
         Way::BesideTemporaryTable => values(&client, "CREATE TEMP TABLE own (a int)").await,
+        Way::Execute => {
+            values(
+                &client,
+                "PREPARE p AS INSERT INTO t VALUES ('') RETURNING 1",
+            )
+            .await
+        }
         _ => String::new(),
     };
     client
@@ -184,16 +224,34 @@ async fn prepare(admin: &Client, node: &Sandbox, way: Way) -> Client {
 /// Returns the number of inserted rows, or the error.
 async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
     let (insert, large) = ("INSERT INTO t VALUES ('') RETURNING 1", " ".repeat(LARGE));
+    let with_query = "INSERT INTO t VALUES (''); SELECT count(*) FROM t";
+    let large_result = format!("INSERT INTO t VALUES ('') RETURNING repeat('x', {LARGE_RESULT})");
     match way {
         Way::Script => {
             let script = "DO $$ BEGIN IF NOT EXISTS (TABLE t) THEN CREATE INDEX ON t (a); END IF; INSERT INTO t VALUES (''); END $$";
-            let error = answer(client, script).await;
-            if error.is_empty() {
-                "1".to_owned()
-            } else {
-                error
-            }
+            one_if(answer(client, script).await, "")
         }
+        Way::ScriptThatSets => {
+            let script = "DO $$ BEGIN SET work_mem = '5MB'; INSERT INTO t VALUES (''); END $$";
+            one_if(answer(client, script).await, "")
+        }
+        Way::WithQuery => answer(client, with_query).await,
+        Way::WithQueryAndCommit => answer(client, &format!("BEGIN; {with_query}; COMMIT")).await,
+        Way::LargeResult => one_if(
+            answer(client, &large_result).await,
+            &"x".repeat(LARGE_RESULT),
+        ),
+        Way::LargeResultOfPrepared => match client.query_one(&large_result, &[]).await {
+            Ok(row) => one_if(row.get(0), &"x".repeat(LARGE_RESULT)),
+            Err(error) => state(&error),
+        },
+        Way::SecondTransaction => answer(client, &format!("BEGIN; COMMIT; {insert}")).await,
+        Way::SecondRequest => {
+            let (first, second) =
+                tokio::join!(answer(client, "DELETE FROM t"), answer(client, insert));
+            first + &second
+        }
+        Way::Execute => answer(client, "EXECUTE p").await,
         Way::LastOfTransaction => answer(client, &format!("{insert}; COMMIT")).await,
         Way::LargeRequest => answer(client, &format!("{insert}{large}")).await,
         Way::BesideTemporaryTable => answer(client, insert).await,
@@ -214,8 +272,20 @@ async fn copy(client: &Client, row: String) -> String {
     };
     match copied.await {
         Ok(rows) => rows.to_string(),
-        // The driver does not show an error that ends the connection while it sends.
-        Err(error) => error.code().map_or("57P01", |it| it.code()).to_owned(),
+        Err(error) => state(&error),
+    }
+}
+
+/// The driver does not show an error that ends the connection while it sends.
+fn state(error: &tokio_postgres::Error) -> String {
+    error.code().map_or("57P01", |it| it.code()).to_owned()
+}
+
+/// Returns 1 for the answer of a success, and any other as it is.
+fn one_if(answer: String, success: &str) -> String {
+    match answer == success {
+        true => "1".to_owned(),
+        false => answer,
     }
 }
 

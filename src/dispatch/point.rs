@@ -27,7 +27,7 @@ use crate::plan::pin;
 use crate::plan::point::{self, Point};
 use crate::plan::statement::{Insert, InsertSource, Isolation, Statement, Update};
 use crate::types::id::{TableId, UserId};
-use crate::types::receipt::{Receipt, Relayed};
+use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::write::{Assigned, Assignment, Write};
 use crate::types::{Row, Value};
 
@@ -43,6 +43,10 @@ pub struct PointWrite {
 }
 
 impl PointWrite {
+    pub fn fits_receipt(&self) -> bool {
+        WriteResult::fits(0, &self.returning)
+    }
+
     /// Describes the logged write for EXPLAIN.
     pub fn describe(&self) -> Vec<String> {
         match &self.write {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatch;
@@ -22,12 +23,15 @@ use crate::leader::transaction::{OpenTransaction, WaitLimits};
 use crate::plan::Plan;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
-use crate::plan::statement::{Copy, CopyDirection, Isolation, Statement};
+use crate::plan::statement::{Copy, CopyDirection, InsertSource, Isolation, Statement};
 use crate::system::SessionObjects;
 use crate::types::id::Index;
 use crate::types::overlay::Overlay;
 use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::{Row, Value};
+
+/// An INSERT that returns more values is expected not to fit into a receipt.
+const RETURNED_VALUES_MAX: usize = 1000;
 
 /// A plan to be run, with the state of its session.
 #[derive(Clone)]
@@ -53,6 +57,9 @@ pub struct Call<'a> {
     pub user: Arc<User>,
     /// The request, if it has come through another node.
     pub relayed: Option<Relayed>,
+    /// Takes the transaction of a statement outside a block if its result does not fit into a
+    /// receipt. The session then commits it.
+    pub uncommitted: Option<&'a Mutex<Option<Box<OpenTransaction>>>>,
     /// What system relations show about the session, if the plan reads any.
     pub session: Option<Arc<SessionObjects>>,
 }
@@ -260,7 +267,9 @@ impl Dispatch {
         };
         if !call.read_only
             && !call.plan.uses_temporary()
+            && !(call.uncommitted.is_some() && returns_many_values(call.plan))
             && let Some(point) = caller.recognise(&call.plan.statement)?
+            && (call.uncommitted.is_none() || point.fits_receipt())
         {
             let drew = call.used_sequence.load(Ordering::Relaxed);
             let done = point::run(&caller, point, drew, call.relayed, &call.wait_limits).await;
@@ -299,6 +308,10 @@ impl Dispatch {
             let mut receipt = Receipt::of_statement(relayed, Some(rows), returning);
             if !is_answerable_again(call.plan) {
                 receipt.results = Vec::from_iter(schema_change_result(call.plan, rows));
+            }
+            if let Some(place) = call.uncommitted.filter(|_| receipt.results.is_empty()) {
+                *place.lock() = Some(Box::new(transaction));
+                return Ok(ran);
             }
             transaction.receipt = Some(Arc::new(receipt));
         }
@@ -415,6 +428,14 @@ impl Dispatch {
         }
         Ok(index)
     }
+}
+
+/// Tells before a point write has drawn its keys that it would be given up.
+fn returns_many_values(plan: &Plan) -> bool {
+    let Statement::Insert(insert) = &plan.statement else {
+        return false;
+    };
+    matches!(&insert.source, InsertSource::Values(rows) if rows.len() * plan.columns.len() > RETURNED_VALUES_MAX)
 }
 
 fn evaluator<'a>(call: &Call<'_>, transaction: &'a mut OpenTransaction) -> Evaluator<'a> {

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::runtime::Runtime;
-pub use stream::Stream;
+pub use stream::{Delivery, Stream};
 
 /// The number of bytes of a stream that may be sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -44,6 +44,8 @@ const OPEN: u8 = b'O';
 const DATA: u8 = b'D';
 /// So many bytes were read.
 const READ: u8 = b'R';
+/// The sender waits until all its bytes are read. Earlier versions do not know this kind.
+const ASK: u8 = b'A';
 /// The sender writes no more.
 const END: u8 = b'E';
 /// The sender neither writes nor reads any more.
@@ -93,6 +95,8 @@ struct Buffer {
     read: usize,
     /// The bytes that were written here and may not be read there yet.
     unread: usize,
+    /// Whether the other end waits to hear that all its bytes are read.
+    is_asked: bool,
     /// What the other end has done.
     has_ended: bool,
     has_closed: bool,
@@ -248,6 +252,15 @@ impl State {
         self.sender.take()
     }
 
+    /// Tells the other end how many bytes of a stream were read. Returns the task to wake.
+    #[must_use]
+    fn tell_read(&mut self, number: u64) -> Option<Waker> {
+        let own = self.streams.get_mut(&number)?;
+        own.is_asked &= !own.received.is_empty();
+        let read = Some(std::mem::take(&mut own.read)).filter(|it| *it > 0)?;
+        self.put(READ, number, read)
+    }
+
     /// Takes the complete frames from the input.
     fn take_frames(
         &mut self,
@@ -280,6 +293,10 @@ impl State {
                     it.unread -= length;
                     woken.extend(it.writer.take());
                 }
+                (ASK, Some(it)) => {
+                    it.is_asked = true;
+                    woken.extend(self.tell_read(number));
+                }
                 (END, Some(it)) => {
                     it.has_ended = true;
                     woken.extend(it.reader.take());
@@ -287,7 +304,7 @@ impl State {
                 (CLOSE, Some(it)) => woken.extend(it.close()),
                 (PING, _) => {}
                 // It was closed here.
-                (DATA | READ | END | CLOSE, None) => {}
+                (DATA | READ | ASK | END | CLOSE, None) => {}
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             }
             input.advance(HEADER_BYTES + data.len());

@@ -49,6 +49,8 @@ pub(super) struct Recorded {
     pub(super) results: Vec<WriteResult>,
     pub(super) bytes: usize,
     pub(super) lacks_results: bool,
+    /// Whether the current request has a statement that the results do not answer.
+    pub(super) has_other_statements: bool,
     /// If it was committed before: the results that were not returned again yet.
     pub(super) earlier: Option<VecDeque<WriteResult>>,
     /// Whether the client's node has sent it again, so that the client does not know.
@@ -105,6 +107,8 @@ pub(super) struct Resent {
     pub(super) only_answers: bool,
     /// Whether the log would have a receipt if they had changed users or data clusters.
     pub(super) covers_catalog: bool,
+    /// Whether the front end can send an answer to the client's node before the commit.
+    pub(super) answers_ahead: bool,
 }
 
 /// The state of the session to which ROLLBACK TO SAVEPOINT returns. The open

@@ -6,6 +6,7 @@
 //! from PYQL JSON.
 
 mod activity;
+mod ahead;
 mod arrival;
 mod block;
 mod cancel;
@@ -79,6 +80,7 @@ use crate::types::receipt::Relayed;
 use crate::types::settings::Settings;
 use crate::types::signal::Turn;
 use crate::types::{Type, Value};
+pub use ahead::has_committed_after;
 use arrival::hiding::Hiding;
 use block::{Block, Resent};
 use cancel::Cancel;

@@ -49,7 +49,7 @@ impl Session {
         });
         self.resent.is_current = is_resent;
         let recorded = &mut self.block.recorded;
-        recorded.is_cancelled = false;
+        (recorded.is_cancelled, recorded.has_other_statements) = (false, false);
         if recorded.client.is_none() {
             recorded.results.clear();
             (recorded.bytes, recorded.lacks_results) = (0, false);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::Session;
 use super::parsed::Consistency;
@@ -97,6 +98,7 @@ impl Session {
         };
         let context = self.context_with(&schema, sequences.clone());
         let temporary = self.temporary.clone();
+        let uncommitted = Mutex::new(None);
         let call = Call {
             plan,
             parameters,
@@ -111,6 +113,7 @@ impl Session {
             sequences,
             temporary: &temporary,
             relayed: self.relayed,
+            uncommitted: self.resent.answers_ahead.then_some(&uncommitted),
             user: self.user.clone(),
             session: plan.system.then(|| Arc::new(self.objects())),
         };
@@ -131,6 +134,10 @@ impl Session {
             }
         }
         let ran = ran?;
+        if let Some(transaction) = uncommitted.lock().take() {
+            self.begin_implicit();
+            self.block.transaction = Some(*transaction);
+        }
         self.record(plan, &parameters, &ran);
         self.seen = self.seen.max(self.cluster.replicas.stable());
         Ok(reply_of(plan, ran))

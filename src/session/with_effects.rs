@@ -56,7 +56,8 @@ impl Session {
         is_alone
     }
 
-    /// Ends the block of [`Session::begin_if_alone`] according to the statement's result.
+    /// Ends the block of [`Session::begin_if_alone`] according to the statement's result. One that
+    /// needs an answer ahead is left to the front end.
     pub(super) async fn end_if_alone(
         &mut self,
         is_alone: bool,
@@ -69,6 +70,9 @@ impl Session {
             self.fail();
         } else if let Some(transaction) = self.block.open_transaction() {
             transaction.used_sequence |= self.used_sequence.swap(false, Ordering::Relaxed);
+        }
+        if self.needs_answer_ahead() {
+            return reply;
         }
         self.sync().await.and(reply)
     }

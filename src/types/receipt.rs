@@ -98,13 +98,17 @@ impl WriteResult {
         rows: Option<u64>,
         returning: &[Row],
     ) -> Option<(WriteResult, usize)> {
-        let own = result_bytes(returning);
         let result = || WriteResult {
             rows,
             returning: returning.to_vec(),
             ..WriteResult::default()
         };
-        (bytes + own <= RESULT_BYTES_MAX).then(|| (result(), own))
+        WriteResult::fits(bytes, returning).then(|| (result(), result_bytes(returning)))
+    }
+
+    /// Whether a result with these rows fits into a receipt beside so many bytes.
+    pub fn fits(bytes: usize, returning: &[Row]) -> bool {
+        bytes + result_bytes(returning) <= RESULT_BYTES_MAX
     }
 }
 

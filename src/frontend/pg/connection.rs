@@ -6,6 +6,7 @@
 //! longer leads. The session then continues at the next leader if it can; otherwise the
 //! client gets 57P01.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::Range;
 use std::pin::{Pin, pin};
@@ -65,6 +66,8 @@ pub(super) struct Connection {
     told_stable: Index,
     /// Whether the unnamed statement was bound since it was prepared.
     pub(super) is_unnamed_used: bool,
+    /// During a simple query: whether its last statement is running.
+    pub(super) is_last_of_query: Option<bool>,
     dispatch: Arc<Dispatch>,
     /// Asks the session to leave after its transaction.
     leaving: CancellationToken,
@@ -130,6 +133,9 @@ impl Connection {
         let attachment = server.attachments.attach(session, holder).await;
         self.session
             .begin_relayed(session, resent.start, !resent.is_empty());
+        if self.wire.delivery.is_some() {
+            self.session.send_answers_ahead();
+        }
         self.resumable = Some(Resumable {
             attachment,
             resent,
@@ -183,6 +189,7 @@ impl Connection {
             told_heard: None,
             told_stable: Index(0),
             is_unnamed_used: false,
+            is_last_of_query: None,
             dispatch: dispatch.clone(),
             asked_to_leave: Box::pin(leaving.clone().cancelled_owned()),
             leaving,
@@ -357,6 +364,9 @@ impl Connection {
     /// status.
     pub(super) async fn sync(&mut self) -> Result<(), Stop> {
         self.skipping = false;
+        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+            Box::pin(self.send_ahead(|_| {}, Some(0))).await?;
+        }
         if let Err(error) = self.end_implicit().await {
             self.fail(&error);
         }
@@ -436,22 +446,9 @@ impl Connection {
 
     /// Returns the changes for resuming the session since the last call.
     pub(super) fn progress(&mut self) -> Progress {
-        let changed = self.statements.take_changed().into_iter().map(|name| {
-            // Drivers prepare the unnamed statement again for each use.
-            let kept = self
-                .statements
-                .get(&name)
-                .filter(|_| !name.is_empty() || !self.is_unnamed_used);
-            (name, kept.map(|it| it.described()))
-        });
-        let mut progress = Progress {
-            answered: 0,
-            modes: self.session.modes(),
-            is_bound: self.session.is_bound(),
-            statements: changed.collect(),
-        };
+        let changed = self.statements.take_changed();
+        let progress = self.progress_with(changed);
         if let Some(own) = &mut self.resumable {
-            progress.answered = own.resent.start + (self.wire.taken() - own.before) as u64;
             own.is_bound = progress.is_bound;
             self.session.begin_relayed(
                 own.attachment.session,
@@ -460,6 +457,25 @@ impl Connection {
             );
         }
         progress
+    }
+
+    /// The progress if the request ends now, and has changed the statements with these names.
+    pub(super) fn progress_with(&self, changed: BTreeSet<String>) -> Progress {
+        let changed = changed.into_iter().map(|name| {
+            // Drivers prepare the unnamed statement again for each use.
+            let kept = self
+                .statements
+                .get(&name)
+                .filter(|_| !name.is_empty() || !self.is_unnamed_used);
+            (name, kept.map(|it| it.described()))
+        });
+        let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;
+        Progress {
+            answered: self.resumable.as_ref().map_or(0, answered),
+            modes: self.session.modes(),
+            is_bound: self.session.is_bound(),
+            statements: changed.collect(),
+        }
     }
 
     /// The transaction status for ReadyForQuery.

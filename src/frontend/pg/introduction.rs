@@ -24,6 +24,9 @@ use crate::types::signal::Turn;
 /// client's node, before ReadyForQuery. No client receives it.
 pub(super) const NEWS: u8 = b'~';
 
+/// The type of the message with an [`Ahead`]. No client receives it.
+pub(super) const AHEAD: u8 = b'^';
+
 /// The time limit for the leader to accept a session.
 const ACCEPT_MAX: Duration = Duration::from_secs(2);
 
@@ -36,6 +39,31 @@ pub(super) const RESUMES: u8 = b'R';
 pub(super) const COMMITTED: u8 = b'C';
 /// It has found that such a request has changed nothing.
 pub(super) const NOT_COMMITTED: u8 = b'0';
+
+/// The answers to a resumption that asks whether the transaction of an [`Ahead`] was committed.
+pub(super) const AHEAD_IS_TRUE: u8 = b'Y';
+pub(super) const AHEAD_IS_FALSE: u8 = b'X';
+
+/// The answer that a client is to get if the next transaction of its session is committed.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Ahead {
+    /// The entry of that transaction comes after this one, and those of earlier ones do not.
+    pub(super) after: Index,
+    /// The messages that continue those which were sent.
+    #[serde(with = "serde_bytes")]
+    pub(super) responses: Vec<u8>,
+    /// [`News`] and ReadyForQuery, if the request ends with them.
+    #[serde(with = "serde_bytes")]
+    pub(super) end: Vec<u8>,
+}
+
+impl Ahead {
+    pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<()> {
+        let body = rmp_serde::to_vec_named(self).map_err(|it| Error::internal(it.to_string()))?;
+        put_message(out, AHEAD, |out| out.extend_from_slice(&body));
+        Ok(())
+    }
+}
 
 /// What the client's node must know to answer the next read itself.
 #[derive(Serialize, Deserialize)]
@@ -124,6 +152,9 @@ pub(super) struct Resumption {
     /// session ends.
     #[serde(default)]
     pub(super) only_answers: bool,
+    /// Whether it only asks if the session has committed anything after `since`.
+    #[serde(default)]
+    pub(super) asks_about_ahead: bool,
 }
 
 /// What the leader must know about a client of another node.
@@ -143,6 +174,9 @@ pub(super) struct Introduction {
     pub(super) session: Option<u64>,
     #[serde(default)]
     pub(super) resumes: bool,
+    /// Whether the client's node knows [`Ahead`].
+    #[serde(default)]
+    pub(super) takes_answers_ahead: bool,
 }
 
 impl Introduction {
@@ -197,7 +231,8 @@ pub(super) async fn offer(
         stream.write_all(&out).await?;
         stream.flush().await?;
         match stream.read_u8().await? {
-            answer @ (LEADS | RESUMES | COMMITTED | NOT_COMMITTED) => Ok((answer, stream)),
+            answer @ (LEADS | RESUMES | COMMITTED | NOT_COMMITTED | AHEAD_IS_TRUE
+            | AHEAD_IS_FALSE) => Ok((answer, stream)),
             _ => Err(io::Error::other("it does not lead")),
         }
     };

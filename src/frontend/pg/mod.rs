@@ -9,6 +9,7 @@
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
 //! connections, function calls, and client encodings other than UTF-8.
 
+mod ahead;
 mod attachment;
 mod authenticate;
 mod cancel;
@@ -186,10 +187,15 @@ impl Server {
             Either::Left(shared) => ClientSocket::watching(shared.watch_end()),
             Either::Right(own) => ClientSocket::of(own.get_ref().0),
         };
+        let delivery = match &stream {
+            Either::Left(shared) => Some(shared.delivery()),
+            Either::Right(_) => None,
+        };
         let mut wire = Wire::new(Box::new(stream));
         let introduced = async {
             let packet = wire.startup_packet().await?;
             let introduction = Introduction::decode(&packet)?;
+            wire.delivery = delivery.filter(|_| introduction.takes_answers_ahead);
             let dispatch = self.serving.dispatch().filter(|it| it.check_term().is_ok());
             let leads = dispatch.is_some() || introduction.cancels_read;
             // A resumption is answered when it has succeeded.

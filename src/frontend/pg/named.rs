@@ -63,9 +63,16 @@ impl<T> Named<T> {
         }
     }
 
-    /// Returns the names that have changed since the last call; at the first call all.
+    /// Returns [`Named::changed`], and begins anew.
     pub(super) fn take_changed(&mut self) -> BTreeSet<String> {
-        let changed = self.changed.replace(BTreeSet::new());
+        let changed = self.changed();
+        self.changed = Some(BTreeSet::new());
+        changed
+    }
+
+    /// Returns the names that have changed since they were last taken; at first all.
+    pub(super) fn changed(&self) -> BTreeSet<String> {
+        let changed = self.changed.clone();
         changed.unwrap_or_else(|| self.named.keys().cloned().chain([String::new()]).collect())
     }
 

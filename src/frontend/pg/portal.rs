@@ -136,6 +136,7 @@ impl Connection {
         refuse_if_failed(&self.session, &plan)?;
         match std::mem::replace(&mut portal.state, State::Spent) {
             State::Bound(parameters) => {
+                self.is_last_of_query = None;
                 self.join_pipeline().await?;
                 let reply = self.run_plan(&plan, parameters).await?;
                 self.extended_reply(name, &described, &formats, reply, limit)
@@ -147,10 +148,12 @@ impl Connection {
             }
             State::Rows { source, tag } => {
                 self.session.check_access()?;
+                self.session.note_other_statement();
                 self.portal_rows(name, &described, &formats, source, tag, limit)
                     .await
             }
             State::Finished { tag } => {
+                self.session.note_other_statement();
                 self.put_tag(&tag, 0);
                 self.finish(name, State::Finished { tag });
                 Ok(())
@@ -183,6 +186,9 @@ impl Connection {
         self.is_plain_read = self.only_reads && self.session.reads_anywhere(plan);
         if self.only_reads && !self.is_plain_read {
             return Err(Error::unavailable("the leader runs this statement").into());
+        }
+        if self.wire.delivery.is_some() {
+            Box::pin(self.before_statement(plan)).await?;
         }
         if let Some(reply) = self.session.read_now(plan, &parameters) {
             return Ok(reply);

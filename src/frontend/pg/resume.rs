@@ -1,21 +1,25 @@
 //! Continues the session of a client whose node has lost its connection to the leader.
 
-use tokio::sync::OwnedSemaphorePermit;
-
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout_at;
 
 use super::Server;
 use super::cancel::Registration;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
-use super::introduction::{COMMITTED, Introduction, LEADS, NOT_COMMITTED, RESUMES, Resumption};
+use super::introduction::{
+    AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, LEADS, NOT_COMMITTED, RESUMES,
+    Resumption,
+};
 use super::startup::session_permit;
 use super::wire::Wire;
 use crate::dispatch::Dispatch;
 use crate::error::{Error, SqlState};
-use crate::session::{Recalled, Session, TransactionStatus};
+use crate::session::{Recalled, Session, TransactionStatus, has_committed_after};
 use crate::types::id::Index;
 
 /// The maximum size of a [`Resumption`] in bytes.
@@ -33,17 +37,23 @@ pub(super) async fn serve(
     client: ClientSocket,
     introduction: &Introduction,
 ) {
-    let opened = tokio::time::timeout(
-        TAKE_OVER_MAX,
-        open(server, dispatch, &mut wire, introduction),
-    )
-    .await;
-    let (resumption, session, permit, registration) = match opened {
-        Ok(Ok(opened)) => opened,
+    let number = introduction.session.unwrap_or_default();
+    let deadline = tokio::time::Instant::now() + TAKE_OVER_MAX;
+    let resumption = match timeout_at(deadline, take_over(server, &mut wire, number)).await {
+        Ok(Ok(resumption)) => resumption,
         Ok(Err(Stop::Fatal(error) | Stop::Statement(error))) => {
             return refuse(&mut wire, &error).await;
         }
         Ok(Err(Stop::Gone(_))) | Err(_) => return,
+    };
+    if resumption.asks_about_ahead {
+        return tell_about_ahead(dispatch, wire, number, &resumption).await;
+    }
+    let opened = open(server, dispatch, &resumption, introduction);
+    let (session, permit, registration) = match timeout_at(deadline, opened).await {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(error)) => return refuse(&mut wire, &error).await,
+        Err(_) => return,
     };
     let mut connection = Box::new(Connection::new(
         dispatch,
@@ -106,25 +116,36 @@ async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: I
     connection.wire.flush().await.is_ok() && outcome == COMMITTED
 }
 
+/// Tells the client's node whether the answer that it has got ahead is true.
+async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, asked: &Resumption) {
+    let outcome = has_committed_after(dispatch, (number, &asked.state), asked.since).await;
+    wire.out.push(match outcome {
+        Ok(true) => AHEAD_IS_TRUE,
+        Ok(false) => AHEAD_IS_FALSE,
+        // The next leader may know more.
+        Err(_) if dispatch.check_term().is_err() => return,
+        Err(_) => LEADS,
+    });
+    // The node may have left.
+    let _ = wire.close().await;
+}
+
+/// Receives the resumption, and ends an earlier connection of its session.
+async fn take_over(server: &Server, wire: &mut Wire, number: u64) -> Result<Resumption, Stop> {
+    let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
+    let resumption =
+        rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
+    server.attachments.detach(number).await;
+    Ok(resumption)
+}
+
 async fn open(
     server: &Server,
     dispatch: &Arc<Dispatch>,
-    wire: &mut Wire,
+    resumption: &Resumption,
     introduction: &Introduction,
-) -> Result<
-    (
-        Resumption,
-        Session,
-        Option<OwnedSemaphorePermit>,
-        Registration,
-    ),
-    Stop,
-> {
-    let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
-    let resumption: Resumption =
-        rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
+) -> Result<(Session, Option<OwnedSemaphorePermit>, Registration), Error> {
     let number = introduction.session.unwrap_or_default();
-    server.attachments.detach(number).await;
     let status = match resumption.status {
         b'I' => TransactionStatus::Idle,
         b'T' => TransactionStatus::InTransaction,
@@ -150,7 +171,7 @@ async fn open(
     let registration = registration
         .ok_or_else(|| Error::new(SqlState::OBJECT_IN_USE, "its process id is in use"))?;
     session.register_activity(*process);
-    Ok((resumption, session, permit, registration))
+    Ok((session, permit, registration))
 }
 
 async fn refuse(wire: &mut Wire, error: &Error) {

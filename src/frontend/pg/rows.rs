@@ -142,9 +142,14 @@ impl Connection {
     /// Appends the statement's notices and a CommandComplete message.
     pub(super) fn put_tag(&mut self, tag: &Tag, rows: u64) {
         self.put_notices();
-        match tag {
-            Tag::Complete(tag) => put_complete(&mut self.wire.out, tag),
-            Tag::Counted(command) => put_complete_counted(&mut self.wire.out, command, rows),
-        }
+        put_tag(&mut self.wire.out, tag, rows);
+    }
+}
+
+/// Appends a CommandComplete message.
+pub(super) fn put_tag(out: &mut Vec<u8>, tag: &Tag, rows: u64) {
+    match tag {
+        Tag::Complete(tag) => put_complete(out, tag),
+        Tag::Counted(command) => put_complete_counted(out, command, rows),
     }
 }

@@ -13,7 +13,7 @@ use super::error::Stop;
 use super::frame::put_empty;
 use super::message::lone_string;
 use super::prepared::refuse_if_failed;
-use super::rows::RowSource;
+use super::rows::{RowSource, put_tag};
 use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::session::{Reply, Tag};
@@ -22,6 +22,15 @@ use crate::session::{Reply, Tag};
 enum End {
     Tag(Tag, u64),
     Empty,
+}
+
+impl End {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            End::Tag(tag, rows) => put_tag(out, tag, *rows),
+            End::Empty => put_empty(out, b'I'),
+        }
+    }
 }
 
 impl Connection {
@@ -49,10 +58,9 @@ impl Connection {
     pub(super) async fn statements_of(&mut self, body: &[u8]) -> Result<(), Stop> {
         let sql = lone_string(body)?;
         if is_single(sql) {
+            self.is_last_of_query = Some(true);
             let end = self.statement(sql).await?;
-            self.end_implicit().await?;
-            self.put_end(&end);
-            return Ok(());
+            return self.end_query(&end).await;
         }
         let statements = self.session.split(sql)?;
         let count = statements.len();
@@ -65,6 +73,7 @@ impl Connection {
             let start = from + sql[from..].find(text.as_str()).unwrap_or(0);
             from = (start + text.len()).min(sql.len());
             let last = place + 1 == count;
+            self.is_last_of_query = Some(last);
             if count > 1 {
                 self.begin_implicit();
             }
@@ -74,19 +83,27 @@ impl Connection {
                 }
                 end => end?,
             };
-            if last {
-                self.end_implicit().await?;
+            match last {
+                true => self.end_query(&end).await?,
+                false => self.put_end(&end),
             }
-            self.put_end(&end);
         }
         Ok(())
     }
 
-    fn put_end(&mut self, end: &End) {
-        match end {
-            End::Tag(tag, rows) => self.put_tag(tag, *rows),
-            End::Empty => put_empty(&mut self.wire.out, b'I'),
+    /// Commits the implicit transaction, and then ends the result of the last statement.
+    async fn end_query(&mut self, end: &End) -> Result<(), Stop> {
+        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+            Box::pin(self.send_ahead(|out| end.put(out), Some(0))).await?;
         }
+        self.end_implicit().await?;
+        self.put_end(end);
+        Ok(())
+    }
+
+    fn put_end(&mut self, end: &End) {
+        self.put_notices();
+        end.put(&mut self.wire.out);
     }
 
     async fn statement(&mut self, sql: &str) -> Result<End, Stop> {

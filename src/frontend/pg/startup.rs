@@ -244,6 +244,7 @@ impl Protection {
             certificate,
             reader: Some(server.serving.parts().log.node()),
             session: Some(rand::random()),
+            takes_answers_ahead: true,
             ..Introduction::default()
         }
     }
@@ -304,7 +305,7 @@ async fn establish(
     }
     let catalog = dispatch.catalog();
     let user = authenticate(server, &catalog, wire, &parameters.user, scram).await?;
-    let permit = session_permit(server, &user)?;
+    let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
     wire.put(&Authentication::Ok)?;
     let mut session = Session::open(
         dispatch.clone(),
@@ -321,15 +322,14 @@ async fn establish(
 
 /// Reserves a session. The last ones are for administrators, so that they can
 /// still connect when all others are in use.
-pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Stop> {
+pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Error> {
     let permit = server.sessions.clone().try_acquire_owned();
-    let full = |_| Stop::Fatal(too_many_clients());
-    let permit = permit.map_err(full)?;
+    let permit = permit.map_err(|_| too_many_clients())?;
     if server.sessions.available_permits() < RESERVED_SESSIONS && !rights::is_admin(user) {
-        return Err(Stop::Fatal(Error::new(
+        return Err(Error::new(
             SqlState::TOO_MANY_CONNECTIONS,
             "remaining connection slots are reserved for non-replication superuser connections",
-        )));
+        ));
     }
     Ok(permit)
 }

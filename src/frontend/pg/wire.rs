@@ -17,6 +17,7 @@ use super::client_socket::ClientSocket;
 use super::error::Stop;
 use crate::error::{Error, SqlState};
 use crate::limits::NodeLimits;
+use crate::peer::multiplex::Delivery;
 
 /// The size from which on responses are written. It is about the size of a
 /// socket buffer.
@@ -78,6 +79,8 @@ pub(super) struct Wire {
     /// The number of times that responses were written.
     sent: usize,
     is_abandoned: bool,
+    /// `None` unless the stream leads to a node that takes answers ahead.
+    pub(super) delivery: Option<Delivery>,
 }
 
 /// Shorter message bodies are copied, which is cheaper than sharing the buffer.
@@ -137,6 +140,7 @@ impl Wire {
             taken: 0,
             sent: 0,
             is_abandoned: false,
+            delivery: None,
         }
     }
 
@@ -346,6 +350,14 @@ impl Wire {
             self.sent += 1;
         }
         Ok(())
+    }
+
+    /// Waits until the client's node has read what was written.
+    pub(super) async fn deliver(&mut self) -> Result<(), Stop> {
+        match &self.delivery {
+            Some(delivery) if !delivery.is_complete() => Ok(delivery.complete().await?),
+            _ => Ok(()),
+        }
     }
 
     /// Writes the collected responses and closes the sending side. Under TLS

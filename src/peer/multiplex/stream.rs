@@ -1,5 +1,6 @@
 //! One of the streams of a connection, which behaves like a socket.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
@@ -8,7 +9,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::poll_proceed;
 
-use super::{CLOSE, DATA, END, FRAME_BYTES_MAX, Multiplexer, READ, WINDOW_BYTES};
+use super::{ASK, CLOSE, DATA, END, FRAME_BYTES_MAX, Multiplexer, WINDOW_BYTES};
 
 /// A larger buffer is freed when it is empty.
 const IDLE_BYTES_MAX: usize = 4 << 10;
@@ -17,6 +18,40 @@ const IDLE_BYTES_MAX: usize = 4 << 10;
 pub struct Stream {
     connection: Multiplexer,
     number: u64,
+}
+
+/// Tells whether the other end has read what was written to a [`Stream`].
+pub struct Delivery {
+    connection: Multiplexer,
+    number: u64,
+}
+
+impl Delivery {
+    /// Whether it is known that all bytes were read. Each write of the other end tells what it has
+    /// read before.
+    pub fn is_complete(&self) -> bool {
+        let state = self.connection.0.lock();
+        let own = state.streams.get(&self.number);
+        own.is_some_and(|it| it.unread == 0)
+    }
+
+    /// Waits until all bytes are read. Fails if the stream is closed first.
+    pub async fn complete(&self) -> io::Result<()> {
+        let sender = self.connection.0.lock().put(ASK, self.number, 0);
+        sender.into_iter().for_each(Waker::wake);
+        poll_fn(|context| {
+            let mut state = self.connection.0.lock();
+            match state.streams.get_mut(&self.number) {
+                Some(own) if own.unread == 0 => Poll::Ready(Ok(())),
+                Some(own) if !own.has_closed => {
+                    own.writer = Some(context.waker().clone());
+                    Poll::Pending
+                }
+                _ => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+            }
+        })
+        .await
+    }
 }
 
 impl Stream {
@@ -34,6 +69,13 @@ impl Stream {
                 .streams
                 .get(&number)
                 .is_some_and(|it| it.has_ended && it.received.is_empty())
+        }
+    }
+
+    pub fn delivery(&self) -> Delivery {
+        Delivery {
+            connection: self.connection.clone(),
+            number: self.number,
         }
     }
 
@@ -67,10 +109,10 @@ impl AsyncRead for Stream {
             own.received = BytesMut::new();
         }
         own.read += count;
-        if own.read >= WINDOW_BYTES / 2 {
-            let read = std::mem::take(&mut own.read);
+        if own.read >= WINDOW_BYTES / 2 || own.is_asked && own.received.is_empty() {
+            let sender = state.tell_read(self.number);
             drop(state);
-            self.send(READ, read);
+            sender.into_iter().for_each(Waker::wake);
         }
         Poll::Ready(Ok(()))
     }
@@ -99,7 +141,8 @@ impl AsyncWrite for Stream {
             .min(FRAME_BYTES_MAX)
             .min(WINDOW_BYTES - own.unread);
         own.unread += count;
-        let sender = state.put(DATA, self.number, count);
+        let sender = state.tell_read(self.number);
+        let sender = state.put(DATA, self.number, count).or(sender);
         state.out.extend_from_slice(&bytes[..count]);
         drop(state);
         sender.into_iter().for_each(Waker::wake);

@@ -87,3 +87,28 @@ fn invalid_frames_are_errors() {
         assert!(taken.is_err(), "{kind}");
     }
 }
+
+#[tokio::test]
+async fn a_writer_learns_that_its_bytes_were_read() {
+    let (client, mut accepted, _task) = connect();
+    let mut near = client.open().unwrap();
+    let mut far = accepted.recv().await.unwrap();
+    let delivery = far.delivery();
+    far.write_u8(1).await.unwrap();
+    near.read_u8().await.unwrap();
+    assert!(!delivery.is_complete());
+    near.write_u8(2).await.unwrap();
+    far.read_u8().await.unwrap();
+    assert!(delivery.is_complete(), "the next write tells it");
+
+    far.write_u16(3).await.unwrap();
+    near.read_u8().await.unwrap();
+    let wait = Duration::from_millis(20);
+    let waited = tokio::time::timeout(wait, delivery.complete()).await;
+    assert!(waited.is_err(), "a byte is left");
+    tokio::try_join!(delivery.complete(), near.read_u8()).unwrap();
+
+    far.write_u8(4).await.unwrap();
+    drop(near);
+    assert!(delivery.complete().await.is_err());
+}

@@ -4,11 +4,12 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::BytesMut;
 
+use super::ahead::HeldAnswer;
 use super::frames::{Frames, HEADER_BYTES, Part};
 use super::journal::{Journal, Rewound};
 use crate::error::{Error, SqlState};
 use crate::frontend::pg::error::too_many_clients;
-use crate::frontend::pg::introduction::{NEWS, News, Progress, Resumption};
+use crate::frontend::pg::introduction::{AHEAD, NEWS, News, Progress, Resumption};
 use crate::frontend::pg::message::{Parse, Target};
 use crate::session::SessionState;
 use crate::types::id::Index;
@@ -85,6 +86,8 @@ pub(super) struct Conversation {
     /// Whether the client has sent Terminate.
     has_left: bool,
     pub(super) heard: Option<Turn>,
+    /// The last answer that the leader has sent ahead during this request.
+    ahead: Option<HeldAnswer>,
 }
 
 /// A statement that the leader has prepared for the client.
@@ -141,13 +144,37 @@ impl Conversation {
             Rewound::ToAnswer(requests) => (Some(requests), true),
             Rewound::Lost => (None, true),
         };
-        let mut state = self.state.clone()?;
+        Some((self.resumption_with(only_answers)?, requests))
+    }
+
+    /// Takes the answer that the lost leader has sent ahead, with the question whether it is true.
+    pub(super) fn take_ahead(&mut self) -> Option<(HeldAnswer, Resumption)> {
+        if matches!(self.from_leader.partial_tag(), Some(NEWS | AHEAD)) {
+            (self.from_leader, self.answered) = Default::default();
+        }
+        let ahead = self.ahead.take().filter(|_| !self.explained)?;
+        let question = Resumption {
+            since: ahead.after,
+            asks_about_ahead: true,
+            ..self.resumption_with(true)?
+        };
+        Some((ahead, question))
+    }
+
+    /// Whether the client has got only a part of a message, after which it can get no error.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.from_leader.is_within()
+    }
+
+    fn resumption_with(&self, only_answers: bool) -> Option<Resumption> {
+        let (journal, mut state) = (&self.journal, self.state.clone()?);
         if only_answers {
             state.drop_signals();
         }
-        let resumption = Resumption {
+        Some(Resumption {
             state,
             only_answers,
+            asks_about_ahead: false,
             status: self.status,
             cancel_key: self.cancel_key.clone()?,
             statements: journal.statements.clone(),
@@ -156,8 +183,7 @@ impl Conversation {
             modes: journal.modes,
             is_cancelled: false,
             heard: self.heard,
-        };
-        Some((resumption, requests))
+        })
     }
 
     /// Takes note of bytes from the client before the leader gets them.
@@ -212,6 +238,14 @@ impl Conversation {
         self.is_open = is_request && !matches!(part.tag, b'Q' | b'F' | b'S');
     }
 
+    /// Removes the beginning of a message that is to wait for its rest, and returns it.
+    pub(super) fn hold_back(&self, bytes: &mut BytesMut) -> Vec<u8> {
+        let passable = self.from_leader.passable(bytes);
+        let held = bytes[passable..].to_vec();
+        bytes.truncate(passable);
+        held
+    }
+
     /// Takes note of bytes from the leader, and removes those that are not for the
     /// client.
     pub(super) fn received(&mut self, bytes: &mut BytesMut) {
@@ -232,20 +266,21 @@ impl Conversation {
 
     /// Returns whether the message is for the client.
     fn hear_leader(&mut self, bytes: &[u8], part: &Part) -> bool {
-        let matters = matches!(part.tag, NEWS | b'C' | b'K' | b'Z');
+        let matters = matches!(part.tag, NEWS | AHEAD | b'C' | b'K' | b'Z');
         if matters && self.answered.len() <= ANSWER_BYTES_MAX {
             self.answered.extend_from_slice(&bytes[part.range.clone()]);
         }
         let is_hidden = self.is_hidden && matches!(part.tag, b'1' | b'E' | b'Z');
-        let is_for_client = part.tag != NEWS && !is_hidden;
+        let is_for_client = !matches!(part.tag, NEWS | AHEAD) && !is_hidden;
         if part.tag != b'G' {
             self.awaits_rows = false;
         } else if !self.journal.has_results {
             self.awaits_rows = self.requests <= self.ready && !self.may_have_ended_copy;
         }
         if is_for_client {
-            self.journal
-                .note_answer(part.tag, &bytes[part.range.clone()]);
+            let bytes = &bytes[part.range.clone()];
+            self.journal.note_answer(part.tag, bytes);
+            self.ahead.iter_mut().for_each(|it| it.note_answer(bytes));
         }
         if !part.is_end {
             return is_for_client;
@@ -255,9 +290,11 @@ impl Conversation {
         let has_progress = self.progress.is_some();
         if part.tag == b'Z' {
             self.journal.note_ready(self.progress.take());
+            self.ahead = None;
         }
         match part.tag {
             NEWS => self.learn(rmp_serde::from_slice(body(&message)).ok()),
+            AHEAD => self.ahead = HeldAnswer::decode(body(&message)),
             b'K' => {
                 let key = body(&message).split_first_chunk::<4>();
                 self.cancel_key = key.map(|(id, secret)| (i32::from_be_bytes(*id), secret.into()));

@@ -5,8 +5,11 @@ use std::ops::Range;
 /// The length of a message's type and length.
 pub(super) const HEADER_BYTES: usize = 5;
 
+/// A longer message is passed on in parts.
+const HELD_BYTES_MAX: usize = 256 << 10;
+
 /// Follows where messages begin and end.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Frames {
     /// The type and length of the current message, as far as they have arrived.
     header: [u8; HEADER_BYTES],
@@ -65,6 +68,25 @@ impl Frames {
         })
     }
 
+    /// How many of the next bytes to pass on. A short message waits until it is complete, so that
+    /// an error can follow if its rest never comes.
+    pub(super) fn passable(&self, bytes: &[u8]) -> usize {
+        let (mut frames, mut at) = (self.clone(), 0);
+        while let Some(part) = frames.next(bytes, at) {
+            let has_begun = at == 0 && self.is_within();
+            if !part.is_end && !has_begun && part.range.len() + frames.left <= HELD_BYTES_MAX {
+                break;
+            }
+            at = part.range.end;
+        }
+        at
+    }
+
+    /// The type of the message that has arrived only in part.
+    pub(super) fn partial_tag(&self) -> Option<u8> {
+        self.is_within().then_some(self.header[0])
+    }
+
     /// Whether a message has arrived only in part.
     pub(super) fn is_within(&self) -> bool {
         self.known > 0
@@ -74,6 +96,17 @@ impl Frames {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_long_messages_are_passed_in_parts() {
+        let mut frames = Frames::default();
+        assert_eq!(frames.passable(b"S\0\0\0\x04D\0"), 5);
+        assert_eq!(frames.passable(b"D\0\0\0\x09AB"), 0);
+        let long = b"D\x01\0\0\0AB";
+        assert_eq!(frames.passable(long), long.len());
+        frames.pass(long, drop);
+        assert_eq!(frames.passable(b"CD"), 2);
+    }
 
     #[test]
     fn messages_are_found_however_they_are_cut() {

@@ -167,13 +167,18 @@ impl Journal {
         self.is_free = false;
     }
 
+    /// Whether another leader can run the unanswered requests.
+    pub(super) fn can_run_again(&self) -> bool {
+        self.has_all() && self.is_free && !self.is_incomplete && !self.has_results
+    }
+
     /// Returns the requests to send again.
     pub(super) fn rewind(&mut self) -> Rewound {
         self.due = self.begun.len();
         if !(self.has_all() || self.lacks_rows) || self.is_incomplete || self.has_got_more {
             return Rewound::Lost;
         }
-        match self.is_free && !self.has_results && !self.lacks_rows {
+        match self.can_run_again() {
             true => Rewound::ToRun(self.requests.clone()),
             false => Rewound::ToAnswer(self.requests.clone()),
         }

@@ -9,6 +9,7 @@
 //! Between two requests, outside of a transaction, this node answers plain reads itself:
 //! see [`reads`].
 
+mod ahead;
 mod conversation;
 mod frames;
 mod journal;
@@ -30,7 +31,10 @@ use super::Server;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
 use super::error::{Stop, put_error};
-use super::introduction::{self, COMMITTED, Introduction, NOT_COMMITTED, RESUMES, Resumption};
+use super::introduction::{
+    self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, NOT_COMMITTED, RESUMES,
+    Resumption,
+};
 use super::wire::{Stream, Wire};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::waiting::Place;
@@ -209,6 +213,9 @@ impl Relay {
                     return ended;
                 }
             }
+            if let Err(ended) = Box::pin(self.answer_from_ahead()).await {
+                return ended;
+            }
             let now = self.conversation.get_mut().journal.answered;
             let is_stuck = std::mem::replace(&mut answered, now) == now
                 && (self.conversation.get_mut().may_have_run() || began.elapsed() < REFUSAL_MAX);
@@ -220,6 +227,39 @@ impl Relay {
                 return ended;
             }
         }
+    }
+
+    /// Gives the client the answer that the lost leader has sent ahead, if its transaction was
+    /// committed. Fails if the session cannot continue.
+    async fn answer_from_ahead(&mut self) -> Result<(), End> {
+        let conversation = self.conversation.get_mut();
+        let Some((ahead, question)) = conversation.take_ahead() else {
+            return Ok(());
+        };
+        let found = Leader::find(&self.server, self.session, question, 0).await;
+        let error = match (found.map(|(answer, _)| answer), ahead.into_rest()) {
+            (Ok(AHEAD_IS_TRUE), Some(mut rest)) => {
+                let answered = conversation.journal.answered;
+                conversation.received(&mut rest);
+                self.client.out.extend_from_slice(&rest);
+                self.client.flush().await.map_err(|_| None)?;
+                if conversation.journal.answered > answered {
+                    return Ok(());
+                }
+                Error::session_lost().detail("The statements without an answer had no effect.")
+            }
+            (Ok(AHEAD_IS_TRUE), None) => Error::lost_answer(),
+            (Ok(AHEAD_IS_FALSE), _) if conversation.journal.can_run_again() => return Ok(()),
+            (Ok(AHEAD_IS_FALSE), _) => {
+                Error::session_lost().detail("The last transaction was not committed.")
+            }
+            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Err(error), _) => outcome_unknown(&error),
+        };
+        if !conversation.is_cut_off() {
+            put_error(&mut self.client.out, "FATAL", &error);
+        }
+        Err(None)
     }
 
     /// Connects to the next leader as soon as the client needs one.
@@ -234,10 +274,7 @@ impl Relay {
             }
         }
         let cancels = conversation.journal.cancels;
-        let found = Leader::find(&self.server, self.session, resumption, cancels);
-        let found = tokio::time::timeout(RESUME_MAX, found).await;
-        let found =
-            found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")));
+        let found = Leader::find(&self.server, self.session, resumption, cancels).await;
         let is_harmless = is_idle
             || !conversation.may_have_committed()
             || unsent
@@ -260,10 +297,7 @@ impl Relay {
             }
             (Ok(_), _) => return Err(Some(Ended::Leader)),
             (Err(error), _) if is_harmless => error,
-            (Err(error), _) => Error::new(
-                SqlState::OUTCOME_UNKNOWN,
-                format!("the outcome is unknown: {}", error.message()),
-            ),
+            (Err(error), _) => outcome_unknown(&error),
         };
         put_error(&mut self.client.out, "FATAL", &error);
         Err(None)
@@ -340,11 +374,14 @@ impl Relay {
                 if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
                     return Err(Some(Ended::Leader));
                 }
+                let held = conversation.lock().hold_back(buffer);
                 conversation.lock().received(buffer);
                 self.standing.follow(&conversation.lock(), &self.server)?;
                 to_client.write_all(buffer).await.map_err(|_| None)?;
                 to_client.flush().await.map_err(|_| None)?;
                 buffer.clear();
+                buffer.extend_from_slice(&held);
+                buffer.reserve(held.len());
                 // Then `up` has sent all that was received, waits for more and can be
                 // dropped.
                 if conversation.lock().is_idle() {
@@ -386,25 +423,35 @@ impl Leader {
             reader: Some(parts.log.node()),
             session,
             resumes: true,
+            takes_answers_ahead: true,
             ..Introduction::default()
         };
-        loop {
-            let node = serving.known_leader().await?;
-            resumption.is_cancelled = server
-                .recent_cancels
-                .has_after(cancels, &resumption.cancel_key);
-            let packet = rmp_serde::to_vec_named(&resumption)
-                .map_err(|error| Error::internal(error.to_string()))?;
-            let opened = tokio::select! {
-                opened = introduction::offer(peers, node, &introduction, &packet) => opened,
-                () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
-            };
-            match opened {
-                Ok((answer, stream)) => return Ok((answer, Leader::new(server, node, stream))),
-                Err(_) => tokio::time::sleep(RESUME_RETRY).await,
+        let found = async {
+            loop {
+                let node = serving.known_leader().await?;
+                resumption.is_cancelled = server
+                    .recent_cancels
+                    .has_after(cancels, &resumption.cancel_key);
+                let packet = rmp_serde::to_vec_named(&resumption)
+                    .map_err(|error| Error::internal(error.to_string()))?;
+                let opened = tokio::select! {
+                    opened = introduction::offer(peers, node, &introduction, &packet) => opened,
+                    () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
+                };
+                match opened {
+                    Ok((answer, stream)) => return Ok((answer, Leader::new(server, node, stream))),
+                    Err(_) => tokio::time::sleep(RESUME_RETRY).await,
+                }
             }
-        }
+        };
+        let found = tokio::time::timeout(RESUME_MAX, found).await;
+        found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
     }
+}
+
+fn outcome_unknown(cause: &Error) -> Error {
+    let message = format!("the outcome is unknown: {}", cause.message());
+    Error::new(SqlState::OUTCOME_UNKNOWN, message)
 }
 
 /// Passes the client's bytes on to the leader, beginning with those that were received
