@@ -555,6 +555,7 @@ async fn clients_of_a_node_that_does_not_lead() {
     report(&nodes::a_follower_serves_like_the_leader(&group).await);
     report(&nodes::reads::are_answered_by_their_node(&group).await);
     report(&nodes::signals::reach_other_nodes(&group).await);
+    report(&nodes::activity::is_shown_and_interrupted(&group).await);
     let follower = async || group.nodes[1].client().await;
     report(&property::run(follower, seed(), std::time::Duration::from_secs(3)).await);
     report(&nodes::a_leader_without_a_replica(&group).await);

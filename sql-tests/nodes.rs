@@ -1,5 +1,6 @@
 //! Groups of nodes: clients of a node that does not lead, the loss of the leader.
 
+pub(crate) mod activity;
 pub(crate) mod answers;
 mod changes;
 pub(crate) mod failover;

@@ -31,6 +31,9 @@ const PERMANENT: [(&str, u32, Namespace); 2] = [
 /// The oid of the extension to which schema `pyql` belongs.
 pub const OWN_EXTENSION: u32 = 9000;
 
+/// The name of the extension that counts statements, and of its relation in the schema `pyql`.
+pub const STATEMENTS: &str = "pg_stat_statements";
+
 pub const AVAILABLE: &[Available] = &[
     offer(
         "btree_gin",
@@ -51,6 +54,11 @@ pub const AVAILABLE: &[Available] = &[
         "hstore",
         "1.8",
         "data type for storing sets of (key, value) pairs",
+    ),
+    offer(
+        STATEMENTS,
+        "1.10",
+        "track execution statistics of SQL statements",
     ),
     offer(
         "pg_trgm",

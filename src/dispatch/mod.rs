@@ -13,6 +13,7 @@
 
 pub mod admin;
 mod compact;
+mod counted;
 pub mod detour;
 pub mod evaluate;
 mod explain;
@@ -58,6 +59,7 @@ use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::runtime::{Runtime, TaskSet};
 use crate::system::System;
+use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::{ClusterId, Index, NodeId, ReplicaId};
 pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 
@@ -199,7 +201,9 @@ impl Dispatch {
             compaction: Recurring::default(),
             seeds: DashMap::new(),
             detoured: DashMap::new(),
-            presences: Arc::default(),
+            presences: Arc::new(presence::Presences::new(
+                parts.runtime.unix_micros() + UNIX_EPOCH,
+            )),
             ids: parts.ids.clone(),
             space: parts.space.clone(),
             draining: leaving.child_token(),

@@ -1,16 +1,20 @@
 //! The sessions that are connected to this node, for `pg_stat_activity`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
+use crate::plan::monitor::Interrupt;
 use crate::system::SessionView;
+use crate::system::work::{Activity, Client};
 
 /// The sessions of this node by process id.
-#[derive(Default)]
-pub struct Presences(DashMap<i32, Arc<Presence>>);
+pub struct Presences {
+    all: DashMap<i32, Arc<Presence>>,
+    /// When the node began to serve sessions, in microseconds since 2000-01-01 UTC.
+    pub since: i64,
+}
 
 /// The current state of a session.
 pub struct Presence {
@@ -18,11 +22,9 @@ pub struct Presence {
     /// The oid of its data cluster.
     pub database: u32,
     pub application: Mutex<String>,
-    /// Whether the session is running a statement.
-    pub active: AtomicBool,
-    pub in_transaction: AtomicBool,
-    /// When that transaction began, in microseconds since 2000-01-01 UTC.
-    pub began: AtomicI64,
+    pub client: Client,
+    pub activity: Mutex<Activity>,
+    pub interrupt: Box<dyn Fn(Interrupt) + Send + Sync>,
     /// The number by which the claims of its data cluster know it.
     pub owner: u64,
 }
@@ -35,9 +37,23 @@ pub struct Present {
 }
 
 impl Presences {
+    pub fn new(since: i64) -> Presences {
+        Presences {
+            all: DashMap::new(),
+            since,
+        }
+    }
+
+    /// The process id of the session that the claims of a data cluster know by a number.
+    pub fn process_of(&self, database: u32, owner: u64) -> Option<i32> {
+        let mut all = self.all.iter();
+        all.find(|it| (it.database, it.owner) == (database, owner))
+            .map(|it| *it.key())
+    }
+
     pub fn enter(self: &Arc<Self>, process: i32, presence: Presence) -> Present {
         let presence = Arc::new(presence);
-        self.0.insert(process, presence.clone());
+        self.all.insert(process, presence.clone());
         Present {
             list: self.clone(),
             process,
@@ -46,28 +62,35 @@ impl Presences {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.all.is_empty()
+    }
+
+    pub fn get(&self, process: i32) -> Option<Arc<Presence>> {
+        self.all.get(&process).map(|it| it.clone())
     }
 
     pub fn views(&self) -> Vec<SessionView> {
-        let view = |process: i32, presence: &Presence| SessionView {
-            id: u64::try_from(process).unwrap_or_default(),
-            user: presence.user.to_string(),
-            database: presence.database,
-            owner: presence.owner,
-            began: presence
-                .in_transaction
-                .load(Ordering::Acquire)
-                .then(|| presence.began.load(Ordering::Relaxed)),
-            application: presence.application.lock().clone(),
-            state: match () {
-                () if presence.active.load(Ordering::Relaxed) => "active",
-                () if presence.in_transaction.load(Ordering::Relaxed) => "idle in transaction",
-                () => "idle",
-            },
+        let view = |process: i32, presence: &Presence| {
+            let activity = presence.activity.lock().clone();
+            SessionView {
+                id: u64::try_from(process).unwrap_or_default(),
+                user: presence.user.to_string(),
+                database: presence.database,
+                owner: presence.owner,
+                began: activity.block.map(|(began, _)| began),
+                application: presence.application.lock().clone(),
+                state: match activity.block {
+                    _ if activity.is_active => "active",
+                    Some((_, true)) => "idle in transaction (aborted)",
+                    Some(_) => "idle in transaction",
+                    None => "idle",
+                },
+                client: presence.client,
+                activity,
+            }
         };
         let mut views: Vec<SessionView> = self
-            .0
+            .all
             .iter()
             .map(|entry| view(*entry.key(), entry.value()))
             .collect();
@@ -80,6 +103,6 @@ impl Drop for Present {
     fn drop(&mut self) {
         // Another session may have this process id by now.
         let own = |_: &i32, other: &Arc<Presence>| Arc::ptr_eq(other, &self.presence);
-        self.list.0.remove_if(&self.process, own);
+        self.list.all.remove_if(&self.process, own);
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::counted::SessionCounters;
 use super::run::{Call, RunResult};
 use super::{Dispatch, transactions};
 use crate::catalog::schema::Arrival;
@@ -94,6 +95,11 @@ impl Dispatch {
             quorum: self.quorum_view(),
             jobs: self.jobs(&shown),
             transactions: Box::new(move |sessions| transactions::views(&shown, sessions)),
+            counted: Box::new(SessionCounters {
+                own: cluster.clone(),
+                others: self.data_clusters(),
+                limits: call.context.limits.clone(),
+            }),
             session: call.session.clone().unwrap_or_default(),
             claims: cluster.claims.count().1,
             applied: *self.log.applied().borrow(),

@@ -1,11 +1,11 @@
 //! Lists open transactions and their waits, from the claims and the sessions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::leader::claim::{ClaimKey, Claimant, Owner, Wait};
 use crate::leader::cluster::DataCluster;
-use crate::system::work::{SessionView, TransactionView};
+use crate::system::work::{Awaited, SessionView, TransactionView};
 use crate::types::datetime::UNIX_EPOCH;
 
 /// The sessions of these data clusters that are in a transaction, hold locks or wait.
@@ -33,11 +33,17 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
             claimants.entry(Owner(session.owner)).or_default();
         }
     }
-    let awaited = |wait: &Wait| match name(&wait.key) {
-        Some(table) => format!("table {table}"),
-        None if wait.is_advisory => "advisory lock".to_owned(),
-        None if wait.key == ClaimKey::schema() => "schema".to_owned(),
-        None => "row".to_owned(),
+    let awaited = |wait: &Wait| match tables.get(&wait.key) {
+        Some(table) => Awaited::Table(table.id, wait.mode),
+        None if wait.is_advisory => Awaited::Advisory,
+        None if wait.key == ClaimKey::schema() => Awaited::Schema,
+        None => Awaited::Row,
+    };
+    let described = |wait: &Wait| match awaited(wait) {
+        Awaited::Table(..) => format!("table {}", name(&wait.key).unwrap_or_default()),
+        Awaited::Advisory => "advisory lock".to_owned(),
+        Awaited::Schema => "schema".to_owned(),
+        Awaited::Row => "row".to_owned(),
     };
     let (now, micros) = (
         cluster.runtime.now(),
@@ -48,16 +54,20 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
         let of_block = client
             .and_then(|it| it.began)
             .map(|at| (micros - at).max(0) as f64 / 1e6);
-        let mut tables: Vec<String> = claimant.tables.iter().filter_map(name).collect();
-        tables.sort();
+        let held = || claimant.tables.iter();
+        let names: BTreeSet<String> = held().filter_map(|(key, _)| name(key)).collect();
         TransactionView {
             cluster: cluster.id,
             session: owner.0,
             client: client.cloned(),
             seconds: of_block.or(claimant.since.map(|at| now.since(at).as_secs_f64())),
             locks: claimant.claims as u64,
-            tables,
-            waits_for: wait.map(awaited),
+            tables: names.into_iter().collect(),
+            table_locks: held()
+                .filter_map(|(key, mode)| Some((tables.get(key)?.id, *mode)))
+                .collect(),
+            awaited: wait.map(awaited),
+            waits_for: wait.map(described),
             waiting_seconds: wait.map(|it| now.since(it.since).as_secs_f64()),
             blocked_by: wait
                 .iter()

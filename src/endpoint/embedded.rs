@@ -30,6 +30,7 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
     Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
 };
+use crate::catalog::schema::Schema;
 use crate::catalog::{Counters, EngineKind};
 use crate::engine::recent::Recent;
 use crate::engine::sqlite::background::{Background, Pace};
@@ -39,7 +40,9 @@ use crate::engine::sqlite::file::beside;
 use crate::engine::sqlite::hash::{Pinned, Waiting, outcomes};
 use crate::engine::sqlite::read::now::ImmediateRead;
 use crate::engine::sqlite::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
+use crate::engine::sqlite::sizes::{self, Size};
 use crate::engine::sqlite::{StorageError, copy, dialect, difference, hash, transfer, wal_index};
+use crate::plan::monitor::Stored;
 use crate::plan::query::Query;
 use crate::runtime::{Next, Runtime, Worker};
 use crate::types::Row;
@@ -413,6 +416,10 @@ impl Endpoint for Embedded {
             index: snapshot.applied,
             stream: answer.into(),
         })
+    }
+
+    fn measure(&self, schema: &Schema, stored: Stored) -> Option<crate::error::Result<Size>> {
+        Some(sizes::measure(self.reader.connections(), schema, stored))
     }
 
     fn read_now(&self, request: &ReadNow<'_>) -> Option<Vec<Row>> {

@@ -35,9 +35,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catalog::schema::Schema;
 use crate::catalog::{Counters, EngineKind, Program};
+use crate::engine::sqlite::sizes::Size;
 use crate::error::{Error, Result};
 use crate::log::command::{Batch, SchemaEntry};
 use crate::plan::context::Context;
+use crate::plan::monitor::Stored;
 use crate::plan::query::Query;
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{
@@ -155,6 +157,11 @@ pub trait Endpoint: Send + Sync {
     /// The rows stored by [`Endpoint::keep_differences`].
     fn kept(&self) -> Vec<Difference> {
         Vec::new()
+    }
+
+    /// Measures a table or index on the calling thread. `None` unless the replica is in this process.
+    fn measure(&self, _: &Schema, _: Stored) -> Option<Result<Size>> {
+        None
     }
 
     /// Renews the lease while a delivery is being applied, and returns the

@@ -14,6 +14,7 @@ use super::claim::Claims;
 use super::refused::dropped;
 use super::sequence::Counters;
 use super::sequencer::Sequencer;
+use super::statistics::Statistics;
 use crate::catalog::schema::{Schema, Table};
 use crate::catalog::{Cluster, EngineKind, SYSTEM_CLUSTER};
 use crate::error::Result;
@@ -25,6 +26,7 @@ use crate::plan::Plan;
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::runtime::{Runtime, TaskSet};
+use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, TransactionId};
 
 /// The default for the approximate number of bytes that an open transaction
@@ -50,6 +52,7 @@ pub struct DataCluster {
     pub claims: Arc<Claims>,
     pub advisory: AdvisoryLocks,
     pub channels: Channels,
+    pub statistics: Statistics,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
     pub counters: Arc<Counters>,
@@ -128,6 +131,7 @@ impl DataCluster {
         let claims = Arc::<Claims>::default();
         let cluster = DataCluster {
             id,
+            statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),
             runtime,
             log,
             replicas,

@@ -30,6 +30,7 @@ pub mod refused;
 pub mod replica;
 pub mod sequence;
 pub mod sequencer;
+pub mod statistics;
 pub mod submit;
 pub mod successor;
 pub mod temporary;

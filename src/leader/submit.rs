@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::claim::Held;
 use super::cluster::DataCluster;
-use super::order::Order;
+use super::order::{Content, Order};
 use super::refused::Refused;
 use super::replica::Decided;
 use super::successor;
@@ -23,6 +23,7 @@ pub async fn submit(
     order: Order,
     cancel: &CancellationToken,
 ) -> Result<(Index, Outcome), Refused> {
+    count_rows(cluster, &order.content);
     let (own, cancel) = (cluster.clone(), cancel.clone());
     let submitted = async move {
         let (id, since) = (order.id, own.log.with_state(|it| it.applied));
@@ -54,6 +55,19 @@ pub async fn submit(
     match &decided.1.result {
         Ok(_) => Ok(decided),
         Err(failure) => Err(error_of(failure).into()),
+    }
+}
+
+/// The pieces of a large transaction were counted when they were logged.
+fn count_rows(cluster: &DataCluster, content: &Content) {
+    let count = |writes: &Vec<_>| cluster.statistics.count_rows(writes);
+    match content {
+        Content::Writes(writes) => count(writes),
+        Content::Pieced(completed) => count(&completed.last),
+        Content::Schema { entry, .. } => {
+            count(&entry.writes);
+            entry.then.iter().for_each(|it| count(&it.writes));
+        }
     }
 }
 

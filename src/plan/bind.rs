@@ -88,6 +88,7 @@ use super::script::Named;
 use super::statement::Statement as Planned;
 use super::syntax::{Name, Path, Place, Statement};
 use super::{Plan, evaluate, reach, reads, visit};
+use crate::catalog::extension::STATEMENTS;
 use crate::catalog::schema::{Namespace, Schema, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
@@ -402,7 +403,13 @@ impl<'a> Binder<'a> {
                 .relation_named(*it, &name.text)
                 .is_some()
         };
-        let found = self.searched(qualifiers)?.into_iter().find(has_it);
+        let searched = self.searched(qualifiers)?;
+        let is_of_extension = || {
+            let extension = self.binding.schema.extensions.get(STATEMENTS);
+            name.text == STATEMENTS && extension.is_some_and(|it| searched.contains(&it.namespace))
+        };
+        let found = searched.iter().copied().find(has_it);
+        let found = found.or_else(|| is_of_extension().then_some(Namespace::Pyql));
         Ok(found.map(|namespace| (namespace, name.text.as_str())))
     }
 

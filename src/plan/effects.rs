@@ -1,5 +1,6 @@
 //! What functions can do to their session: locks, notifications and settings.
 
+use super::monitor::{Interrupt, Monitor};
 use crate::error::Result;
 
 /// The session of a statement, as its functions see it from any thread.
@@ -19,6 +20,10 @@ pub trait Effects: Send + Sync {
     fn setting(&self, name: &str) -> Option<String>;
     /// The number of the transaction. With `assigns`, it gets one if it has none.
     fn transaction_number(&self, assigns: bool) -> Option<i64>;
+    /// Interrupts a session when the statement has ended. Returns whether there is one with this
+    /// process id. Fails with 42501 if the user may not.
+    fn interrupt(&self, process: i32, how: Interrupt) -> Result<bool>;
+    fn monitor(&self) -> &dyn Monitor;
     /// Fills a buffer with bytes that are suitable for keys.
     fn random_bytes(&self, bytes: &mut [u8]);
     /// The number of effects that the statement has had so far.

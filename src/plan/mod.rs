@@ -18,6 +18,7 @@ pub mod function;
 pub mod interpreter;
 pub mod invocation;
 pub mod memory_table;
+pub mod monitor;
 pub mod needs;
 pub mod parse;
 pub mod pin;

@@ -2,16 +2,23 @@
 
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
 use super::Session;
-use super::reply::TransactionStatus;
+use super::block::Kind;
+use crate::catalog::extension::STATEMENTS;
 use crate::dispatch::presence::Presence;
+use crate::error::{Error, SqlState};
+use crate::leader::statistics::Event;
 use crate::plan::Plan;
+use crate::plan::monitor::Interrupt;
 use crate::plan::statement::Statement;
 use crate::runtime::Instant;
+use crate::system::work::{Activity, Client};
+
+/// So many bytes of a statement are shown, as with PostgreSQL's `track_activity_query_size`.
+const SHOWN_BYTES_MAX: usize = 1024;
 
 /// One of so many statements is timed, since clocks and shared counters would slow small reads
 /// down. It is a prime number, so that each statement of a client's loop gets its turn.
@@ -19,8 +26,14 @@ const TIMED_EVERY: u32 = 31;
 
 impl Session {
     /// Adds the session to `pg_stat_activity` under the process id that its
-    /// client received.
-    pub fn register_activity(&mut self, process: i32) {
+    /// client received. Other sessions may then call `interrupt`.
+    pub fn register_activity(
+        &mut self,
+        process: i32,
+        client: Client,
+        interrupt: impl Fn(Interrupt) + Send + Sync + 'static,
+    ) {
+        self.count(Event::Session);
         self.variables.fix("pyql.backend_pid", &process.to_string());
         self.shared_variables = OnceLock::new();
         self.effects.state.lock().process = process;
@@ -28,29 +41,98 @@ impl Session {
             user: Arc::from(self.user.name.as_str()),
             database: self.cluster.id.oid(),
             application: Mutex::new(self.application()),
-            active: AtomicBool::new(false),
-            in_transaction: AtomicBool::new(false),
-            began: self.now().into(),
+            client,
+            activity: Mutex::new(Activity {
+                connected_at: self.now(),
+                ..Activity::default()
+            }),
+            interrupt: Box::new(interrupt),
             owner: self.effects.owner.0,
         };
         self.present = Some(self.dispatch.presences().enter(process, presence));
+    }
+
+    pub fn client(&self) -> Client {
+        let present = self.present.as_ref();
+        present.map(|it| it.presence.client).unwrap_or_default()
     }
 
     pub(super) fn application(&self) -> String {
         self.variables.get("application_name").unwrap_or_default()
     }
 
-    pub(super) fn show_activity(&self, active: bool) {
-        if let Some(present) = &self.present {
-            let in_transaction = self.status() != TransactionStatus::Idle;
-            if let Some(time) = self.block.time() {
-                present.presence.began.store(time, Ordering::Relaxed);
+    /// Shows that the session runs a statement with this text, until [`Session::show_idle`].
+    pub fn show_statement(&mut self, sql: &str, plan: &Arc<Plan>) {
+        let text = without_secrets(plan).unwrap_or(sql);
+        self.update_activity(|activity, now| {
+            activity.statement.clear();
+            activity.statement += &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)];
+            (activity.statement_at, activity.is_active) = (Some(now), true);
+        });
+        let is_counted = self.present.is_some() && self.counts_statements(plan);
+        self.counting.running = is_counted.then(|| (plan.clone(), self.dispatch.runtime().now()));
+    }
+
+    pub fn show_idle(&mut self) {
+        self.counting.running = None;
+        self.update_activity(|activity, _| activity.is_active = false);
+    }
+
+    fn update_activity(&self, change: impl FnOnce(&mut Activity, i64)) {
+        let Some(present) = &self.present else { return };
+        let (now, mut activity) = (self.now(), present.presence.activity.lock());
+        let began = self
+            .block
+            .time()
+            .filter(|_| self.block.kind == Kind::Explicit);
+        (activity.changed_at, activity.block) = (now, began.map(|it| (it, self.block.failed)));
+        change(&mut activity, now);
+    }
+
+    fn counts_statements(&mut self, plan: &Plan) -> bool {
+        match self.counting.is_wanted {
+            Some((version, is_wanted)) if version == plan.schema_version => is_wanted,
+            _ => {
+                let is_wanted = self
+                    .schema()
+                    .is_ok_and(|it| it.extensions.contains_key(STATEMENTS));
+                self.counting.is_wanted = Some((plan.schema_version, is_wanted));
+                is_wanted
             }
-            present.presence.active.store(active, Ordering::Relaxed);
-            present
-                .presence
-                .in_transaction
-                .store(in_transaction, Ordering::Release);
+        }
+    }
+
+    /// Counts the statement of [`Session::show_statement`], which has returned or written `rows`.
+    pub fn count_statement(&mut self, rows: impl FnOnce() -> u64) {
+        if let Some((plan, began)) = self.counting.running.take() {
+            let text = without_secrets(&plan).unwrap_or(&plan.text);
+            let time = self.dispatch.runtime().now().since(began);
+            let statements = &self.cluster.statistics.statements;
+            statements.count(self.user.id.oid(), text, time, rows());
+        }
+    }
+
+    pub(super) fn count(&self, event: Event) {
+        self.cluster.statistics.count(self.effects.owner, event);
+    }
+
+    /// Counts the end of a transaction block.
+    pub(super) fn count_end(&mut self, is_committed: bool) {
+        self.counting.has_ended = true;
+        self.count(if is_committed {
+            Event::Commit
+        } else {
+            Event::Rollback
+        });
+    }
+
+    /// Counts the end of a statement, which may have been a transaction of its own.
+    pub(super) fn count_outcome(&mut self, error: Option<&Error>) {
+        if error.is_some_and(|it| it.state() == SqlState::DEADLOCK_DETECTED) {
+            self.count(Event::Deadlock);
+        }
+        if !self.in_block() && !self.counting.has_ended {
+            self.count_end(error.is_none());
         }
     }
 
@@ -70,5 +152,14 @@ impl Session {
             _ => &self.dispatch.metrics().other_statements,
         };
         timing.record_times(self.dispatch.runtime().now().since(began), TIMED_EVERY);
+    }
+}
+
+/// What is shown instead of a statement that may have a password or a token.
+fn without_secrets(plan: &Plan) -> Option<&str> {
+    match &plan.statement {
+        Statement::Admin(statement) => Some(statement.tag()),
+        Statement::Call(_) => Some("CALL"),
+        _ => None,
     }
 }

@@ -11,13 +11,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::monitor::Observer;
 use super::variables::SessionVariables;
+use crate::dispatch::presence::Presence;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::Owner;
 use crate::leader::cluster::DataCluster;
 use crate::leader::logged_locks;
 use crate::limits::Kept;
 use crate::plan::effects::{AdvisoryLock, Effects};
+use crate::plan::monitor::{Interrupt, Monitor};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
 use crate::types::signal::{HeldLock, Notification};
 
@@ -33,6 +36,7 @@ pub(super) struct OwnEffects(pub(super) Arc<SessionEffects>);
 
 pub(super) struct SessionEffects {
     cluster: Arc<DataCluster>,
+    pub(super) observer: Observer,
     /// The owner of its advisory locks, and its name as a listener.
     pub(super) owner: Owner,
     /// Whether the session has ever asked for an advisory lock.
@@ -78,6 +82,8 @@ pub(super) enum Effect {
     /// The session has tried to release a lock that it does not have.
     NotOwned(AdvisoryLock),
     Notify(Notification),
+    /// `None` if there is no session with the process id.
+    Interrupt(i32, Option<(Arc<Presence>, Interrupt)>),
     Set {
         name: String,
         value: Option<String>,
@@ -111,15 +117,13 @@ pub(super) enum Action {
 }
 
 impl OwnEffects {
-    pub(super) fn new(cluster: &Arc<DataCluster>) -> OwnEffects {
-        OwnEffects::of(cluster, None)
-    }
-
-    /// The same for a session that may have locks already.
-    pub(super) fn of(cluster: &Arc<DataCluster>, owner: Option<Owner>) -> OwnEffects {
+    /// `owner` is given for a session that may have locks already.
+    pub(super) fn new(observer: Observer, owner: Option<Owner>) -> OwnEffects {
+        let cluster = observer.cluster.clone();
         OwnEffects(Arc::new(SessionEffects {
-            cluster: cluster.clone(),
             owner: owner.unwrap_or_else(|| cluster.claims.new_owner()),
+            cluster,
+            observer,
             has_locked: AtomicBool::new(owner.is_some()),
             state: Mutex::default(),
         }))
@@ -245,6 +249,18 @@ impl Running {
 }
 
 impl Effects for SessionEffects {
+    fn interrupt(&self, process: i32, how: Interrupt) -> Result<bool> {
+        let found = self.observer.interruptible(process)?.map(|it| (it, how));
+        let exists = found.is_some();
+        let effect = Effect::Interrupt(process, found);
+        self.running()?.statement.journal.push(effect);
+        Ok(exists)
+    }
+
+    fn monitor(&self) -> &dyn Monitor {
+        &self.observer
+    }
+
     fn lock(&self, lock: AdvisoryLock, waits: bool) -> Result<bool> {
         let (mut state, step) = (self.running()?, LockStep::Lock(lock));
         if state.statement.repeats(step) {

@@ -12,6 +12,7 @@ mod block;
 mod cancel;
 mod constraint;
 mod copy;
+mod counting;
 mod cursor;
 mod definition;
 mod definitions;
@@ -21,6 +22,7 @@ mod following;
 pub mod joining;
 mod limit;
 mod listing;
+mod monitor;
 mod notices;
 mod notifications;
 mod ownership;
@@ -74,6 +76,7 @@ use crate::plan::query::OutputColumn;
 use crate::plan::statement::Statement;
 use crate::runtime::Instant;
 use crate::system::PreparedView;
+pub use crate::system::work::Client;
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::Index;
 use crate::types::receipt::Relayed;
@@ -85,9 +88,11 @@ use arrival::hiding::Hiding;
 use block::{Block, Resent};
 use cancel::Cancel;
 pub use cancel::Canceller;
+use counting::Counting;
 use cursor::{Budget, Cursor};
 use effects::OwnEffects;
 pub use following::SessionState;
+use monitor::Observer;
 use parsed::ParsedSettings;
 use plans::Plans;
 pub use repeat::Recalled;
@@ -157,6 +162,7 @@ pub struct Session {
     present: Option<Present>,
     /// The number of statements that it has run.
     statements: u64,
+    counting: Counting,
     hiding: Hiding,
     /// The current request, if the client is at another node.
     relayed: Option<Relayed>,
@@ -213,10 +219,15 @@ impl Session {
         let limits = limits.of_user(&user.name);
         variables.apply_limits(&limits);
         let limits = Arc::new(limits);
+        let observer = Observer {
+            dispatch: dispatch.clone(),
+            cluster: cluster.clone(),
+            user: user.clone(),
+        };
         Session {
             temporary: Arc::new(Temporary::new(&cluster, &limits)),
             had_temporary: false,
-            effects: OwnEffects::new(&cluster),
+            effects: OwnEffects::new(observer, None),
             inbox: None,
             heard: None,
             dispatch,
@@ -252,6 +263,7 @@ impl Session {
             seen: Index(0),
             present: None,
             statements: 0,
+            counting: Counting::default(),
             hiding: Hiding::default(),
             relayed: None,
             resent: Resent::default(),
@@ -355,7 +367,7 @@ impl Session {
             self.fail();
             return Err(error);
         }
-        self.show_activity(true);
+        self.counting.has_ended = false;
         let began = self.begin_timing();
         // Rows of the previous statement may still be computed and change
         // sequences.
@@ -378,7 +390,7 @@ impl Session {
         if reply.is_err() {
             self.fail();
         }
-        self.show_activity(false);
+        self.count_outcome(reply.as_ref().err());
         self.end_timing(plan, began);
         reply
     }

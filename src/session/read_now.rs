@@ -52,13 +52,13 @@ impl Session {
                 level,
                 context: &context,
             };
-            self.show_activity(true);
-            let rows = read::read_now(&self.cluster.replicas, definition, &read);
-            self.show_activity(false);
-            rows
+            read::read_now(&self.cluster.replicas, definition, &read)
         })?;
         self.end_timing(plan, began);
-        self.block.queried |= self.block.is_open();
+        match self.block.is_open() {
+            true => self.block.queried = true,
+            false => self.count_end(true),
+        }
         self.seen = self.seen.max(self.cluster.replicas.stable());
         Some(Reply::Rows {
             rows: RowStream::Ready(rows),

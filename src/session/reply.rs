@@ -36,6 +36,19 @@ pub enum Tag {
     Counted(&'static str),
 }
 
+impl Tag {
+    /// The number of rows that it tells, after so many were sent.
+    pub fn rows(&self, sent: u64) -> u64 {
+        match self {
+            Tag::Complete(tag) => {
+                let last = tag.rsplit(' ').next();
+                last.and_then(|it| it.parse().ok()).unwrap_or(sent)
+            }
+            Tag::Counted(_) => sent,
+        }
+    }
+}
+
 /// A message in addition to the result: NOTICE or WARNING.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notice {

@@ -79,7 +79,7 @@ impl Session {
     /// Takes over the advisory locks of which the client of a resumed session knows.
     pub(super) fn resume_locks(&mut self, session: u64, told: &[HeldLock]) -> Result<()> {
         if let Some(owner) = self.cluster.advisory.take_absent(session) {
-            self.effects = OwnEffects::of(&self.cluster, Some(owner));
+            self.effects = OwnEffects::new(self.effects.observer.clone(), Some(owner));
             self.effects.state.lock().logged = Some(Logged {
                 session,
                 held: None,

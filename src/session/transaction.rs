@@ -198,6 +198,7 @@ impl Session {
         self.restore_settings(block.outside.take(), true);
         let receipt = self.receipt(std::mem::take(&mut block.recorded));
         let Some(mut transaction) = block.transaction.take() else {
+            self.count_end(true);
             return Ok(());
         };
         transaction.receipt = receipt;
@@ -211,11 +212,13 @@ impl Session {
             .dispatch
             .commit(transaction, &context, &schema, &wait_limits)
             .await;
+        self.count_end(committed.is_ok());
         committed.map(|_| ()).map_err(Refused::into_error)
     }
 
     pub(super) fn end_rolled_back(&mut self) {
         self.end_part_of_request();
+        self.count_end(false);
         let outside = self.block.outside.take();
         self.block.abandon();
         self.effects.end_transaction();

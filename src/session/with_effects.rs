@@ -7,19 +7,27 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::Session;
+use super::cancel::check_cancel;
 use super::effects::{Action, Effect};
 use super::reply::Reply;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::effects::{AdvisoryLock, Effects};
+use crate::plan::monitor::Interrupt;
 use crate::plan::statement::Statement;
 use crate::types::{Value, row_bytes};
 
 /// The maximum number of times that one statement waits for an advisory lock.
 const WAITS_MAX: usize = 10_000;
+
+/// The time for which a statement waits for the sessions that it has terminated, and how often it
+/// looks for them.
+const TERMINATION_MAX: Duration = Duration::from_secs(2);
+const TERMINATION_CHECK: Duration = Duration::from_millis(2);
 
 impl Session {
     pub(super) async fn run_with_effects(
@@ -45,7 +53,11 @@ impl Session {
             reply = Err(error);
         }
         let journal = self.effects.end_statement();
-        let reply = reply.and_then(|reply| self.apply_effects(journal).map(|()| reply));
+        let terminated: Vec<i32> = journal.iter().filter_map(terminated).collect();
+        let mut reply = reply.and_then(|reply| self.apply_effects(journal).map(|()| reply));
+        if reply.is_ok() && !terminated.is_empty() {
+            reply = self.wait_for_end(&terminated).await.and(reply);
+        }
         self.end_if_alone(is_alone, reply).await
     }
 
@@ -133,6 +145,17 @@ impl Session {
         taken.map(drop).inspect_err(|_| locks.give_up(owner))
     }
 
+    /// Waits a little for sessions to end, so that the next statement does not find them.
+    async fn wait_for_end(&self, processes: &[i32]) -> Result<()> {
+        let (runtime, presences) = (self.dispatch.runtime(), self.dispatch.presences());
+        let deadline = runtime.now() + TERMINATION_MAX;
+        while processes.iter().any(|it| presences.get(*it).is_some()) && runtime.now() < deadline {
+            check_cancel(&self.token())?;
+            runtime.sleep(TERMINATION_CHECK).await;
+        }
+        Ok(())
+    }
+
     pub(super) fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
         for effect in journal {
             match effect {
@@ -144,6 +167,14 @@ impl Session {
                 Effect::Notify(notification) => {
                     self.at_commit(Action::Notify(Arc::new(notification)))?
                 }
+                Effect::Interrupt(_, Some((session, how))) => {
+                    (session.interrupt)(how);
+                    check_cancel(&self.token())?;
+                }
+                Effect::Interrupt(process, None) => {
+                    let message = format!("PID {process} is not a PostgreSQL backend process");
+                    self.warning(SqlState::WARNING, &message);
+                }
                 Effect::Set {
                     name,
                     value,
@@ -152,5 +183,13 @@ impl Session {
             }
         }
         Ok(())
+    }
+}
+
+/// The process id of the session that an effect terminates.
+fn terminated(effect: &Effect) -> Option<i32> {
+    match effect {
+        Effect::Interrupt(process, Some((_, Interrupt::Terminate))) => Some(*process),
+        _ => None,
     }
 }

@@ -23,14 +23,15 @@ use crate::types::settings::Settings;
 const MAX_KEPT: usize = 4;
 
 /// Relations of pg_catalog that can change while the schema and the users stay
-/// the same.
-const VOLATILE: [&str; 7] = [
+/// the same, beside those that begin with `pg_stat_`.
+const VOLATILE: [&str; 8] = [
     "pg_cursors",
     "pg_prepared_statements",
     "pg_database",
     "pg_sequences",
     "pg_settings",
-    "pg_stat_activity",
+    "pg_prepared_xacts",
+    "pg_timezone_names",
     "pg_locks",
 ];
 
@@ -119,6 +120,9 @@ impl Kept {
 pub(super) fn is_cacheable(relation: &Relation) -> bool {
     match relation.table.namespace {
         Namespace::Pyql | Namespace::Public => false,
-        _ => !VOLATILE.contains(&relation.table.name.as_str()),
+        _ => {
+            let name = relation.table.name.as_str();
+            !VOLATILE.contains(&name) && !name.starts_with("pg_stat_")
+        }
     }
 }

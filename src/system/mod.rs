@@ -17,6 +17,7 @@ mod pg_type;
 mod pyql;
 mod pyql_work;
 mod relation;
+pub mod statistics;
 mod value;
 pub mod work;
 
@@ -124,6 +125,7 @@ pub struct CatalogView {
     pub quorum: work::QuorumView,
     pub jobs: Vec<work::JobView>,
     pub transactions: work::ListTransactions,
+    pub counted: Box<dyn statistics::Counted>,
     pub session: Arc<SessionObjects>,
     /// The number of transactions that hold claims.
     pub claims: usize,

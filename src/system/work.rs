@@ -1,6 +1,8 @@
 //! What a group is doing at the moment, as plain data for relations and metrics.
 
-use crate::types::id::{ClusterId, NodeId, ReplicaId};
+use std::net::SocketAddr;
+
+use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId};
 
 /// The group as one node sees it.
 pub struct QuorumView {
@@ -32,6 +34,39 @@ pub struct SessionView {
     /// When its transaction block began, in microseconds since 2000-01-01 UTC.
     pub began: Option<i64>,
     pub state: &'static str,
+    pub client: Client,
+    pub activity: Activity,
+}
+
+/// The connection of a client.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Client {
+    pub address: Option<SocketAddr>,
+    pub is_encrypted: bool,
+}
+
+/// What a session is doing. Times are in microseconds since 2000-01-01 UTC.
+#[derive(Clone, Debug, Default)]
+pub struct Activity {
+    pub connected_at: i64,
+    /// The beginning of the running or last statement, and its time.
+    pub statement: String,
+    pub statement_at: Option<i64>,
+    /// When the session last became active or idle.
+    pub changed_at: i64,
+    pub is_active: bool,
+    /// When its transaction block began, and whether that has failed.
+    pub block: Option<(i64, bool)>,
+}
+
+/// What a transaction waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// With the name of the mode.
+    Table(TableId, &'static str),
+    Advisory,
+    Schema,
+    Row,
 }
 
 /// Lists the transactions. That delays writes, so it is done only for queries that ask.
@@ -48,6 +83,9 @@ pub struct TransactionView {
     pub seconds: Option<f64>,
     pub locks: u64,
     pub tables: Vec<String>,
+    /// The same with the name of each mode.
+    pub table_locks: Vec<(TableId, &'static str)>,
+    pub awaited: Option<Awaited>,
     pub waits_for: Option<String>,
     pub waiting_seconds: Option<f64>,
     pub blocked_by: Vec<u64>,

@@ -174,7 +174,7 @@ impl ReadConnection {
     }
 
     /// Ends the transaction that keeps a snapshot, if there is one.
-    fn end_snapshot(&self) -> Result<(), Failure> {
+    pub(super) fn end_snapshot(&self) -> Result<(), Failure> {
         self.kept.set(None);
         match self.connection.is_autocommit() {
             true => Ok(()),

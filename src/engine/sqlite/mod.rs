@@ -35,6 +35,7 @@ pub mod row_cache;
 pub mod rows;
 pub mod schema;
 pub mod scratch;
+pub mod sizes;
 mod slow;
 mod table_function;
 mod temporary;

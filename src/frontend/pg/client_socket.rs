@@ -1,6 +1,7 @@
 //! Notices that a client has disconnected while its connection's task computes
 //! and reads nothing.
 
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,20 +33,30 @@ struct State {
     is_at_end: Mutex<Option<Box<dyn Fn() -> bool + Send>>>,
     /// Whether the client has sent messages that were not processed yet.
     has_sent_more: AtomicBool,
+    /// `None` if the client is at another node.
+    address: Option<SocketAddr>,
 }
 
 impl ClientSocket {
     /// `ClientSocket::close` must be called before the stream is dropped.
     pub(super) fn of(stream: &TcpStream) -> ClientSocket {
         let socket = stream.as_raw_fd();
-        ClientSocket::watching(move || is_at_end(socket))
+        ClientSocket::watching(stream.peer_addr().ok(), move || is_at_end(socket))
     }
 
-    pub(super) fn watching(is_at_end: impl Fn() -> bool + Send + 'static) -> ClientSocket {
+    pub(super) fn watching(
+        address: Option<SocketAddr>,
+        is_at_end: impl Fn() -> bool + Send + 'static,
+    ) -> ClientSocket {
         ClientSocket(Arc::new(State {
             is_at_end: Mutex::new(Some(Box::new(is_at_end))),
             has_sent_more: AtomicBool::new(false),
+            address,
         }))
+    }
+
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.0.address
     }
 
     pub(super) fn close(&self) {

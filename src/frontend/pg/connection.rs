@@ -30,7 +30,8 @@ use super::prepared::Prepared;
 use super::wire::{Frame, Wire, protocol_fatal};
 use crate::dispatch::Dispatch;
 use crate::error::{Error, SqlState};
-use crate::session::{Canceller, Session, TransactionStatus};
+use crate::plan::monitor::Interrupt;
+use crate::session::{Canceller, Client, Session, TransactionStatus};
 use crate::types::id::{Index, NodeId};
 use crate::types::signal::Turn;
 
@@ -144,6 +145,26 @@ impl Connection {
         });
     }
 
+    /// Lists the session for others, which can then interrupt it.
+    pub(super) fn register(&mut self, client: Client) {
+        let canceller = self.session.canceller();
+        let stops = [self.wire.terminated.clone(), self.leaving.clone()];
+        let interrupt = move |how| {
+            if how == Interrupt::Terminate {
+                stops.iter().for_each(CancellationToken::cancel);
+            }
+            canceller.cancel();
+        };
+        self.session
+            .register_activity(self.registration.process, client, interrupt);
+        self.session.show_idle();
+    }
+
+    /// Whether another session has terminated this one.
+    fn is_terminated(&self) -> bool {
+        self.leaving.is_cancelled() && self.wire.terminated.is_cancelled()
+    }
+
     /// Lets a resumed session answer one committed request, and then ends it.
     pub(super) fn end_after_answer(&mut self) {
         self.session.only_answer();
@@ -225,7 +246,9 @@ impl Connection {
                     self.session.keep_locks();
                     return None;
                 }
-                let may_stay = self.reader.is_none() && !server.shutdown.is_cancelled();
+                let may_stay = self.reader.is_none()
+                    && !server.shutdown.is_cancelled()
+                    && !self.is_terminated();
                 if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
                     return Some(self);
                 }
@@ -243,13 +266,15 @@ impl Connection {
     }
 
     fn is_resumable(&self) -> bool {
-        self.resumable.as_ref().is_some_and(|it| !it.is_bound)
+        self.resumable.as_ref().is_some_and(|it| !it.is_bound) && !self.is_terminated()
     }
 
     /// Whether a session that was asked to leave may finish its transaction or request first.
     fn may_finish(&self) -> bool {
         let is_busy = !self.is_ready || self.session.status() != TransactionStatus::Idle;
-        is_busy && !self.closing.iter().any(CancellationToken::is_cancelled)
+        is_busy
+            && !self.is_terminated()
+            && !self.closing.iter().any(CancellationToken::is_cancelled)
     }
 
     async fn messages(&mut self) -> Result<(), Stop> {
@@ -402,7 +427,10 @@ impl Connection {
         self.session.forget_cancel();
         self.put_notices();
         self.dispatch.metrics().sql_error(error.kind().label());
-        put_error(&mut self.wire.out, "ERROR", error);
+        // The client is about to hear why.
+        if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
+            put_error(&mut self.wire.out, "ERROR", error);
+        }
     }
 
     /// Withholds the answer if the client's node can get a better one from the next leader.
@@ -514,7 +542,12 @@ impl Connection {
             Box::pin(self.session.log_locks()).await;
             self.abandon_if_deposed();
         }
+        let is_leaving = self.leaving.is_cancelled();
+        if is_leaving && self.is_terminated() {
+            return Err(shut_down());
+        }
         self.is_ready = true;
+        self.session.show_idle();
         self.put_notifications()?;
         self.put_reports();
         let status = self.status();
@@ -525,7 +558,7 @@ impl Connection {
         self.wire.out.extend_from_slice(&[b'Z', 0, 0, 0, 5, status]);
         self.wire.flush().await?;
         self.wire.shrink();
-        if self.leaving.is_cancelled() && !self.may_finish() {
+        if is_leaving && !self.may_finish() {
             return Err(shut_down());
         }
         Ok(())

@@ -15,7 +15,7 @@ use super::frame::put_message;
 use crate::error::{Error, Result};
 use crate::peer::{Peers, SessionStream};
 use crate::plan::statement::TransactionModes;
-use crate::session::SessionState;
+use crate::session::{Client, SessionState};
 use crate::types::Type;
 use crate::types::id::{Index, NodeId};
 use crate::types::signal::Turn;
@@ -174,6 +174,8 @@ pub(super) struct Introduction {
     pub(super) session: Option<u64>,
     #[serde(default)]
     pub(super) resumes: bool,
+    #[serde(default)]
+    pub(super) client: Client,
     /// Whether the client's node knows [`Ahead`].
     #[serde(default)]
     pub(super) takes_answers_ahead: bool,

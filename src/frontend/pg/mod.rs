@@ -184,7 +184,7 @@ impl Server {
     ) {
         let place = self.relayed_logins.place(peer.ip()).await;
         let client = match &stream {
-            Either::Left(shared) => ClientSocket::watching(shared.watch_end()),
+            Either::Left(shared) => ClientSocket::watching(None, shared.watch_end()),
             Either::Right(own) => ClientSocket::of(own.get_ref().0),
         };
         let delivery = match &stream {

@@ -26,6 +26,7 @@ use crate::types::{Type, Value, binary, row_bytes};
 
 /// A statement with its parameters.
 pub(super) struct Portal {
+    sql: Arc<str>,
     pub(super) plan: Arc<Plan>,
     /// The plan that has the columns of the result. It differs from `plan` for
     /// FETCH and EXECUTE.
@@ -82,6 +83,7 @@ impl Connection {
             Counted::Columns,
         )?;
         let portal = Portal {
+            sql: prepared.sql.clone(),
             kept: self.session.keep(row_bytes(&parameters))?,
             plan,
             described,
@@ -133,6 +135,7 @@ impl Connection {
         let plan = portal.plan.clone();
         let described = portal.described.clone();
         let formats = portal.formats.clone();
+        self.session.show_statement(&portal.sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         match std::mem::replace(&mut portal.state, State::Spent) {
             State::Bound(parameters) => {

@@ -32,7 +32,7 @@ const PLAN_BYTES_PER_BYTE: usize = 16;
 
 /// A prepared statement.
 pub(super) struct Prepared {
-    sql: Arc<str>,
+    pub(super) sql: Arc<str>,
     types: Vec<Option<Type>>,
     pub(super) plan: Arc<Plan>,
     /// The values of the plan's parameters if these replace literals of the

@@ -74,6 +74,7 @@ pub(super) async fn serve(
     connection
         .attach(server, introduction, resumption.unanswered.clone())
         .await;
+    connection.register(introduction.client);
     if resumption.only_answers {
         if tell_outcome(&mut connection, dispatch, resumption.since).await {
             connection.run(server, client).await;
@@ -151,7 +152,7 @@ async fn open(
         b'T' => TransactionStatus::InTransaction,
         _ => TransactionStatus::Failed,
     };
-    let mut session = Session::resume(
+    let session = Session::resume(
         dispatch,
         number,
         resumption.heard,
@@ -170,7 +171,6 @@ async fn open(
         .register_as(*process, secret, session.canceller());
     let registration = registration
         .ok_or_else(|| Error::new(SqlState::OBJECT_IN_USE, "its process id is in use"))?;
-    session.register_activity(*process);
     Ok((session, permit, registration))
 }
 

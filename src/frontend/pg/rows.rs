@@ -141,6 +141,7 @@ impl Connection {
 
     /// Appends the statement's notices and a CommandComplete message.
     pub(super) fn put_tag(&mut self, tag: &Tag, rows: u64) {
+        self.session.count_statement(|| tag.rows(rows));
         self.put_notices();
         put_tag(&mut self.wire.out, tag, rows);
     }

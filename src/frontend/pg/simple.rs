@@ -102,12 +102,15 @@ impl Connection {
     }
 
     fn put_end(&mut self, end: &End) {
-        self.put_notices();
-        end.put(&mut self.wire.out);
+        match end {
+            End::Tag(tag, rows) => self.put_tag(tag, *rows),
+            End::Empty => end.put(&mut self.wire.out),
+        }
     }
 
     async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
         let (plan, literals) = self.plan_literals(sql)?;
+        self.session.show_statement(sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         if plan.parameters.len() != literals.len() {
             // In a simple query, parameters cannot have values.

@@ -28,7 +28,7 @@ use crate::dispatch::serving::Role;
 use crate::error::{Error, SqlState};
 use crate::frontend::waiting::Place;
 use crate::peer::SessionStream;
-use crate::session::Session;
+use crate::session::{Client, Session};
 use crate::types::id::NodeId;
 
 /// Request codes that are sent instead of a protocol version.
@@ -131,7 +131,7 @@ async fn start_in_time(
         }
     };
     place.heard();
-    let introduction = protection.introduction(server);
+    let introduction = protection.introduction(server, &client);
     let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
         Ok(Leader::Here(dispatch)) => dispatch,
         Ok(Leader::There(session)) => {
@@ -156,6 +156,7 @@ async fn start_in_time(
             if let Protection::Told(introduction) = &protection {
                 connection.attach(server, introduction, 0..0).await;
             }
+            connection.register(introduction.client);
             connection.greet().await?;
             Ok(Started::Session(connection))
         }
@@ -233,7 +234,7 @@ async fn find_leader(
 
 impl Protection {
     /// What the node with the session must know of the client's connection.
-    fn introduction(&self, server: &Server) -> Introduction {
+    fn introduction(&self, server: &Server, client: &ClientSocket) -> Introduction {
         let certificate = server.tls.as_ref().and_then(|tls| tls.certificate.as_ref());
         let certificate = match self {
             Protection::Told(introduction) => return introduction.clone(),
@@ -245,6 +246,10 @@ impl Protection {
             reader: Some(server.serving.parts().log.node()),
             session: Some(rand::random()),
             takes_answers_ahead: true,
+            client: Client {
+                address: client.address(),
+                is_encrypted: matches!(self, Protection::Tls),
+            },
             ..Introduction::default()
         }
     }
@@ -337,7 +342,6 @@ pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaph
 impl Connection {
     /// Sends the settings, the cancel key and ReadyForQuery.
     async fn greet(&mut self) -> Result<(), Stop> {
-        self.session.register_activity(self.registration.process);
         self.put_reports();
         let key = BackendKeyData::new(
             self.registration.process,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use pgwire::messages::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_util::sync::CancellationToken;
 
 use super::client_socket::ClientSocket;
 use super::error::Stop;
@@ -43,6 +44,9 @@ const LOOKAHEAD_SIZE: usize = 256 * 1024;
 /// are read after the last response.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 4 << 20;
+
+/// The time for a client whose session is terminated to read its responses.
+const LAST_WRITE_MAX: Duration = Duration::from_millis(200);
 
 /// The maximum length of messages that contain data. This is PostgreSQL's limit
 /// for a value.
@@ -79,6 +83,8 @@ pub(super) struct Wire {
     /// The number of times that responses were written.
     sent: usize,
     is_abandoned: bool,
+    /// Cancelled when another session terminates this one. Writes then no longer wait.
+    pub(super) terminated: CancellationToken,
     /// `None` unless the stream leads to a node that takes answers ahead.
     pub(super) delivery: Option<Delivery>,
 }
@@ -140,6 +146,7 @@ impl Wire {
             taken: 0,
             sent: 0,
             is_abandoned: false,
+            terminated: CancellationToken::new(),
             delivery: None,
         }
     }
@@ -344,8 +351,11 @@ impl Wire {
             return Err(Stop::Gone(io::ErrorKind::ConnectionAborted.into()));
         }
         if !self.out.is_empty() {
-            self.stream.write_all(&self.out).await?;
-            self.stream.flush().await?;
+            let write = async {
+                self.stream.write_all(&self.out).await?;
+                self.stream.flush().await
+            };
+            unless_terminated(&self.terminated, write).await?;
             self.out.clear();
             self.sent += 1;
         }
@@ -355,7 +365,9 @@ impl Wire {
     /// Waits until the client's node has read what was written.
     pub(super) async fn deliver(&mut self) -> Result<(), Stop> {
         match &self.delivery {
-            Some(delivery) if !delivery.is_complete() => Ok(delivery.complete().await?),
+            Some(delivery) if !delivery.is_complete() => {
+                Ok(unless_terminated(&self.terminated, delivery.complete()).await?)
+            }
             _ => Ok(()),
         }
     }
@@ -400,6 +412,22 @@ impl Wire {
         if self.input.is_empty() && self.input.capacity() > KEEP_SIZE {
             self.input = BytesMut::new();
         }
+    }
+}
+
+/// Gives up work that has to wait if the session is terminated.
+async fn unless_terminated(
+    terminated: &CancellationToken,
+    work: impl Future<Output = io::Result<()>>,
+) -> io::Result<()> {
+    let too_late = async {
+        terminated.cancelled().await;
+        tokio::time::sleep(LAST_WRITE_MAX).await;
+    };
+    tokio::select! {
+        biased;
+        done = work => done,
+        () = too_late => Err(io::ErrorKind::ConnectionAborted.into()),
     }
 }
 

@@ -317,6 +317,19 @@ impl Claims {
         overview::claimants(&state.slots, &state.owners, tables)
     }
 
+    /// Returns the sessions for which one waits.
+    pub fn blockers_of(&self, session: Owner) -> Vec<Owner> {
+        let state = self.state.lock();
+        let waiter = state.waiting_partners.get(&session).unwrap_or(&session);
+        let key = state.owners.get(waiter).and_then(|it| it.waits_for);
+        let wait = key.and_then(|key| {
+            let slot = state.slots.get(&key)?;
+            let place = slot.waiters.iter().position(|it| it.owner == *waiter)?;
+            Some(overview::blockers(slot, place, &state.owners))
+        });
+        wait.unwrap_or_default()
+    }
+
     /// Returns the number of claimed keys and the number of transactions that
     /// hold claims.
     pub fn count(&self) -> (usize, usize) {

@@ -40,6 +40,32 @@ const POINT_KEY: u16 = Mode::PointKey as u16;
 const INTENT: u16 = Mode::Intent as u16;
 
 impl Mode {
+    pub const ALL: [Mode; MODES] = [
+        Mode::KeyShare,
+        Mode::Share,
+        Mode::NoKeyUpdate,
+        Mode::Update,
+        Mode::ForNoKeyUpdate,
+        Mode::ForUpdate,
+        Mode::Point,
+        Mode::PointKey,
+        Mode::Intent,
+        Mode::RowShare,
+        Mode::Look,
+    ];
+
+    /// PostgreSQL's name for the table lock that is most like this claim of a table.
+    pub(super) fn name_on_table(self) -> &'static str {
+        match self {
+            Mode::Look | Mode::KeyShare => "AccessShareLock",
+            Mode::RowShare => "RowShareLock",
+            Mode::Intent | Mode::Point | Mode::PointKey => "RowExclusiveLock",
+            Mode::Share => "ShareLock",
+            Mode::NoKeyUpdate | Mode::ForNoKeyUpdate => "ShareRowExclusiveLock",
+            Mode::Update | Mode::ForUpdate => "AccessExclusiveLock",
+        }
+    }
+
     /// Returns the modes of other owners that conflict with this one.
     pub(super) fn conflicting(self) -> Modes {
         Modes(match self {
@@ -86,6 +112,10 @@ impl Modes {
 
     pub(super) fn has(self, mode: Mode) -> bool {
         self.0 & mode as u16 != 0
+    }
+
+    pub(super) fn all(self) -> impl Iterator<Item = Mode> {
+        Mode::ALL.into_iter().filter(move |it| self.has(*it))
     }
 
     pub(super) fn add(&mut self, mode: Mode) {

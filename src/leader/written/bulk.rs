@@ -484,6 +484,7 @@ impl Bulk {
             });
             from += changes;
             self.open = true;
+            self.cluster.statistics.count_rows(&writes);
             let (log, cluster, of) = (self.cluster.log.clone(), self.cluster.id, self.of);
             self.cluster.tasks.spawn("piece", async move {
                 let _ = tell.send(log_piece(&log, cluster, of, &writes).await);

@@ -33,6 +33,7 @@ mod json;
 mod json_build;
 mod like;
 mod memo;
+mod monitor;
 pub mod names;
 mod notation;
 pub mod oids;

@@ -1,4 +1,4 @@
-//! Databases, roles, sessions and settings.
+//! Databases, roles and settings.
 //!
 //! A data cluster is a database and a user is a role. Users see their own and
 //! shared data clusters, themselves and the owners of these data clusters;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::super::access;
 use super::super::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use super::super::relation::Rows;
-use super::super::value::{int, letter, oid, optional};
+use super::super::value::{letter, oid};
 use super::super::{CatalogView, Setting};
 use crate::catalog::{Cluster, User, UserKind};
 use crate::plan::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
@@ -200,38 +200,4 @@ pub(crate) fn settings(view: &CatalogView) -> Rows {
         ]
     };
     Rows::new(COLUMNS, view.session.settings.iter().map(row).collect())
-}
-
-/// The user's own sessions; for an admin all.
-pub(crate) fn activity(view: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "datid",
-        "datname",
-        "pid",
-        "usesysid",
-        "usename",
-        "application_name",
-        "state",
-        "backend_type",
-    ];
-    let admin = view.user.kind == UserKind::Admin;
-    let visible = |session: &&super::super::SessionView| admin || session.user == view.user.name;
-    let sessions = view.sessions.iter().filter(visible);
-    let row = |session: &super::super::SessionView| {
-        let database = view
-            .clusters()
-            .find(|cluster| cluster.id.oid() == session.database);
-        let user = view.catalog.user_named(&session.user);
-        vec![
-            database.map_or(Value::Null, |cluster| oid(cluster.id.oid())),
-            database.map_or(Value::Null, |it| Value::text(view.database_name(it))),
-            int(session.id),
-            user.map_or(Value::Null, |user| oid(user.id.oid())),
-            Value::text(session.user.as_str()),
-            Value::text(session.application.as_str()),
-            optional(Some(session.state)),
-            Value::text("client backend"),
-        ]
-    };
-    Rows::new(COLUMNS, sessions.map(row).collect())
 }

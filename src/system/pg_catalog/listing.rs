@@ -96,7 +96,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
     Rows::new(&["schemaname", "tablename", "indexname", "indexdef"], rows)
 }
 
-/// The tables for the pg_stat views, without any statistics.
+/// The tables for the pg_statio views, without any statistics.
 pub(crate) fn all_tables(view: &CatalogView) -> Rows {
     counted(object::relations(view))
 }

@@ -1,12 +1,10 @@
 //! The schema `pg_catalog`: PostgreSQL 15's relations.
 //!
-//! Statistics that are not collected (pg_stat_user_tables and similar ones) are
-//! NULL.
-//!
 //! Not included: relations that hold secrets (pg_authid, pg_shadow), and those
-//! whose rows would have to be invented (pg_timezone_names, …). Queries of them
+//! whose rows would have to be invented (pg_stat_wal, …). Queries of them
 //! fail with 42P01 instead of returning no rows.
 
+mod activity;
 mod catalog_oid;
 mod class;
 mod cluster;
@@ -16,6 +14,7 @@ mod function;
 mod listing;
 mod routine;
 mod session;
+pub(super) mod statistics;
 mod support;
 mod user_type;
 mod view;
@@ -49,7 +48,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),
     ("pg_language", support::languages),
-    ("pg_locks", session::locks),
+    ("pg_locks", activity::locks),
     ("pg_matviews", view::materialized),
     ("pg_namespace", class::namespaces),
     ("pg_opclass", extension::operator_classes),
@@ -63,15 +62,28 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_sequences", listing::sequences),
     ("pg_settings", cluster::settings),
     ("pg_shdescription", listing::shared_descriptions),
-    ("pg_stat_activity", cluster::activity),
+    ("pg_stat_activity", activity::sessions),
+    ("pg_stat_archiver", statistics::archiver),
+    ("pg_stat_bgwriter", statistics::background_writer),
+    ("pg_stat_database", statistics::databases),
+    ("pg_stat_database_conflicts", statistics::conflicts),
+    ("pg_stat_gssapi", activity::gssapi),
+    ("pg_stat_ssl", activity::ssl),
+    ("pg_stat_sys_tables", statistics::system_tables),
     ("pg_stat_all_indexes", listing::user_indexes),
-    ("pg_stat_all_tables", listing::all_tables),
+    ("pg_stat_all_tables", statistics::all_tables),
     ("pg_stat_user_indexes", listing::user_indexes),
-    ("pg_stat_user_tables", listing::user_tables),
+    ("pg_stat_user_tables", statistics::user_tables),
+    ("pg_statio_all_indexes", listing::user_indexes),
+    ("pg_statio_all_sequences", statistics::sequences),
+    ("pg_statio_user_indexes", listing::user_indexes),
+    ("pg_statio_user_sequences", statistics::sequences),
     ("pg_statio_all_tables", listing::all_tables),
     ("pg_statio_user_tables", listing::user_tables),
     ("pg_tables", listing::tables),
     ("pg_tablespace", support::tablespaces),
+    ("pg_timezone_abbrevs", statistics::zone_abbreviations),
+    ("pg_timezone_names", statistics::zone_names),
     ("pg_trigger", routine::triggers),
     ("pg_type", pg_type::types),
     ("pg_user", cluster::users),

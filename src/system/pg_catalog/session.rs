@@ -1,4 +1,4 @@
-//! The prepared statements and cursors of the session, and advisory locks.
+//! The prepared statements and cursors of the session.
 
 use super::super::relation::Rows;
 use super::super::value::{list, oid};
@@ -50,25 +50,4 @@ pub(crate) fn cursors(view: &CatalogView) -> Rows {
         ]
     };
     Rows::new(COLUMNS, view.session.cursors.iter().map(row).collect())
-}
-
-pub(crate) fn locks(view: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "locktype", "database", "classid", "objid", "objsubid", "pid", "mode", "granted",
-        "fastpath",
-    ];
-    let rows = view.locks.iter().map(|it| {
-        vec![
-            Value::text("advisory"),
-            oid(view.cluster.id.oid()),
-            oid((it.lock.key >> 32) as u32),
-            oid(it.lock.key as u32),
-            Value::Int(1 + i64::from(it.lock.is_pair)),
-            Value::Int(it.process.into()),
-            Value::text(it.lock.mode_name()),
-            Value::Bool(it.is_granted),
-            Value::Bool(false),
-        ]
-    });
-    Rows::new(COLUMNS, rows.collect())
 }

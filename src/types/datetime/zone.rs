@@ -186,6 +186,43 @@ const ABBREVIATIONS: &[(&str, i32)] = &[
     ("ZULU", 0),
 ];
 
+/// A name of a time zone, and what it means at a moment.
+pub struct Listed {
+    pub name: String,
+    pub abbreviation: String,
+    /// In seconds east of Greenwich.
+    pub offset: i32,
+    pub is_summer_time: bool,
+}
+
+/// The zones of the time zone database at a moment in microseconds since 2000-01-01 UTC.
+pub fn names(moment: i64) -> impl Iterator<Item = Listed> {
+    let moment = Timestamp::from_microsecond(moment - UNIX_EPOCH).unwrap_or_default();
+    jiff::tz::db().available().filter_map(move |name| {
+        let zone = TimeZone::get(name.as_str()).ok()?;
+        let info = zone.to_offset_info(moment);
+        Some(Listed {
+            name: name.as_str().to_owned(),
+            abbreviation: info.abbreviation().to_owned(),
+            offset: info.offset().seconds(),
+            is_summer_time: info.dst().is_dst(),
+        })
+    })
+}
+
+/// The abbreviations that are accepted in input.
+pub fn abbreviations() -> impl Iterator<Item = Listed> {
+    ABBREVIATIONS.iter().map(|(name, quarters)| Listed {
+        name: (*name).to_owned(),
+        abbreviation: (*name).to_owned(),
+        offset: quarters * 900,
+        is_summer_time: name.ends_with("DT") || name.ends_with("DST") || SUMMER.contains(name),
+    })
+}
+
+/// The abbreviations for summer time whose ending does not tell it.
+const SUMMER: [&str; 6] = ["BST", "CEST", "EEST", "MEST", "MSD", "WEST"];
+
 /// The offset of an abbreviation in seconds east of Greenwich.
 pub fn abbreviation(word: &str) -> Option<i32> {
     ABBREVIATIONS

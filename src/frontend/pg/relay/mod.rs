@@ -64,8 +64,8 @@ pub(super) struct Relay {
     standing: Standing,
     reads: Reads,
     conversation: Mutex<Conversation>,
-    /// The number by which every leader knows the session.
-    session: Option<u64>,
+    /// What every leader is told about the session.
+    introduction: Introduction,
     leader: Option<Leader>,
     /// A token of its own saves the lock that all connections would share.
     shutdown: CancellationToken,
@@ -132,7 +132,10 @@ impl Relay {
             standing,
             reads: Reads::new(server.clone(), socket),
             conversation: Mutex::new(conversation),
-            session: Some(rand::random()),
+            introduction: Introduction {
+                session: Some(rand::random()),
+                ..Introduction::default()
+            },
             leader: None,
             shutdown: server.shutdown.child_token(),
             closing: server.closing.child_token(),
@@ -146,7 +149,7 @@ impl Relay {
         (node, stream): (NodeId, SessionStream),
     ) -> Relay {
         Relay {
-            session: introduction.session,
+            introduction: introduction.clone(),
             leader: Some(Leader::new(&self.server, node, stream)),
             ..self
         }
@@ -169,6 +172,7 @@ impl Relay {
             connection.progress(),
         );
         conversation.heard = connection.session.heard();
+        let client = connection.session.client();
         let mut relay = Relay::new(
             server,
             connection.wire,
@@ -179,6 +183,7 @@ impl Relay {
         );
         conversation.journal.memory = relay.conversation.get_mut().journal.memory.take();
         relay.conversation = Mutex::new(conversation);
+        relay.introduction.client = client;
         Some(Box::new(relay))
     }
 
@@ -236,7 +241,7 @@ impl Relay {
         let Some((ahead, question)) = conversation.take_ahead() else {
             return Ok(());
         };
-        let found = Leader::find(&self.server, self.session, question, 0).await;
+        let found = Leader::find(&self.server, &self.introduction, question, 0).await;
         let error = match (found.map(|(answer, _)| answer), ahead.into_rest()) {
             (Ok(AHEAD_IS_TRUE), Some(mut rest)) => {
                 let answered = conversation.journal.answered;
@@ -274,7 +279,7 @@ impl Relay {
             }
         }
         let cancels = conversation.journal.cancels;
-        let found = Leader::find(&self.server, self.session, resumption, cancels).await;
+        let found = Leader::find(&self.server, &self.introduction, resumption, cancels).await;
         let is_harmless = is_idle
             || !conversation.may_have_committed()
             || unsent
@@ -413,7 +418,7 @@ impl Leader {
     /// answer, too.
     async fn find(
         server: &Server,
-        session: Option<u64>,
+        introduction: &Introduction,
         mut resumption: Resumption,
         cancels: u64,
     ) -> Result<(u8, Leader)> {
@@ -421,7 +426,8 @@ impl Leader {
         let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
         let introduction = Introduction {
             reader: Some(parts.log.node()),
-            session,
+            session: introduction.session,
+            client: introduction.client,
             resumes: true,
             takes_answers_ahead: true,
             ..Introduction::default()

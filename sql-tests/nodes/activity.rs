@@ -1,0 +1,88 @@
+//! What sessions see of each other, and how they interrupt each other.
+
+use std::time::{Duration, Instant};
+
+use tokio_postgres::Client;
+
+use super::repeats::answer;
+use super::{Differences, Group, REACH_MAX, values};
+
+pub(crate) async fn is_shown_and_interrupted(group: &Group) -> Vec<String> {
+    let (watcher, mut wrong) = (group.nodes[0].client().await, Differences::default());
+    let setup =
+        "CREATE EXTENSION pg_stat_statements; CREATE TABLE seen (id int PRIMARY KEY, n int)";
+    values(&watcher, setup).await;
+    values(&watcher, "INSERT INTO seen VALUES (1, 0), (2, 0), (3, 0)").await;
+    values(&watcher, "DELETE FROM seen WHERE id > 2").await;
+    for (holder, waiter) in [(0, 1), (1, 0)] {
+        let (holder, waiter) = (
+            group.nodes[holder].client().await,
+            group.nodes[waiter].client().await,
+        );
+        one_waits_for_another(&watcher, &holder, &waiter, &mut wrong).await;
+    }
+    let rows = "SELECT n_live_tup, n_tup_ins, n_tup_upd, n_tup_del FROM pg_stat_user_tables WHERE relname = 'seen'";
+    wrong.check("rows", &values(&watcher, rows).await, "2 3 2 1");
+    let calls =
+        "SELECT calls, rows FROM pg_stat_statements WHERE query LIKE 'UPDATE seen SET n = n%'";
+    wrong.check("statements", &values(&watcher, calls).await, "2 2");
+    let admin = group.admin(1).await;
+    let hidden = "SELECT DISTINCT query FROM pg_stat_activity WHERE usename = 'demo'";
+    wrong.check(
+        "an admin",
+        &values(&admin, hidden).await,
+        "<insufficient privilege>",
+    );
+    let other = values(&admin, "SELECT pg_backend_pid()").await;
+    let refused = answer(&watcher, &format!("SELECT pg_terminate_backend({other})")).await;
+    wrong.check("another user", &refused, "42501");
+    let own = answer(&watcher, "SELECT pg_terminate_backend(pg_backend_pid())").await;
+    wrong.check("itself", &own, "57P01");
+    wrong.0
+}
+
+async fn one_waits_for_another(
+    watcher: &Client,
+    holder: &Client,
+    waiter: &Client,
+    wrong: &mut Differences,
+) {
+    let (own, update) = (
+        "SELECT pg_backend_pid()",
+        "UPDATE seen SET n = n + 1 WHERE id = 1",
+    );
+    let (holds, waits) = (values(holder, own).await, values(waiter, own).await);
+    values(holder, "BEGIN; UPDATE seen SET n = 7 WHERE id = 1").await;
+    let shown = format!(
+        "SELECT pg_blocking_pids(pid), query FROM pg_stat_activity WHERE pid = {waits} AND wait_event_type = 'Lock'"
+    );
+    let holding = "SELECT held.pid FROM pg_locks held JOIN pg_locks asked USING (transactionid) WHERE held.granted AND NOT asked.granted";
+    let expected = format!("{{{holds}}} {update}");
+    for (function, target, end) in [("cancel", &waits, "57014"), ("terminate", &holds, "")] {
+        let (ended, found) = tokio::join!(answer(waiter, update), async {
+            let found = (
+                first_rows(watcher, &shown).await,
+                values(watcher, holding).await,
+            );
+            values(watcher, &format!("SELECT pg_{function}_backend({target})")).await;
+            found
+        });
+        wrong.check("the waiting session", &found.0, &expected);
+        wrong.check("the holder of the lock", &found.1, &holds);
+        wrong.check(function, &ended, end);
+    }
+    let is_closed = holder.simple_query("COMMIT").await.is_err();
+    wrong.check("a terminated session", &is_closed.to_string(), "true");
+}
+
+/// Repeats a query until it has rows.
+pub(super) async fn first_rows(client: &Client, query: &str) -> String {
+    let deadline = Instant::now() + REACH_MAX;
+    loop {
+        let found = values(client, query).await;
+        if !found.is_empty() || Instant::now() > deadline {
+            return found;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -1,0 +1,68 @@
+//! Measures tables and indexes by their pages, which SQLite lists in its table `dbstat`.
+
+use std::sync::Arc;
+
+use rusqlite::Connection;
+
+use super::connections::Connections;
+use super::schema::{index_name, side_table_name};
+use crate::catalog::schema::Schema;
+use crate::error::{Error, Result};
+use crate::limits;
+use crate::plan::monitor::Stored;
+
+/// The work that a page counts as.
+const UNITS_PER_PAGE: usize = 2_000;
+
+/// The inner pages of a table with a rowid hold only keys, and no payload.
+const PAGES: &str =
+    "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
+    FROM dbstat('main') WHERE name = ?";
+
+const FILE: &str =
+    "SELECT page_count * page_size, 0 FROM pragma_page_count, pragma_page_size WHERE ? IS NOT NULL";
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Size {
+    pub bytes: u64,
+    pub rows: u64,
+}
+
+/// Reads all pages of a table or index. What the file does not have is empty.
+pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) -> Result<Size> {
+    let (sql, names) = match stored {
+        Stored::Database(_) => (FILE, vec![String::new()]),
+        Stored::Index(id) => (PAGES, vec![index_name(id), side_table_name(id)]),
+        Stored::Table(id) => {
+            let name = schema.table(id).map(|it| String::from(&*it.flat_name()));
+            (PAGES, Vec::from_iter(name))
+        }
+    };
+    let borrowed = connections
+        .borrow()
+        .map_err(|_| failed("it cannot be opened"))?;
+    borrowed
+        .end_snapshot()
+        .map_err(|_| failed("it cannot be read"))?;
+    let mut size = Size::default();
+    for name in names {
+        add_pages(borrowed.connection(), sql, &name, &mut size)?;
+    }
+    Ok(size)
+}
+
+fn add_pages(connection: &Connection, sql: &str, name: &str, size: &mut Size) -> Result<()> {
+    let mut statement = connection.prepare_cached(sql).map_err(failed)?;
+    let mut pages = statement.query([name]).map_err(failed)?;
+    while let Some(page) = pages.next().map_err(failed)? {
+        limits::spend(UNITS_PER_PAGE)?;
+        let number = |place| page.get::<_, i64>(place).map_err(failed);
+        size.bytes += number(0)? as u64;
+        size.rows += number(1)? as u64;
+    }
+    Ok(())
+}
+
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::unavailable(format!("a replica was not measured: {cause}"))
+}

@@ -1,0 +1,137 @@
+//! Counts transactions, written rows and statements for the `pg_stat` relations. The counters
+//! begin anew with each leader.
+
+mod statements;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::claim::Owner;
+use super::replica::Replicas;
+use crate::engine::sqlite::sizes::Size;
+use crate::error::Result;
+use crate::plan::monitor::Stored;
+use crate::runtime::Instant;
+use crate::system::statistics::{DatabaseCounts, RowCounts};
+use crate::types::id::TableId;
+use crate::types::write::Write;
+pub use statements::Statements;
+
+/// Sessions count in so many places, so that they seldom share one.
+const SHARDS: usize = 16;
+
+/// A size that took longer to measure is used again for [`SIZE_REUSE`] times as long, so that
+/// monitoring takes only a small part of the node's time.
+const QUICK_MEASURE: Duration = Duration::from_millis(20);
+const SIZE_REUSE: u32 = 100;
+
+pub struct Statistics {
+    shards: [Shard; SHARDS],
+    tables: Mutex<HashMap<TableId, RowCounts>>,
+    pub statements: Statements,
+    /// Slow measurements, with the time until which they are used.
+    sizes: Mutex<HashMap<Stored, (Size, Instant)>>,
+    /// In microseconds since 2000-01-01 UTC.
+    reset_at: AtomicI64,
+}
+
+#[derive(Default)]
+#[repr(align(64))]
+struct Shard([AtomicU64; 4]);
+
+#[derive(Clone, Copy)]
+pub enum Event {
+    Commit,
+    Rollback,
+    Deadlock,
+    Session,
+}
+
+impl Statistics {
+    pub fn new(now: i64) -> Statistics {
+        Statistics {
+            shards: Default::default(),
+            tables: Mutex::default(),
+            statements: Statements::default(),
+            sizes: Mutex::default(),
+            reset_at: now.into(),
+        }
+    }
+
+    pub fn count(&self, session: Owner, event: Event) {
+        self.shards[session.0 as usize % SHARDS].0[event as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts the rows of writes that go to the log. A point write counts even if it finds no row.
+    pub fn count_rows(&self, writes: &[Write]) {
+        let mut tables = self.tables.lock();
+        for write in writes {
+            let [table] = write.tables() else { continue };
+            let counts = tables.entry(*table).or_default();
+            match write {
+                Write::Insert { rows, .. } => counts.inserted += rows.len() as u64,
+                Write::Update { .. } => counts.updated += 1,
+                Write::Delete { .. } => counts.deleted += 1,
+                Write::Rows { changes, .. } => {
+                    for change in changes {
+                        match (&change.before, &change.after) {
+                            (None, _) => counts.inserted += 1,
+                            (_, None) => counts.deleted += 1,
+                            _ => counts.updated += 1,
+                        }
+                    }
+                }
+                Write::Truncate { .. } | Write::EndOfStatement => {}
+            }
+        }
+    }
+
+    /// Returns the counters, and forgets those of tables that do not exist.
+    pub fn counts(&self, exists: impl Fn(TableId) -> bool) -> DatabaseCounts {
+        let sum = |event: Event| {
+            let all = self.shards.iter().map(|it| &it.0[event as usize]);
+            all.map(|it| it.load(Ordering::Relaxed)).sum()
+        };
+        let mut tables = self.tables.lock();
+        tables.retain(|id, _| exists(*id));
+        DatabaseCounts {
+            commits: sum(Event::Commit),
+            rollbacks: sum(Event::Rollback),
+            deadlocks: sum(Event::Deadlock),
+            sessions: sum(Event::Session),
+            tables: tables.clone(),
+            reset_at: self.reset_at.load(Ordering::Relaxed),
+        }
+    }
+
+    pub fn reset(&self, now: i64) {
+        let counters = self.shards.iter().flat_map(|it| &it.0);
+        counters.for_each(|it| it.store(0, Ordering::Relaxed));
+        self.tables.lock().clear();
+        self.reset_at.store(now, Ordering::Relaxed);
+    }
+
+    /// Measures on the calling thread, on a replica in this process. `None` if none is in sync.
+    pub fn size(&self, replicas: &Replicas, stored: Stored) -> Result<Option<Size>> {
+        let began = replicas.runtime.now();
+        let mut sizes = self.sizes.lock();
+        sizes.retain(|_, (_, until)| *until > began);
+        if let Some((size, _)) = sizes.get(&stored) {
+            return Ok(Some(*size));
+        }
+        drop(sizes);
+        let size = replicas.definition().and_then(|definition| {
+            let mut members = definition.in_sync().filter_map(|it| replicas.member(it.id));
+            members.find_map(|it| it.endpoint.measure(&definition.schema, stored))
+        });
+        let (size, took) = (size.transpose()?, replicas.runtime.now().since(began));
+        if let Some(size) = size.filter(|_| took > QUICK_MEASURE) {
+            let until = began + took * SIZE_REUSE;
+            self.sizes.lock().insert(stored, (size, until));
+        }
+        Ok(size)
+    }
+}

@@ -1,0 +1,156 @@
+//! Functions for monitoring: other sessions, locks and sizes on disk.
+
+use super::Call;
+use super::arguments::{int, text};
+use super::array::one_dimensional;
+use super::definition::{Definition, scalar};
+use crate::catalog::schema::Table;
+use crate::error::{Error, Result, SqlState};
+use crate::plan::monitor::{Counters, Interrupt, Monitor, Stored};
+use crate::types::id::{ObjectId, TableId};
+use crate::types::{Type, Value};
+
+pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, SIZES];
+
+const SESSIONS: &[Definition] = &[
+    scalar("pg_cancel_backend", "int4 -> bool", |call, a| {
+        interrupt(call, &a[0], Interrupt::Cancel)
+    })
+    .with_effects(),
+    scalar("pg_terminate_backend", "int4 -> bool", terminate).with_effects(),
+    scalar("pg_terminate_backend", "int4 int8 -> bool", terminate).with_effects(),
+    scalar("pg_blocking_pids", "int4 -> int4[]", |call, a| {
+        let blockers = monitor(call)?.blockers(int(&a[0])? as i32).into_iter();
+        let blockers = blockers.map(|it| Value::Int(it.into()));
+        Ok(one_dimensional(Type::Int4, blockers.collect()))
+    })
+    .volatile(),
+    scalar("pg_postmaster_start_time", "-> timestamptz", started_at).volatile(),
+    scalar("pg_conf_load_time", "-> timestamptz", started_at).volatile(),
+    scalar("pg_stat_reset", "-> void", |call, _| {
+        reset(call, Counters::Database)
+    })
+    .volatile(),
+    // Each statement reads the counters anew.
+    scalar("pg_stat_clear_snapshot", "-> void", |_, _| {
+        Ok(Value::text(""))
+    })
+    .volatile(),
+];
+
+/// The functions of the extension `pg_stat_statements`.
+pub(super) const STATEMENTS: &[Definition] =
+    &[scalar("pg_stat_statements_reset", "-> void", |call, _| {
+        reset(call, Counters::Statements)
+    })
+    .volatile()];
+
+const SIZES: &[Definition] = &[
+    scalar("pg_relation_size", "regclass -> int8", own_size).volatile(),
+    scalar("pg_relation_size", "regclass text -> int8", fork_size).volatile(),
+    scalar("pg_table_size", "regclass -> int8", own_size).volatile(),
+    scalar("pg_indexes_size", "regclass -> int8", |call, a| {
+        relation_size(call, &a[0], &[Part::Indexes])
+    })
+    .volatile(),
+    scalar("pg_total_relation_size", "regclass -> int8", |call, a| {
+        relation_size(call, &a[0], &[Part::Own, Part::Indexes])
+    })
+    .volatile(),
+    scalar("pg_database_size", "oid -> int8", |call, a| {
+        sum(call, [Stored::Database(int(&a[0])? as u32)])
+    })
+    .volatile(),
+    scalar("pg_database_size", "name -> int8", database_size).volatile(),
+];
+
+#[derive(Clone, Copy)]
+enum Part {
+    Own,
+    Indexes,
+}
+
+fn monitor<'a>(call: &'a Call<'_>) -> Result<&'a dyn Monitor> {
+    Ok(call.effects()?.monitor())
+}
+
+fn interrupt(call: &Call<'_>, process: &Value, how: Interrupt) -> Result<Value> {
+    let found = call.effects()?.interrupt(int(process)? as i32, how);
+    found.map(Value::Bool)
+}
+
+fn terminate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    if matches!(arguments.get(1), Some(Value::Int(..0))) {
+        let message = "\"timeout\" must not be negative";
+        return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
+    }
+    interrupt(call, &arguments[0], Interrupt::Terminate)
+}
+
+fn started_at(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+    Ok(Value::Timestamptz(monitor(call)?.started_at()))
+}
+
+fn reset(call: &Call<'_>, counters: Counters) -> Result<Value> {
+    monitor(call)?.reset(counters).map(|()| Value::text(""))
+}
+
+fn own_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    relation_size(call, &arguments[0], &[Part::Own])
+}
+
+fn fork_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match &**text(&arguments[1])? {
+        "main" => own_size(call, arguments),
+        "fsm" | "vm" | "init" => relation_size(call, &arguments[0], &[]),
+        _ => Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            "invalid fork name",
+        )),
+    }
+}
+
+/// NULL if there is no such relation. Those that are not stored, such as views, have the size 0.
+fn relation_size(call: &Call<'_>, oid: &Value, parts: &[Part]) -> Result<Value> {
+    let number = int(oid)?;
+    if super::names::relation_is_visible(number, call.context).is_none() {
+        return Ok(Value::Null);
+    }
+    let oid = number as u32;
+    let table: Option<&Table> = call.context.schema.table(TableId(oid)).map(|it| &**it);
+    let stored = parts.iter().flat_map(|part| match (part, table) {
+        (Part::Own, Some(table)) => vec![Stored::Table(table.id)],
+        (Part::Own, None) => vec![Stored::Index(ObjectId(oid))],
+        (Part::Indexes, table) => {
+            let indexes = table.iter().flat_map(|it| &it.indexes);
+            indexes.map(|it| Stored::Index(it.id)).collect()
+        }
+    });
+    sum(call, stored)
+}
+
+fn database_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (name, context) = (text(&arguments[0])?, call.context);
+    if *name == context.database {
+        return sum(call, [Stored::Database(context.database_oid)]);
+    }
+    let catalog = &context.catalog;
+    let system = catalog.system_definition();
+    let all = catalog.clusters.values().map(|it| &**it).chain(&system);
+    let user = catalog.user_named(&context.user);
+    let is_named = |it: &&_| user.is_some_and(|user| catalog.name_for(it, user) == **name);
+    match all.into_iter().find(is_named) {
+        Some(cluster) => sum(call, [Stored::Database(cluster.id.oid())]),
+        None => Err(Error::new(
+            SqlState::INVALID_CATALOG_NAME,
+            format!("database \"{name}\" does not exist"),
+        )),
+    }
+}
+
+fn sum(call: &Call<'_>, all: impl IntoIterator<Item = Stored>) -> Result<Value> {
+    let monitor = monitor(call)?;
+    let sizes = all.into_iter().map(|it| monitor.size(it));
+    let bytes = sizes.sum::<Result<Option<u64>>>()?;
+    Ok(bytes.map_or(Value::Null, |it| Value::Int(it as i64)))
+}

@@ -1,0 +1,42 @@
+//! What functions can find out about other sessions, locks and storage.
+
+use crate::error::Result;
+use crate::types::id::{ObjectId, TableId};
+
+/// The node, as the user of a session may see it.
+pub trait Monitor: Send + Sync {
+    /// The process ids of the sessions for which one waits; 0 stands for a prepared transaction or a
+    /// REST request.
+    fn blockers(&self, process: i32) -> Vec<i32>;
+    /// When this node began to lead, in microseconds since 2000-01-01 UTC.
+    fn started_at(&self) -> i64;
+    /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a data
+    /// cluster that the user may not see.
+    fn size(&self, of: Stored) -> Result<Option<u64>>;
+    /// Fails with 42501 unless the user administers the data cluster.
+    fn reset(&self, counters: Counters) -> Result<()>;
+}
+
+/// What takes space on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Stored {
+    /// The rows of a table, which are also the index of its primary key.
+    Table(TableId),
+    Index(ObjectId),
+    /// The data cluster with this oid.
+    Database(u32),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Counters {
+    /// Those of the data cluster and its tables.
+    Database,
+    Statements,
+}
+
+/// What one session can do to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interrupt {
+    Cancel,
+    Terminate,
+}

@@ -1,0 +1,17 @@
+//! The state with which [`super::activity`] counts.
+
+use std::sync::Arc;
+
+use crate::plan::Plan;
+use crate::runtime::Instant;
+use crate::types::id::SchemaVersion;
+
+/// What a session keeps to count its statements and transactions.
+#[derive(Default)]
+pub(super) struct Counting {
+    /// Whether a version of the schema has the extension that counts statements.
+    pub(super) is_wanted: Option<(SchemaVersion, bool)>,
+    pub(super) running: Option<(Arc<Plan>, Instant)>,
+    /// Whether a transaction was counted during the current statement.
+    pub(super) has_ended: bool,
+}

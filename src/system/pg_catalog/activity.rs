@@ -1,0 +1,205 @@
+//! Sessions and their locks.
+
+use std::collections::HashMap;
+
+use super::super::CatalogView;
+use super::super::relation::Rows;
+use super::super::value::{int, oid, optional};
+use super::super::work::{Awaited, SessionView, TransactionView};
+use crate::catalog::UserKind;
+use crate::types::id::TableId;
+use crate::types::{Row, Value};
+
+/// Stands for a statement that the user may not see.
+pub(super) const HIDDEN: &str = "<insufficient privilege>";
+
+/// The user's own sessions; for an admin all.
+fn visible(view: &CatalogView) -> impl Iterator<Item = &SessionView> {
+    let is_admin = view.user.kind == UserKind::Admin;
+    let sessions = view.sessions.iter();
+    sessions.filter(move |it| is_admin || it.user == view.user.name)
+}
+
+pub(crate) fn sessions(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "datid",
+        "datname",
+        "pid",
+        "usesysid",
+        "usename",
+        "application_name",
+        "client_addr",
+        "client_port",
+        "backend_start",
+        "xact_start",
+        "query_start",
+        "state_change",
+        "wait_event_type",
+        "wait_event",
+        "state",
+        "query",
+        "backend_type",
+    ];
+    let transactions = (view.transactions)(&view.sessions).into_iter();
+    let waits: HashMap<u64, Awaited> = transactions
+        .filter_map(|it| Some((it.client?.id, it.awaited?)))
+        .collect();
+    let row = |session: &SessionView| {
+        let database = view.clusters().find(|it| it.id.oid() == session.database);
+        let user = view.catalog.user_named(&session.user);
+        let (activity, address) = (&session.activity, session.client.address);
+        let time = |at: Option<i64>| at.map_or(Value::Null, Value::Timestamptz);
+        let running = activity.statement_at.filter(|_| activity.is_active);
+        let (kind, event) = match waits.get(&session.id) {
+            Some(Awaited::Table(..)) => Some(("Lock", "relation")),
+            Some(Awaited::Advisory) => Some(("Lock", "advisory")),
+            Some(Awaited::Schema) => Some(("Lock", "object")),
+            Some(Awaited::Row) => Some(("Lock", "transactionid")),
+            None => (!activity.is_active).then_some(("Client", "ClientRead")),
+        }
+        .unzip();
+        // Statements have values of rows, which admins see only where they are granted access.
+        let may_read =
+            session.user == view.user.name || database.is_some_and(|it| it.admits(view.user.id));
+        vec![
+            database.map_or(Value::Null, |it| oid(it.id.oid())),
+            database.map_or(Value::Null, |it| Value::text(view.database_name(it))),
+            int(session.id),
+            user.map_or(Value::Null, |it| oid(it.id.oid())),
+            Value::text(session.user.as_str()),
+            Value::text(session.application.as_str()),
+            address.map_or(Value::Null, |it| {
+                Value::text(it.ip().to_canonical().to_string())
+            }),
+            address.map_or(Value::Null, |it| int(it.port().into())),
+            time(Some(activity.connected_at)),
+            time(session.began.or(running)),
+            time(activity.statement_at),
+            time(Some(activity.changed_at)),
+            optional(kind),
+            optional(event),
+            Value::text(session.state),
+            Value::text(if may_read {
+                &activity.statement
+            } else {
+                HIDDEN
+            }),
+            Value::text("client backend"),
+        ]
+    };
+    Rows::new(COLUMNS, visible(view).map(row).collect())
+}
+
+pub(crate) fn ssl(view: &CatalogView) -> Rows {
+    let row = |it: &SessionView| vec![int(it.id), Value::Bool(it.client.is_encrypted)];
+    Rows::new(&["pid", "ssl"], visible(view).map(row).collect())
+}
+
+pub(crate) fn gssapi(view: &CatalogView) -> Rows {
+    let row = |it: &SessionView| vec![int(it.id), Value::Bool(false), Value::Bool(false)];
+    let columns = &["pid", "gss_authenticated", "encrypted"];
+    Rows::new(columns, visible(view).map(row).collect())
+}
+
+/// What a lock is on.
+enum Target {
+    Table(TableId),
+    /// The transaction of the session with this number.
+    Transaction(u64),
+    Schema,
+    /// The halves of the key, and whether it was given as these.
+    Advisory(u32, u32, bool),
+}
+
+/// As in PostgreSQL, rows are not listed: who waits for one waits for the transaction that has it.
+pub(crate) fn locks(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "locktype",
+        "database",
+        "relation",
+        "transactionid",
+        "classid",
+        "objid",
+        "objsubid",
+        "pid",
+        "mode",
+        "granted",
+        "fastpath",
+        "virtualtransaction",
+    ];
+    let mut rows = Vec::new();
+    let transactions = (view.transactions)(&view.sessions);
+    for transaction in transactions
+        .iter()
+        .filter(|it| it.cluster == view.cluster.id)
+    {
+        let process = transaction
+            .client
+            .as_ref()
+            .map_or(Value::Null, |it| int(it.id));
+        for (target, mode, is_granted) in locks_of(transaction) {
+            let mut row = lock(view, &target, process.clone(), mode, is_granted);
+            row.push(Value::text(format!("{}/1", transaction.session)));
+            rows.push(row);
+        }
+    }
+    rows.extend(view.locks.iter().map(|it| {
+        let key = it.lock.key;
+        let target = Target::Advisory((key >> 32) as u32, key as u32, it.lock.is_pair);
+        let process = Value::Int(it.process.into());
+        lock(view, &target, process, it.lock.mode_name(), it.is_granted)
+    }));
+    Rows::new(COLUMNS, rows)
+}
+
+/// The locks of a transaction with their modes, and whether they are granted.
+fn locks_of(transaction: &TransactionView) -> Vec<(Target, &'static str, bool)> {
+    let tables = transaction.table_locks.iter();
+    let mut all: Vec<_> = tables
+        .map(|(id, mode)| (Target::Table(*id), *mode, true))
+        .collect();
+    if !all.is_empty() {
+        all.push((
+            Target::Transaction(transaction.session),
+            "ExclusiveLock",
+            true,
+        ));
+    }
+    all.extend(
+        match (transaction.awaited, transaction.blocked_by.first()) {
+            (Some(Awaited::Table(id, mode)), _) => Some((Target::Table(id), mode, false)),
+            (Some(Awaited::Schema), _) => Some((Target::Schema, "AccessExclusiveLock", false)),
+            (Some(Awaited::Row), Some(it)) => Some((Target::Transaction(*it), "ShareLock", false)),
+            _ => None,
+        },
+    );
+    all
+}
+
+fn lock(view: &CatalogView, target: &Target, process: Value, mode: &str, is_granted: bool) -> Row {
+    const NULL: Value = Value::Null;
+    let database = oid(view.cluster.id.oid());
+    let (kind, place) = match *target {
+        Target::Table(id) => ("relation", [database, oid(id.0), NULL, NULL, NULL, NULL]),
+        Target::Transaction(it) => ("transactionid", [NULL, NULL, int(it), NULL, NULL, NULL]),
+        Target::Schema => ("object", [database, NULL, NULL, NULL, NULL, NULL]),
+        Target::Advisory(high, low, is_pair) => {
+            let form = int(1 + u64::from(is_pair));
+            (
+                "advisory",
+                [database, NULL, NULL, oid(high), oid(low), form],
+            )
+        }
+    };
+    let state = [
+        process,
+        Value::text(mode),
+        Value::Bool(is_granted),
+        Value::Bool(false),
+    ];
+    [Value::text(kind)]
+        .into_iter()
+        .chain(place)
+        .chain(state)
+        .collect()
+}

@@ -1,0 +1,256 @@
+//! The counters of databases, tables and statements, and the time zones.
+//!
+//! What happens inside the engines, such as scans and reads of blocks, is not counted and is NULL.
+//! What cannot happen here, such as a vacuum, is counted as 0.
+
+use super::super::CatalogView;
+use super::super::object;
+use super::super::relation::{Relation, Rows};
+use super::super::statistics::{RowCounts, StatementCounts};
+use super::super::value::{int, oid};
+use super::activity::HIDDEN;
+use crate::catalog::extension::STATEMENTS;
+use crate::catalog::schema::{Namespace, Sequence};
+use crate::catalog::{Cluster, UserKind};
+use crate::types::datetime::zone::{self, Listed};
+use crate::types::interval::Interval;
+use crate::types::{Row, Type, Value};
+
+const ZERO: Value = Value::Int(0);
+
+pub(crate) fn databases(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "datid",
+        "datname",
+        "numbackends",
+        "xact_commit",
+        "xact_rollback",
+        "deadlocks",
+        "sessions",
+        "tup_inserted",
+        "tup_updated",
+        "tup_deleted",
+        "conflicts",
+        "stats_reset",
+    ];
+    let row = |cluster: &Cluster| {
+        let counts = view.counted.database(cluster.id)?;
+        let sessions = view
+            .sessions
+            .iter()
+            .filter(|it| it.database == cluster.id.oid());
+        let rows = |kind: usize| counts.tables.values().map(|it| it.all()[kind]).sum();
+        let mut row = named(view, cluster);
+        let events = [
+            counts.commits,
+            counts.rollbacks,
+            counts.deadlocks,
+            counts.sessions,
+        ];
+        row.push(int(sessions.count() as u64));
+        row.extend(events.into_iter().chain([0, 1, 2].map(rows)).map(int));
+        row.extend([ZERO, Value::Timestamptz(counts.reset_at)]);
+        Some(row)
+    };
+    Rows::new(COLUMNS, view.clusters().filter_map(row).collect())
+}
+
+pub(crate) fn conflicts(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "datid",
+        "datname",
+        "confl_tablespace",
+        "confl_lock",
+        "confl_snapshot",
+        "confl_bufferpin",
+        "confl_deadlock",
+    ];
+    let row = |it| [named(view, it), vec![ZERO; 5]].concat();
+    Rows::new(COLUMNS, view.clusters().map(row).collect())
+}
+
+fn named(view: &CatalogView, cluster: &Cluster) -> Row {
+    vec![
+        oid(cluster.id.oid()),
+        Value::text(view.database_name(cluster)),
+    ]
+}
+
+pub(crate) fn archiver(_: &CatalogView) -> Rows {
+    Rows::new(&["archived_count", "failed_count"], vec![vec![ZERO; 2]])
+}
+
+/// There is always one row. Each engine writes its own pages.
+pub(crate) fn background_writer(_: &CatalogView) -> Rows {
+    Rows::new(&["stats_reset"], vec![vec![Value::Null]])
+}
+
+pub(crate) fn all_tables(view: &CatalogView) -> Rows {
+    tables(view, object::relations(view))
+}
+
+pub(crate) fn user_tables(view: &CatalogView) -> Rows {
+    tables(view, object::tables(view))
+}
+
+pub(crate) fn system_tables(view: &CatalogView) -> Rows {
+    tables(
+        view,
+        object::relations(view).filter(|it| it.table.namespace.is_system()),
+    )
+}
+
+fn tables<'a>(view: &CatalogView, tables: impl Iterator<Item = object::Shown<'a>>) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "relid",
+        "schemaname",
+        "relname",
+        "n_live_tup",
+        "n_tup_ins",
+        "n_tup_upd",
+        "n_tup_del",
+        "n_tup_hot_upd",
+        "n_dead_tup",
+        "vacuum_count",
+        "autovacuum_count",
+        "analyze_count",
+        "autoanalyze_count",
+    ];
+    let counts = view.counted.database(view.cluster.id).unwrap_or_default();
+    let row = |shown: object::Shown<'_>| {
+        let table = shown.table;
+        let is_stored = !table.namespace.is_system() && !table.id.is_temporary();
+        let rows = is_stored.then(|| view.counted.rows(table.id)).flatten();
+        let mut row = vec![
+            oid(shown.oid()),
+            Value::text(table.namespace.name()),
+            Value::text(table.name.as_str()),
+            rows.map_or(Value::Null, int),
+        ];
+        let written: RowCounts = counts.tables.get(&table.id).copied().unwrap_or_default();
+        row.extend(written.all().map(int));
+        row.resize(COLUMNS.len(), ZERO);
+        row
+    };
+    Rows::new(
+        COLUMNS,
+        tables.filter(|it| it.kind != 'v').map(row).collect(),
+    )
+}
+
+pub(crate) fn sequences(view: &CatalogView) -> Rows {
+    let row = |it: &Sequence| {
+        let names = [it.namespace.name(), &it.name].map(Value::text);
+        [oid(it.id.0)].into_iter().chain(names).collect()
+    };
+    let rows = object::sequences(&view.schema).map(row).collect();
+    Rows::new(&["relid", "schemaname", "relname"], rows)
+}
+
+/// The columns that the extension of PostgreSQL has after `rows`, with their types.
+const UNCOUNTED: [(&str, Type); 17] = [
+    ("shared_blks_hit", Type::Int8),
+    ("shared_blks_read", Type::Int8),
+    ("shared_blks_dirtied", Type::Int8),
+    ("shared_blks_written", Type::Int8),
+    ("local_blks_hit", Type::Int8),
+    ("local_blks_read", Type::Int8),
+    ("local_blks_dirtied", Type::Int8),
+    ("local_blks_written", Type::Int8),
+    ("temp_blks_read", Type::Int8),
+    ("temp_blks_written", Type::Int8),
+    ("blk_read_time", Type::Float8),
+    ("blk_write_time", Type::Float8),
+    ("temp_blk_read_time", Type::Float8),
+    ("temp_blk_write_time", Type::Float8),
+    ("wal_records", Type::Int8),
+    ("wal_fpi", Type::Int8),
+    ("wal_bytes", Type::Numeric(None)),
+];
+
+/// The relation that the extension `pg_stat_statements` makes known in its schema.
+pub(crate) fn statements_relation() -> Relation {
+    let times = |of| ["total", "min", "max", "mean", "stddev"].map(|it| format!("{it}_{of}_time"));
+    let (planning, running) = (times("plan"), times("exec"));
+    let mut columns = vec![
+        ("userid", Type::Oid),
+        ("dbid", Type::Oid),
+        ("toplevel", Type::Bool),
+        ("queryid", Type::Int8),
+        ("query", Type::Text),
+    ];
+    for (count, times) in [("plans", &planning), ("calls", &running)] {
+        columns.push((count, Type::Int8));
+        columns.extend(times.iter().map(|it| (it.as_str(), Type::Float8)));
+    }
+    columns.push(("rows", Type::Int8));
+    columns.extend(UNCOUNTED);
+    Relation::new(9010, Namespace::Pyql, STATEMENTS, &columns, statements)
+}
+
+fn statements(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "userid",
+        "dbid",
+        "toplevel",
+        "queryid",
+        "query",
+        "calls",
+        "rows",
+        "total_exec_time",
+        "min_exec_time",
+        "max_exec_time",
+        "mean_exec_time",
+        "stddev_exec_time",
+        "total_plan_time",
+        "min_plan_time",
+        "max_plan_time",
+        "mean_plan_time",
+        "stddev_plan_time",
+        "plans",
+    ];
+    let sees_all = view.user.kind == UserKind::Admin;
+    let row = |it: StatementCounts| {
+        let (id, text) = match sees_all || it.user == view.user.id.oid() {
+            true => (Value::Int(it.id), Value::Text(it.text)),
+            false => (Value::Null, Value::text(HIDDEN)),
+        };
+        let (database, calls) = (oid(view.cluster.id.oid()), it.calls as f64);
+        let mut row = vec![oid(it.user), database, Value::Bool(true), id, text];
+        row.extend([it.calls, it.rows].map(int));
+        let deviation = (it.squares / calls).sqrt();
+        row.extend([it.mean * calls, it.least, it.most, it.mean, deviation].map(Value::Float));
+        // As with `track_planning = off`.
+        row.extend([0.0; 5].map(Value::Float));
+        row.push(ZERO);
+        row
+    };
+    Rows::new(
+        COLUMNS,
+        view.counted.statements().into_iter().map(row).collect(),
+    )
+}
+
+pub(crate) fn zone_names(view: &CatalogView) -> Rows {
+    let row = |it: Listed| [vec![Value::text(it.name.as_str())], zone_meaning(it)].concat();
+    let rows = zone::names(view.context.transaction_time).map(row);
+    Rows::new(&["name", "abbrev", "utc_offset", "is_dst"], rows.collect())
+}
+
+pub(crate) fn zone_abbreviations(_: &CatalogView) -> Rows {
+    let rows = zone::abbreviations().map(zone_meaning);
+    Rows::new(&["abbrev", "utc_offset", "is_dst"], rows.collect())
+}
+
+fn zone_meaning(zone: Listed) -> Row {
+    let offset = Interval {
+        months: 0,
+        days: 0,
+        microseconds: i64::from(zone.offset) * 1_000_000,
+    };
+    vec![
+        Value::text(zone.abbreviation),
+        Value::Interval(offset),
+        Value::Bool(zone.is_summer_time),
+    ]
+}

@@ -1,0 +1,55 @@
+//! What the leader has counted, as plain data for the `pg_stat` relations.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::types::id::{ClusterId, TableId};
+
+/// Collects counters when a relation asks for them.
+pub trait Counted: Send + Sync {
+    /// `None` if the data cluster is not served.
+    fn database(&self, cluster: ClusterId) -> Option<DatabaseCounts>;
+    fn statements(&self) -> Vec<StatementCounts>;
+    /// The number of rows of a table; `None` if this node has no replica.
+    fn rows(&self, table: TableId) -> Option<u64>;
+}
+
+#[derive(Clone, Default)]
+pub struct DatabaseCounts {
+    pub commits: u64,
+    pub rollbacks: u64,
+    pub deadlocks: u64,
+    pub sessions: u64,
+    pub tables: HashMap<TableId, RowCounts>,
+    /// In microseconds since 2000-01-01 UTC.
+    pub reset_at: i64,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct RowCounts {
+    pub inserted: u64,
+    pub updated: u64,
+    pub deleted: u64,
+}
+
+impl RowCounts {
+    pub(super) fn all(self) -> [u64; 3] {
+        [self.inserted, self.updated, self.deleted]
+    }
+}
+
+/// The calls of one statement by one user. Times are in milliseconds.
+#[derive(Clone, Default)]
+pub struct StatementCounts {
+    /// The oid of the user.
+    pub user: u32,
+    pub id: i64,
+    pub text: Arc<str>,
+    pub calls: u64,
+    pub rows: u64,
+    pub least: f64,
+    pub most: f64,
+    pub mean: f64,
+    /// The sum of the squared differences from the mean.
+    pub squares: f64,
+}
