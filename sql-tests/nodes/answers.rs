@@ -43,9 +43,11 @@ enum Way {
     SecondRequest,
     ScriptThatSets,
     Execute,
+    PrepareTransaction,
+    CommitPrepared,
 }
 
-const WAYS: [Way; 15] = [
+const WAYS: [Way; 17] = [
     Way::Script,
     Way::LastOfTransaction,
     Way::LargeRequest,
@@ -61,6 +63,8 @@ const WAYS: [Way; 15] = [
     Way::SecondRequest,
     Way::ScriptThatSets,
     Way::Execute,
+    Way::PrepareTransaction,
+    Way::CommitPrepared,
 ];
 
 /// Clients of a follower get their answers after the leader was killed.
@@ -116,10 +120,12 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
                 | Way::WithQuery
                 | Way::WithQueryAndCommit
                 | Way::SecondRequest
+                | Way::PrepareTransaction
+                | Way::CommitPrepared
         );
         let expected = match inserted.as_str() {
             "57P01" if may_end => "0",
-            "40001" if way == Way::LastOfTransaction => "0",
+            "40001" if matches!(way, Way::LastOfTransaction | Way::PrepareTransaction) => "0",
             rows => rows,
         };
         let rows = values(&connect(own, way).await, "SELECT count(*) FROM t").await;
@@ -216,6 +222,14 @@ async fn prepare(admin: &Client, node: &Sandbox, way: Way) -> Client {
             )
             .await
         }
+        Way::PrepareTransaction => values(&client, "BEGIN; INSERT INTO t VALUES ('')").await,
+        Way::CommitPrepared => {
+            values(
+                &client,
+                "BEGIN; INSERT INTO t VALUES (''); PREPARE TRANSACTION 'p'",
+            )
+            .await
+        }
         _ => String::new(),
     };
     client
@@ -251,6 +265,16 @@ async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
                 tokio::join!(answer(client, "DELETE FROM t"), answer(client, insert));
             first + &second
         }
+        Way::PrepareTransaction => match answer(client, "PREPARE TRANSACTION 'p'").await.as_str() {
+            "" => {
+                let locked = answer(client, "BEGIN; LOCK t NOWAIT").await;
+                assert_eq!(locked, "55P03", "the next leader has its locks");
+                values(client, "ROLLBACK").await;
+                one_if(answer(client, "COMMIT PREPARED 'p'").await, "")
+            }
+            error => error.to_owned(),
+        },
+        Way::CommitPrepared => one_if(answer(client, "COMMIT PREPARED 'p'").await, ""),
         Way::Execute => answer(client, "EXECUTE p").await,
         Way::LastOfTransaction => answer(client, &format!("{insert}; COMMIT")).await,
         Way::LargeRequest => answer(client, &format!("{insert}{large}")).await,

@@ -16,8 +16,11 @@ pub const FORMAT_PAIRING: u32 = 3;
 /// The format from which on schemas can have functions and triggers.
 pub const FORMAT_ROUTINES: u32 = 4;
 
+/// The format from which on the log keeps prepared transactions.
+pub const FORMAT_TWO_PHASE: u32 = 5;
+
 /// The format of this program. It grows with each new kind of log entry or key.
-const FORMAT: u32 = FORMAT_ROUTINES;
+const FORMAT: u32 = FORMAT_TWO_PHASE;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;

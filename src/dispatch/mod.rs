@@ -47,11 +47,11 @@ use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
 use crate::host::Host;
 use crate::leader::cluster::{DataCluster, Space, TransactionIds};
-use crate::leader::logged_locks;
 use crate::leader::recurring::Recurring;
 use crate::leader::refused::{ambiguous, no_access};
 use crate::leader::replica::Replicas;
 use crate::leader::replica::lease::Leadership;
+use crate::leader::{logged_locks, two_phase};
 use crate::limits::NodeLimits;
 use crate::log::Log;
 use crate::log::command::Command;
@@ -333,6 +333,7 @@ impl Dispatch {
         replicas.verify_always();
         let cluster = self.data_cluster(definition, replicas);
         logged_locks::restore(&cluster);
+        two_phase::restore(&cluster);
         self.clusters.insert(definition.id, cluster);
         Ok(())
     }

@@ -92,6 +92,7 @@ impl Dispatch {
             context: call.context.clone(),
             sessions: self.presences.views(),
             locks: cluster.advisory.views(),
+            prepared: cluster.log.with_signals(cluster.id, |it| it.prepared.all()),
             quorum: self.quorum_view(),
             jobs: self.jobs(&shown),
             transactions: Box::new(move |sessions| transactions::views(&shown, sessions)),

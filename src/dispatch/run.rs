@@ -390,6 +390,28 @@ impl Dispatch {
         Ok(wrote(call, done.rows, done.returning))
     }
 
+    /// Does what a transaction has left for its end: deferred checks and ON COMMIT.
+    pub async fn complete(
+        &self,
+        transaction: &mut OpenTransaction,
+        context: &Arc<Context>,
+        schema: &Arc<Schema>,
+        wait_limits: &WaitLimits,
+    ) -> Result<(), Refused> {
+        let has_temporary = transaction
+            .written
+            .temporary
+            .as_ref()
+            .is_some_and(|it| it.is_used());
+        if has_temporary || !transaction.deferred.is_empty() {
+            let (schema, context) = (transaction.with_temporary(schema.clone()), context.clone());
+            let mut evaluator = Evaluator::new(transaction, schema, context, wait_limits.clone());
+            evaluator.check_deferred(None).await?;
+            evaluator.act_on_commit().await?;
+        }
+        Ok(())
+    }
+
     /// Checks deferred constraints and commits the transaction. Returns the
     /// index of its log entry, if it wrote anything.
     pub async fn commit(
@@ -399,18 +421,8 @@ impl Dispatch {
         schema: &Arc<Schema>,
         wait_limits: &WaitLimits,
     ) -> Result<Option<Index>, Refused> {
-        let has_temporary = transaction
-            .written
-            .temporary
-            .as_ref()
-            .is_some_and(|it| it.is_used());
-        if has_temporary || !transaction.deferred.is_empty() {
-            let (schema, context) = (transaction.with_temporary(schema.clone()), context.clone());
-            let mut evaluator =
-                Evaluator::new(&mut transaction, schema, context, wait_limits.clone());
-            evaluator.check_deferred(None).await?;
-            evaluator.act_on_commit().await?;
-        }
+        self.complete(&mut transaction, context, schema, wait_limits)
+            .await?;
         let (temporary, counters) = (
             transaction.temporary.take(),
             transaction.sequences.take_temporary(),

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::advisory::AdvisoryLocks;
 use super::channels::Channels;
 use super::claim::Claims;
+use super::prepared::PreparedOwners;
 use super::refused::dropped;
 use super::sequence::Counters;
 use super::sequencer::Sequencer;
@@ -52,6 +53,7 @@ pub struct DataCluster {
     pub claims: Arc<Claims>,
     pub advisory: AdvisoryLocks,
     pub channels: Channels,
+    pub prepared: PreparedOwners,
     pub statistics: Statistics,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
@@ -139,6 +141,7 @@ impl DataCluster {
             advisory: AdvisoryLocks::new(claims.clone()),
             claims,
             channels: Channels::default(),
+            prepared: PreparedOwners::default(),
             transaction_number: AtomicU64::new(0),
             counters,
             ids,

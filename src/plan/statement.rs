@@ -378,6 +378,13 @@ pub enum TransactionStatement {
     Rollback {
         and_chain: bool,
     },
+    /// PREPARE TRANSACTION with its identifier.
+    Prepare(String),
+    /// COMMIT PREPARED or ROLLBACK PREPARED.
+    Finish {
+        name: String,
+        commits: bool,
+    },
     Savepoint(String),
     Release(String),
     RollbackTo(String),

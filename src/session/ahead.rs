@@ -84,7 +84,12 @@ fn is_run_again(statement: &Statement) -> bool {
         Statement::Transaction(it) => {
             matches!(
                 it,
-                T::Begin(_) | T::Start(_) | T::Commit { .. } | T::Modes(_)
+                T::Begin(_)
+                    | T::Start(_)
+                    | T::Commit { .. }
+                    | T::Modes(_)
+                    | T::Prepare(_)
+                    | T::Finish { .. }
             )
         }
         Statement::Session(it) => {

@@ -183,6 +183,12 @@ static DEFINITIONS: &[Definition] = &[
         "Most columns of an index.",
     ),
     definition(
+        "max_prepared_transactions",
+        "100",
+        Kind::ReadOnly,
+        "Most prepared transactions of a database at the same time.",
+    ),
+    definition(
         "password_encryption",
         "scram-sha-256",
         Kind::Fixed,

@@ -42,6 +42,7 @@ mod session_functions;
 mod signals;
 mod transaction;
 mod tuning;
+mod two_phase;
 mod users;
 mod utility;
 mod value;
@@ -589,7 +590,8 @@ fn ends_block(statement: &Statement) -> bool {
     use crate::plan::statement::TransactionStatement as T;
     matches!(
         statement,
-        Statement::Transaction(T::Commit { .. } | T::Rollback { .. } | T::RollbackTo(_))
-            | Statement::Empty
+        Statement::Transaction(
+            T::Commit { .. } | T::Rollback { .. } | T::RollbackTo(_) | T::Prepare(_)
+        ) | Statement::Empty
     )
 }

@@ -105,6 +105,7 @@ impl Session {
                 client,
                 results,
                 signal,
+                phase: None,
             })
         })
     }

@@ -84,6 +84,8 @@ impl Session {
             }
             T::Commit { and_chain } => self.commit(*and_chain).await,
             T::Rollback { and_chain } => self.rollback(*and_chain),
+            T::Prepare(name) => self.prepare_transaction(name).await,
+            T::Finish { name, commits } => self.finish_prepared(name, *commits).await,
             T::Savepoint(name) => self.savepoint(name),
             T::Release(name) => self.release(name),
             T::RollbackTo(name) => self.rollback_to(name),
@@ -217,8 +219,13 @@ impl Session {
     }
 
     pub(super) fn end_rolled_back(&mut self) {
+        self.end_block(false);
+    }
+
+    /// Ends the block and undoes what it still has.
+    pub(super) fn end_block(&mut self, is_success: bool) {
         self.end_part_of_request();
-        self.count_end(false);
+        self.count_end(is_success);
         let outside = self.block.outside.take();
         self.block.abandon();
         self.effects.end_transaction();
@@ -394,7 +401,7 @@ impl Session {
 
     /// Restores the settings at the end of a block: after a commit those before
     /// SET LOCAL, after a rollback those before the block.
-    fn restore_settings(&mut self, outside: Option<Outside>, committed: bool) {
+    pub(super) fn restore_settings(&mut self, outside: Option<Outside>, committed: bool) {
         if let Some((before, kept)) = outside {
             self.variables = if committed { kept } else { before };
             self.settings_changed();

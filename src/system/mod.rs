@@ -40,6 +40,7 @@ use crate::plan::query::Query;
 use crate::plan::visit;
 use crate::types::difference::Difference;
 use crate::types::id::{ColumnId, Index, NodeId, ReplicaId};
+use crate::types::two_phase::PreparedTransaction;
 use crate::types::{Row, Type, Value};
 use filled::{Filled, Kept};
 use relation::Relation;
@@ -122,6 +123,7 @@ pub struct CatalogView {
     pub differences: Vec<(ReplicaId, Difference)>,
     pub sessions: Vec<SessionView>,
     pub locks: BTreeSet<LockView>,
+    pub prepared: Vec<Arc<PreparedTransaction>>,
     pub quorum: work::QuorumView,
     pub jobs: Vec<work::JobView>,
     pub transactions: work::ListTransactions,

@@ -32,6 +32,7 @@ pub mod signal;
 #[cfg(test)]
 mod testing;
 pub mod text;
+pub mod two_phase;
 pub mod ty;
 pub mod value;
 pub mod write;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::signal::Signal;
+use super::two_phase::Phase;
 use super::{Row, row_bytes};
 
 /// The maximum size of the results in a receipt, in bytes.
@@ -24,6 +25,8 @@ pub struct Receipt {
     pub results: Vec<WriteResult>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<Signal>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
 }
 
 /// A request that another node has passed on to the leader.
@@ -120,6 +123,7 @@ impl Receipt {
             relayed: Some(relayed),
             client: None,
             signal: None,
+            phase: None,
             results: result.into_iter().collect(),
         }
     }
@@ -130,6 +134,7 @@ impl Receipt {
             .iter()
             .map(|it| result_bytes(&it.returning))
             .chain(self.signal.iter().map(Signal::bytes))
+            .chain(self.phase.iter().map(Phase::bytes))
             .sum()
     }
 }

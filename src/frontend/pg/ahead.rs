@@ -32,9 +32,14 @@ impl Connection {
             }
         }
         self.session.note_statement(plan);
-        let Statement::Transaction(TransactionStatement::Commit { and_chain }) = plan.statement
-        else {
-            return Ok(());
+        let (tag, and_chain) = match plan.statement {
+            Statement::Transaction(TransactionStatement::Commit { and_chain }) => {
+                ("COMMIT", and_chain)
+            }
+            Statement::Transaction(TransactionStatement::Prepare(_)) => {
+                ("PREPARE TRANSACTION", false)
+            }
+            _ => return Ok(()),
         };
         if !self.session.needs_answer_ahead() {
             return Ok(());
@@ -46,7 +51,7 @@ impl Connection {
                 (is_last && self.wire.received().starts_with(SYNC)).then_some(SYNC.len())
             }
         };
-        let tag = |out: &mut Vec<u8>| put_complete(out, "COMMIT");
+        let tag = |out: &mut Vec<u8>| put_complete(out, tag);
         self.send_ahead(tag, unread.filter(|_| !and_chain)).await
     }
 

@@ -282,7 +282,9 @@ fn ends_transaction(plan: &Plan) -> bool {
     matches!(
         plan.statement,
         Statement::Transaction(
-            TransactionStatement::Commit { .. } | TransactionStatement::Rollback { .. }
+            TransactionStatement::Commit { .. }
+                | TransactionStatement::Rollback { .. }
+                | TransactionStatement::Prepare(_)
         )
     )
 }

@@ -83,6 +83,7 @@ pub(super) fn refuse_if_failed(session: &Session, plan: &Plan) -> Result<()> {
                 TransactionStatement::Commit { .. }
                     | TransactionStatement::Rollback { .. }
                     | TransactionStatement::RollbackTo(_)
+                    | TransactionStatement::Prepare(_)
             )
     );
     if session.status() == TransactionStatus::Failed && !ends {

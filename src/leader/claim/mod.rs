@@ -317,6 +317,18 @@ impl Claims {
         overview::claimants(&state.slots, &state.owners, tables)
     }
 
+    /// Separates the claims of a transaction from its session, and returns them.
+    pub fn detach(&self, owner: Owner) -> Vec<(ClaimKey, Mode)> {
+        let mut state = self.state.lock();
+        state
+            .owners
+            .get_mut(&owner)
+            .map_or_else(Vec::new, |holding| {
+                holding.origin = None;
+                holding.keys.clone()
+            })
+    }
+
     /// Returns the sessions for which one waits.
     pub fn blockers_of(&self, session: Owner) -> Vec<Owner> {
         let state = self.state.lock();

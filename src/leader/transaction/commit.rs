@@ -4,7 +4,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
 use crate::catalog::change::{SchemaChange, SchemaStep};
-use crate::error::Result;
+use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::Held;
 use crate::leader::order::{Completed, Content, Order, ReadSet};
 use crate::leader::refused::Refused;
@@ -82,6 +82,22 @@ impl OpenTransaction {
         Ok(Some(index))
     }
 
+    /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with 0A000 if
+    /// the claims alone would not ensure that they can be committed later.
+    pub fn take_writes_to_prepare(&mut self) -> Result<Option<Vec<Write>>> {
+        let refused = match () {
+            () if !self.changes.is_empty() || !self.sequences.is_empty() => {
+                "has changed the schema or restarted a sequence"
+            }
+            () if self.isolation == Isolation::Serializable && !self.written.is_empty() => {
+                "is SERIALIZABLE"
+            }
+            () if self.written.bulk().is_some() => return Ok(None),
+            () => return Ok(Some(std::mem::take(&mut self.written).into_writes())),
+        };
+        Err(cannot_prepare(refused))
+    }
+
     /// Returns the schema changes and rows in the order in which they were
     /// made. There is at least one step.
     fn take_steps(
@@ -143,4 +159,10 @@ impl OpenTransaction {
             tables: self.tables_read.iter().copied().collect(),
         })
     }
+}
+
+/// 0A000, with a reason that continues "a transaction that".
+pub fn cannot_prepare(reason: &str) -> Error {
+    let message = format!("cannot PREPARE a transaction that {reason}");
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }

@@ -6,6 +6,7 @@
 //! them at once.
 
 mod commit;
+pub use commit::cannot_prepare;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,6 +7,7 @@
 
 mod directory;
 mod nodes;
+mod prepared;
 mod receipts;
 mod recent;
 mod signals;

@@ -127,11 +127,15 @@ impl Receipts {
             transaction,
             receipt: receipt.clone(),
         };
-        if let Some(signal) = &receipt.signal {
-            self.signals
-                .entry(cluster)
-                .or_insert_with(|| Signals::since(self.logged_since))
-                .note(index, transaction, signal);
+        if receipt.signal.is_some() || receipt.phase.is_some() {
+            let signals = self.signals.entry(cluster);
+            let signals = signals.or_insert_with(|| Signals::since(self.logged_since));
+            if let Some(signal) = &receipt.signal {
+                signals.note(index, transaction, signal);
+            }
+            if let Some(phase) = &receipt.phase {
+                signals.prepared.note(index, transaction, phase);
+            }
         }
         if let Some(relayed) = receipt.relayed {
             self.sessions

@@ -1,10 +1,11 @@
-//! The advisory locks and the recent notifications of a data cluster.
+//! The advisory locks, the prepared transactions and the recent notifications of a data cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::prepared::Prepared;
 use crate::types::id::{Index, TransactionId};
 use crate::types::signal::{HeldLock, Notification, Signal, Turn};
 
@@ -15,6 +16,8 @@ const NOTIFICATION_BYTES_MAX: usize = 4 << 20;
 pub struct Signals {
     /// By the numbers of their sessions.
     pub locks: BTreeMap<u64, LoggedLocks>,
+    #[serde(default)]
+    pub prepared: Prepared,
     notifications: BTreeMap<Turn, (TransactionId, Vec<Arc<Notification>>)>,
     bytes: usize,
     /// Notifications up to this turn may be missing.
@@ -81,6 +84,7 @@ impl Signals {
     }
 
     pub(super) fn void(&mut self, transaction: TransactionId) {
+        self.prepared.void(transaction);
         for (_, (_, all)) in self
             .notifications
             .extract_if(.., |_, (id, _)| *id == transaction)

@@ -22,18 +22,16 @@ impl Parser<'_> {
                 self.expect_keyword("transaction")?;
                 TransactionStatement::Start(self.transaction_modes()?)
             }
-            "commit" | "end" => {
-                if self.is_keyword("prepared") {
-                    return self.unsupported("COMMIT PREPARED");
-                }
-                TransactionStatement::Commit {
-                    and_chain: self.and_chain()?,
+            "commit" | "rollback" if self.take_keyword("prepared") => {
+                TransactionStatement::Finish {
+                    name: self.string()?,
+                    commits: word == "commit",
                 }
             }
+            "commit" | "end" => TransactionStatement::Commit {
+                and_chain: self.and_chain()?,
+            },
             "rollback" | "abort" => {
-                if self.is_keyword("prepared") {
-                    return self.unsupported("ROLLBACK PREPARED");
-                }
                 self.take_one_of(&["work", "transaction"]);
                 if word == "rollback" && self.take_keyword("to") {
                     self.take_keyword("savepoint");
@@ -275,7 +273,10 @@ impl Parser<'_> {
     pub(super) fn prepare(&mut self) -> Result<Statement> {
         self.expect_keyword("prepare")?;
         if self.is_keyword("transaction") && matches!(self.token(1), Token::String(_)) {
-            return self.unsupported("PREPARE TRANSACTION");
+            self.advance();
+            return Ok(Statement::Transaction(TransactionStatement::Prepare(
+                self.string()?,
+            )));
         }
         let name = self.name()?.text;
         let types = if self.is_mark("(") {

@@ -101,6 +101,22 @@ pub(crate) fn gssapi(view: &CatalogView) -> Rows {
     Rows::new(columns, visible(view).map(row).collect())
 }
 
+pub(crate) fn prepared_transactions(view: &CatalogView) -> Rows {
+    let rows = view.prepared.iter().map(|it| {
+        vec![
+            Value::Int(it.number),
+            Value::text(it.name.as_str()),
+            Value::Timestamptz(it.prepared_at),
+            Value::text(view.role_name(it.user.oid())),
+            Value::text(view.database_name(&view.cluster)),
+        ]
+    });
+    Rows::new(
+        &["transaction", "gid", "prepared", "owner", "database"],
+        rows.collect(),
+    )
+}
+
 /// What a lock is on.
 enum Target {
     Table(TableId),

@@ -55,6 +55,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_operator", function::operators),
     ("pg_opfamily", pg_type::operator_families),
     ("pg_prepared_statements", session::prepared_statements),
+    ("pg_prepared_xacts", activity::prepared_transactions),
     ("pg_proc", function::functions),
     ("pg_rewrite", view::rules),
     ("pg_roles", cluster::roles),

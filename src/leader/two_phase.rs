@@ -1,0 +1,221 @@
+//! The participant's side of a two-phase commit (Gray, Notes on Data Base Operating Systems, 1978).
+//!
+//! PREPARE TRANSACTION logs the rows and claims of a transaction without applying them. Each leader
+//! holds these claims, so that nothing can make the commit fail. The commit logs the rows again, in the
+//! transaction that ends the prepared one. Replicas know nothing of all this.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::claim::{ClaimKey, Held, Mode, Owner};
+use super::cluster::DataCluster;
+use super::order::{Content, Order};
+use super::pieces;
+use super::prepared::name_in_use;
+use super::refused::Refused;
+use super::submit::submit;
+use super::transaction::OpenTransaction;
+use crate::catalog::User;
+use crate::error::{Error, Result, SqlState};
+use crate::types::datetime::UNIX_EPOCH;
+use crate::types::id::{Index, UserId};
+use crate::types::receipt::Receipt;
+use crate::types::two_phase::{Phase, PreparedTransaction, Step};
+use crate::types::write::Write;
+
+/// The maximum size of a prepared transaction, which every node keeps in memory.
+const BYTES_MAX: usize = pieces::ENTRY_BYTES_MAX;
+
+const CLAIM_BYTES: usize = size_of::<(u128, u16)>();
+
+/// The session that prepares or finishes a transaction.
+pub struct Participant {
+    pub cluster: Arc<DataCluster>,
+    pub user: Arc<User>,
+    /// What the log is to remember of its request.
+    pub receipt: Receipt,
+}
+
+/// Prepares a transaction whose deferred constraints are checked. It is rolled back if this fails.
+pub async fn prepare(
+    participant: Participant,
+    mut transaction: OpenTransaction,
+    (name, number): (&str, i64),
+) -> Result<()> {
+    let cluster = participant.cluster.clone();
+    let writes = transaction
+        .take_writes_to_prepare()?
+        .ok_or_else(too_large)?;
+    let claims = cluster.claims.detach(transaction.owner);
+    let bytes = pieces::size_of(&writes) + claims.len() * CLAIM_BYTES;
+    if bytes > BYTES_MAX {
+        return Err(too_large());
+    }
+    if logged(&cluster, name).is_some() {
+        return Err(name_in_use(name));
+    }
+    let prepared = Arc::new(PreparedTransaction {
+        name: name.to_owned(),
+        number,
+        user: participant.user.id,
+        prepared_at: cluster.runtime.unix_micros() + UNIX_EPOCH,
+        writes,
+        claims: claims
+            .iter()
+            .map(|(key, mode)| (key.0, *mode as u16))
+            .collect(),
+        bytes,
+    });
+    cluster.prepared.add(name, transaction.owner)?;
+    let owner = transaction.keep_claims();
+    take_step(
+        participant,
+        (name, owner),
+        Step::Prepare(prepared),
+        Vec::new(),
+    )
+    .await
+}
+
+/// Commits or rolls back the prepared transaction with a name.
+pub async fn finish(participant: Participant, name: &str, commits: bool) -> Result<()> {
+    let cluster = participant.cluster.clone();
+    let Some(prepared) = logged(&cluster, name) else {
+        // A leader that was replaced would not know it.
+        cluster.replicas.confirm_lead().await?;
+        return Err(unknown(name));
+    };
+    check_right(&participant, prepared.user)?;
+    let owner = cluster
+        .prepared
+        .enter(name, || claim(&cluster, &prepared))?;
+    // Another session may have finished it meanwhile.
+    if !logged(&cluster, name).is_some_and(|it| it.number == prepared.number) {
+        settle(&cluster, (name, owner), None);
+        return Err(unknown(name));
+    }
+    let writes = if commits {
+        prepared.writes.clone()
+    } else {
+        Vec::new()
+    };
+    take_step(
+        participant,
+        (name, owner),
+        Step::Finish(name.to_owned()),
+        writes,
+    )
+    .await
+}
+
+/// Takes the claims of the prepared transactions, before a new leader serves any session.
+pub fn restore(cluster: &DataCluster) {
+    for prepared in cluster.log.with_signals(cluster.id, |it| it.prepared.all()) {
+        if cluster
+            .prepared
+            .enter(&prepared.name, || claim(cluster, &prepared))
+            .is_ok()
+        {
+            cluster.prepared.leave(&prepared.name, true);
+        }
+    }
+}
+
+/// Logs a step. It goes on if its caller stops waiting, since the claims depend on its outcome.
+async fn take_step(
+    participant: Participant,
+    (name, owner): (&str, Owner),
+    step: Step,
+    writes: Vec<Write>,
+) -> Result<()> {
+    let (name, (tell, told)) = (name.to_owned(), oneshot::channel());
+    let cluster = participant.cluster.clone();
+    cluster.clone().tasks.spawn("two-phase commit", async move {
+        let has_rows = !writes.is_empty();
+        let logged = log(participant, step, writes).await;
+        let written = logged.as_ref().ok().copied().filter(|_| has_rows);
+        settle(&cluster, (&name, owner), written);
+        drop(tell.send(logged.map(drop)));
+    });
+    let stopped = || Error::new(SqlState::OUTCOME_UNKNOWN, "the leader has stopped");
+    told.await.unwrap_or_else(|_| Err(stopped()))
+}
+
+async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result<Index> {
+    let (cluster, stable) = (&participant.cluster, participant.cluster.replicas.stable());
+    let order = Order {
+        id: cluster.ids.next(),
+        content: Content::Writes(writes),
+        // The rights were checked when it was prepared, and the promise to commit outlasts them.
+        user: matches!(step, Step::Prepare(_)).then_some(participant.user.id),
+        // The claims keep the tables of the rows as they were.
+        schema: cluster.definition()?.schema.clone(),
+        read: None,
+        counters: Vec::new(),
+        receipt: Some(Arc::new(Receipt {
+            phase: Some(Phase { step, stable }),
+            ..participant.receipt
+        })),
+    };
+    let decided = submit(
+        cluster,
+        Held::Point(Vec::new()),
+        order,
+        cluster.tasks.token(),
+    )
+    .await;
+    Ok(decided.map_err(Refused::into_error)?.0)
+}
+
+/// Releases the claims of a transaction unless the log has it as prepared. `written` is the entry
+/// that has its rows.
+fn settle(cluster: &DataCluster, (name, owner): (&str, Owner), written: Option<Index>) {
+    let is_prepared = logged(cluster, name).is_some();
+    if !is_prepared {
+        cluster.claims.release(&Held::Of(owner), written);
+    }
+    cluster.prepared.leave(name, is_prepared);
+}
+
+fn claim(cluster: &DataCluster, prepared: &PreparedTransaction) -> Owner {
+    let owner = cluster.claims.new_owner();
+    for (key, bit) in &prepared.claims {
+        for mode in Mode::ALL.into_iter().filter(|it| *it as u16 == *bit) {
+            // Only after a voided commit can another have the key. Replicas then notice if the row
+            // has changed.
+            cluster.claims.try_claim(owner, ClaimKey(*key), mode);
+        }
+    }
+    owner
+}
+
+fn logged(cluster: &DataCluster, name: &str) -> Option<Arc<PreparedTransaction>> {
+    cluster
+        .log
+        .with_signals(cluster.id, |it| it.prepared.get(name))
+}
+
+fn check_right(Participant { cluster, user, .. }: &Participant, preparer: UserId) -> Result<()> {
+    match user.id == preparer || cluster.definition()?.is_administered_by(user) {
+        true => Ok(()),
+        false => Err(Error::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            "permission denied to finish prepared transaction",
+        )
+        .hint("Must be an admin, the owner of the database or the user that prepared the transaction.")),
+    }
+}
+
+fn unknown(name: &str) -> Error {
+    Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("prepared transaction with identifier \"{name}\" does not exist"),
+    )
+}
+
+fn too_large() -> Error {
+    let message =
+        format!("a prepared transaction can have at most {BYTES_MAX} bytes of rows and locks");
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}

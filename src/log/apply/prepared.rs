@@ -1,0 +1,95 @@
+//! The prepared transactions of a data cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::{Index, TransactionId};
+use crate::types::two_phase::{Phase, PreparedTransaction, Step};
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Prepared {
+    /// By name, each with the transaction that has logged it.
+    open: BTreeMap<String, (TransactionId, Arc<PreparedTransaction>)>,
+    /// Those that are open again if the transaction that has finished them is voided.
+    finished: Vec<Finished>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Finished {
+    index: Index,
+    by: TransactionId,
+    before: (TransactionId, Arc<PreparedTransaction>),
+}
+
+impl Prepared {
+    pub fn get(&self, name: &str) -> Option<Arc<PreparedTransaction>> {
+        self.open.get(name).map(|(_, it)| it.clone())
+    }
+
+    pub fn all(&self) -> Vec<Arc<PreparedTransaction>> {
+        self.open.values().map(|(_, it)| it.clone()).collect()
+    }
+
+    pub(super) fn note(&mut self, index: Index, by: TransactionId, phase: &Phase) {
+        self.finished.retain(|it| it.index > phase.stable);
+        match &phase.step {
+            Step::Prepare(it) => drop(self.open.insert(it.name.clone(), (by, it.clone()))),
+            Step::Finish(name) => {
+                let before = self.open.remove(name);
+                self.finished
+                    .extend(before.map(|before| Finished { index, by, before }));
+            }
+        }
+    }
+
+    pub(super) fn void(&mut self, transaction: TransactionId) {
+        self.open.retain(|_, (by, _)| *by != transaction);
+        for undone in self.finished.extract_if(.., |it| it.by == transaction) {
+            self.open
+                .insert(undone.before.1.name.clone(), undone.before);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::id::{Boot, NodeId, UserId};
+
+    fn id(number: u64) -> TransactionId {
+        TransactionId {
+            node: NodeId(1),
+            boot: Boot(1),
+            number,
+        }
+    }
+
+    #[test]
+    fn a_voided_commit_leaves_its_transaction_prepared() {
+        let prepare = Step::Prepare(Arc::new(PreparedTransaction {
+            name: "one".to_owned(),
+            number: 1,
+            user: UserId(uuid::Uuid::nil()),
+            prepared_at: 0,
+            writes: Vec::new(),
+            claims: Vec::new(),
+            bytes: 0,
+        }));
+        let (mut all, finish) = (Prepared::default(), Step::Finish("one".to_owned()));
+        let note = |all: &mut Prepared, number: u64, step: &Step| {
+            let (step, stable) = (step.clone(), Index(number - 1));
+            all.note(Index(number), id(number), &Phase { step, stable });
+        };
+        note(&mut all, 1, &prepare);
+        note(&mut all, 2, &finish);
+        assert!(all.get("one").is_none());
+        all.void(id(2));
+        assert!(all.get("one").is_some());
+        note(&mut all, 3, &finish);
+        note(&mut all, 4, &prepare);
+        all.void(id(4));
+        assert_eq!(all, Prepared::default());
+    }
+}
