@@ -28,6 +28,7 @@ pub mod presence;
 pub mod read;
 mod relations;
 mod repair;
+mod resting;
 mod run;
 pub mod seed;
 pub mod serving;
@@ -178,6 +179,7 @@ impl Dispatch {
         dispatch.start_choosing_routes();
         dispatch.start_compaction();
         dispatch.start_tending();
+        dispatch.start_resting();
         dispatch.start_comparing_nodes();
         Ok(dispatch)
     }

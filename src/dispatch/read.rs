@@ -149,6 +149,7 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> Search<'a> {
+        cluster.replicas.rest.note_use();
         Search {
             cluster,
             schema,

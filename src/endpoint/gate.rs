@@ -37,6 +37,8 @@ pub(super) struct Gate {
     /// Strong reads are answered until this time; 0 if there is no lease. It
     /// only changes while `revoked` is locked.
     lease_until: AtomicU64,
+    /// Whether a read has needed the lease since [`Gate::take_unread`].
+    is_read: AtomicBool,
     /// How far the leader had applied the log when it granted the last lease.
     log_at_grant: AtomicU64,
     /// Grants that were requested up to this time are no longer valid.
@@ -70,6 +72,7 @@ impl Gate {
             runtime,
             incarnation,
             lease_until: AtomicU64::new(0),
+            is_read: AtomicBool::new(false),
             log_at_grant: AtomicU64::new(0),
             revoked: Mutex::new(Stamp(0)),
             applied: SharedIndex::new(born),
@@ -219,7 +222,15 @@ impl Gate {
         Ok(())
     }
 
+    /// Whether no read has needed the lease since the last call.
+    pub(super) fn take_unread(&self) -> bool {
+        !self.is_read.swap(false, Ordering::Relaxed)
+    }
+
     fn check_lease(&self) -> Result<(), ReadFailure> {
+        if !self.is_read.load(Ordering::Relaxed) {
+            self.is_read.store(true, Ordering::Relaxed);
+        }
         let now = self.now().0;
         match self.lease_until.load(Ordering::Acquire) {
             0 => Err(ReadFailure::CannotServe("it has no lease")),

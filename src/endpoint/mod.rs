@@ -344,6 +344,9 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The request for the next lease.
     pub asks: Stamp,
+    /// Whether no strong read has needed its lease since the last delivery.
+    #[serde(default)]
+    pub is_unread: bool,
 }
 
 /// The reason why a replica could not apply the log. It is never caused by a

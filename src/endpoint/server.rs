@@ -381,6 +381,7 @@ impl Endpoint for InServer {
             position,
             outcomes,
             asks: self.gate.now(),
+            is_unread: self.gate.take_unread(),
         })
     }
 

@@ -107,6 +107,7 @@ impl Sequencer {
         cancel: &CancellationToken,
     ) -> Result<Decided, Refused> {
         let id = order.id;
+        self.replicas.rest.note_use();
         let submitted = self.replicas.runtime.now();
         let mut decided = self.replicas.expect(id, submitted);
         let (refused, mut refusal) = oneshot::channel();

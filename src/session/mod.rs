@@ -368,6 +368,7 @@ impl Session {
             self.fail();
             return Err(error);
         }
+        self.cluster.replicas.rest.note_use();
         self.counting.has_ended = false;
         let began = self.begin_timing();
         // Rows of the previous statement may still be computed and change

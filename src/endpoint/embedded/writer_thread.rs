@@ -215,6 +215,7 @@ impl WriterThread {
                     position: self.position_of(&standing),
                     outcomes,
                     asks: gate.now(),
+                    is_unread: gate.take_unread(),
                 })
             }
             Err(error) => Err(self.fault(error)),

@@ -21,6 +21,9 @@ use crate::types::id::Index;
 /// renews its lease.
 const TICK: Duration = Duration::from_millis(100);
 
+/// The interval at which a replica is checked while its data cluster rests.
+const RESTING_TICK: Duration = Duration::from_secs(2);
+
 /// The time after which an idle replica on another node gets the stable index. Others
 /// may follow within it, and under load the next delivery is sooner.
 const NEWS_WAIT: Duration = Duration::from_millis(3);
@@ -68,6 +71,13 @@ impl Replicas {
                 return self.removed(&member, counters).await;
             }
             if busy {
+                continue;
+            }
+            if self.rest.is_resting() {
+                let woken = self.runtime.timeout(RESTING_TICK, self.rest.awake());
+                stopped.run_until_cancelled(woken).await;
+                // A lease that was asked for so long ago would be over.
+                member.update(|status| status.lease_request = None);
                 continue;
             }
             let changed = async {
@@ -232,7 +242,7 @@ impl Replicas {
                     // Its first request for a lease is answered at once.
                     let has_asked = member.update(|status| status.lease_request.is_some());
                     self.accept(member, &request, applied);
-                    return more || !has_asked;
+                    return more || !has_asked && !self.rest.is_resting();
                 }
                 Err(fault) => {
                     // Each try may take long, for example to wait for a lock.
@@ -474,6 +484,9 @@ impl Replicas {
     fn accept(self: &Arc<Self>, member: &Member, request: &Apply, applied: Applied) {
         let last = request.entries.last().map(|entry| entry.index);
         let chain = applied.position.chain;
+        if !applied.is_unread {
+            self.rest.note_use();
+        }
         let mut outcomes = applied.outcomes.into_iter();
         let mut decidable = Vec::with_capacity(request.entries.len());
         for entry in &request.entries {

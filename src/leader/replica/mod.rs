@@ -17,6 +17,7 @@ pub mod lease;
 mod outcome;
 mod progress;
 pub mod repair;
+mod rest;
 pub mod tally;
 mod verify;
 mod void;
@@ -67,6 +68,7 @@ pub struct Replicas {
     deciding: tokio::sync::Mutex<()>,
     /// The comparison of the replicas in the background.
     pub comparison: Recurring,
+    pub rest: rest::Rest,
     /// Whether the last in-sync replica fails. No new write may enter the log
     /// then.
     stalled: watch::Sender<bool>,
@@ -236,6 +238,7 @@ impl Replicas {
             agreed: Mutex::default(),
             deciding: tokio::sync::Mutex::default(),
             comparison: Recurring::default(),
+            rest: rest::Rest::default(),
             stalled: watch::Sender::new(false),
             stall_reason: Mutex::default(),
             advice: Mutex::default(),

@@ -27,6 +27,9 @@ use crate::types::id::{Index, TableId};
 /// The pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
+/// So much longer it is while the data cluster rests.
+const RESTING_PAUSE: Duration = Duration::from_secs(25);
+
 /// The length of the pause after a piece, as a multiple of the time it took.
 const REST_FACTOR: f64 = 30.0;
 pub(super) const REST_MIN: Duration = Duration::from_millis(2);
@@ -93,7 +96,7 @@ impl Replicas {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = replicas.runtime.sleep(ROUND_PAUSE) => {}
+                    () = replicas.pause() => {}
                 }
                 if replicas.definition().is_none() {
                     return;
@@ -105,6 +108,12 @@ impl Replicas {
                 }
             }
         });
+    }
+
+    async fn pause(&self) {
+        self.runtime.sleep(ROUND_PAUSE).await;
+        // The time limit ends the pause as well.
+        let _ = self.runtime.timeout(RESTING_PAUSE, self.rest.awake()).await;
     }
 
     /// Compares all tables once, and then the stored outcomes.

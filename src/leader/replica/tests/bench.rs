@@ -129,6 +129,7 @@ impl Fake {
             position: position.clone(),
             outcomes,
             asks,
+            is_unread: true,
         })
     }
 }

@@ -1,0 +1,66 @@
+//! Lets a data cluster rest while nobody uses it.
+//!
+//! Its replicas then get no leases, and are only checked from time to time. The next statement wakes
+//! it, and a strong read waits for the two deliveries that a new lease takes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::catalog::Cluster;
+use crate::runtime::Instant;
+
+/// The time without use after which a data cluster rests.
+const UNUSED_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Rest {
+    /// Whether it was used since [`Rest::consider`].
+    is_used: AtomicBool,
+    /// When it was last found in use, and its definition then.
+    last_use: Mutex<Option<(Instant, Arc<Cluster>)>>,
+    is_resting: watch::Sender<bool>,
+}
+
+impl Rest {
+    pub fn note_use(&self) {
+        // Sessions on other cores only read the flag.
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+            self.set(false);
+        }
+    }
+
+    /// Begins or ends the rest. Any change in the log counts as a use, and so does a repair.
+    pub fn consider(&self, definition: Option<Arc<Cluster>>, now: Instant) {
+        let is_used = self.is_used.swap(false, Ordering::Relaxed);
+        let is_sound = |it: &Arc<Cluster>| it.in_sync().count() == it.replicas.len();
+        let mut last_use = self.last_use.lock();
+        match (definition.filter(is_sound), &*last_use) {
+            (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {
+                self.set(now.since(*at) >= UNUSED_MAX);
+            }
+            (definition, _) => {
+                *last_use = definition.map(|it| (now, it));
+                self.set(false);
+            }
+        }
+    }
+
+    pub fn is_resting(&self) -> bool {
+        *self.is_resting.borrow()
+    }
+
+    /// Completes when the data cluster does not rest.
+    pub(super) async fn awake(&self) {
+        drop(self.is_resting.subscribe().wait_for(|it| !it).await);
+    }
+
+    fn set(&self, is_resting: bool) {
+        let change = |it: &mut bool| std::mem::replace(it, is_resting) != is_resting;
+        self.is_resting.send_if_modified(change);
+    }
+}
