@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -258,7 +258,7 @@ impl Connection {
         };
         // If the client has already disconnected, this error can be ignored.
         let closed = self.wire.close().await;
-        self.session.close().await;
+        Box::pin(self.session.close()).await;
         if may_send_more && closed.is_ok() {
             self.wire.linger().await;
         }
@@ -279,15 +279,25 @@ impl Connection {
 
     async fn messages(&mut self) -> Result<(), Stop> {
         loop {
-            let frame = match self.wire.buffered()? {
-                Some(frame) => frame,
-                None => self.awaited_frame().await?,
-            };
-            if frame.tag == b'X' {
+            let frame = self.awaited_frame().await?;
+            // An idle connection is not to hold this large future.
+            if Box::pin(self.messages_from(frame)).await?.is_break() {
                 return Ok(());
             }
-            self.message(frame).await?;
         }
+    }
+
+    /// Handles a message, and those after it that were received. Breaks after Terminate.
+    async fn messages_from(&mut self, first: Frame) -> Result<ControlFlow<()>, Stop> {
+        let mut next = Some(first);
+        while let Some(frame) = next {
+            if frame.tag == b'X' {
+                return Ok(ControlFlow::Break(()));
+            }
+            self.message(frame).await?;
+            next = self.wire.buffered()?;
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Returns the next message after everything before it was processed.

@@ -230,7 +230,15 @@ impl Server {
         peer: SocketAddr,
         place: Arc<Place>,
     ) {
-        let started = startup::start(&self, wire, protection, client.clone(), &place).await;
+        // The task lasts as long as the session, so it is not to hold this large future.
+        let started = Box::pin(startup::start(
+            &self,
+            wire,
+            protection,
+            client.clone(),
+            &place,
+        ))
+        .await;
         // From here on the connection counts as a session, ends, or has a relay that keeps the place.
         drop(place);
         match started {

@@ -24,8 +24,10 @@ use crate::peer::multiplex::Delivery;
 /// socket buffer.
 pub(super) const FLUSH_SIZE: usize = 64 * 1024;
 
-/// The buffer space that is allocated for reading.
-const READ_SIZE: usize = 8 * 1024;
+/// The buffer space that is allocated for reading: for the beginning of a request, which
+/// is all that an idle client needs, and for more.
+const FIRST_READ_SIZE: usize = 2 * 1024;
+const READ_SIZE: usize = 16 * 1024;
 
 /// Longer messages are accepted only if the process has enough memory.
 const LARGE_MESSAGE: usize = 1 << 20;
@@ -35,7 +37,7 @@ const MIN_READ_SIZE: usize = 1024;
 
 /// Larger buffers are freed when they are empty, so that idle clients use
 /// little memory.
-const KEEP_SIZE: usize = 32 * 1024;
+const KEEP_SIZE: usize = 4 * 1024;
 
 /// The maximum number of bytes that are read ahead while a statement runs.
 const LOOKAHEAD_SIZE: usize = 256 * 1024;
@@ -283,9 +285,7 @@ impl Wire {
 
     /// Waits for more bytes. Dropping the future loses no data.
     pub(super) async fn fill(&mut self) -> Result<(), Stop> {
-        if self.input.capacity() - self.input.len() < MIN_READ_SIZE {
-            self.input.reserve(READ_SIZE);
-        }
+        make_room(&mut self.input);
         match self.stream.read_buf(&mut self.input).await? {
             0 => Err(Stop::Gone(io::ErrorKind::UnexpectedEof.into())),
             _ => {
@@ -409,9 +409,32 @@ impl Wire {
         if self.out.is_empty() && self.out.capacity() > KEEP_SIZE {
             self.out = Vec::new();
         }
-        if self.input.is_empty() && self.input.capacity() > KEEP_SIZE {
-            self.input = BytesMut::new();
-        }
+        shrink(&mut self.input);
+    }
+}
+
+/// Makes room in a buffer for the next read.
+pub(super) fn make_room(input: &mut BytesMut) {
+    if input.capacity() - input.len() < MIN_READ_SIZE {
+        input.reserve(if input.is_empty() {
+            FIRST_READ_SIZE
+        } else {
+            READ_SIZE
+        });
+    }
+}
+
+/// Makes room for much more after a read of so many bytes, unless they were few.
+pub(super) fn grow_after(input: &mut BytesMut, read: usize) {
+    if read >= MIN_READ_SIZE {
+        input.reserve(READ_SIZE);
+    }
+}
+
+/// Frees a large buffer that is empty.
+pub(super) fn shrink(input: &mut BytesMut) {
+    if input.is_empty() && input.try_reclaim(KEEP_SIZE + 1) {
+        *input = BytesMut::new();
     }
 }
 

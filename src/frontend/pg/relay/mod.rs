@@ -35,7 +35,7 @@ use super::introduction::{
     self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, NOT_COMMITTED, RESUMES,
     Resumption,
 };
-use super::wire::{Stream, Wire};
+use super::wire::{self, Stream, Wire};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::waiting::Place;
 use crate::limits::{Kept, Limits};
@@ -43,9 +43,6 @@ use crate::peer::SessionStream;
 use crate::types::id::NodeId;
 use conversation::{Conversation, Ended};
 use reads::Reads;
-
-/// The size of the buffer for each direction.
-const BUFFER_BYTES: usize = 16 << 10;
 
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
 const RESUME_MAX: Duration = Duration::from_secs(8);
@@ -313,7 +310,11 @@ impl Relay {
         let conversation = self.conversation.get_mut();
         let mut stopped = std::pin::pin!(self.shutdown.cancelled());
         self.reads.learn(conversation);
+        wire::shrink(&mut leader.received);
+        wire::shrink(&mut leader.unsent);
         loop {
+            self.client.shrink();
+            wire::make_room(&mut leader.received);
             if !self.client.received().is_empty() {
                 match self.reads.answer(conversation, &mut self.client).await {
                     Ok(true) => continue,
@@ -369,6 +370,7 @@ impl Relay {
         );
         let down = async {
             loop {
+                wire::make_room(buffer);
                 let read = tokio::select! {
                     biased;
                     read = from.read_buf(buffer) => read,
@@ -386,7 +388,7 @@ impl Relay {
                 to_client.flush().await.map_err(|_| None)?;
                 buffer.clear();
                 buffer.extend_from_slice(&held);
-                buffer.reserve(held.len());
+                wire::grow_after(buffer, read.unwrap_or_default());
                 // Then `up` has sent all that was received, waits for more and can be
                 // dropped.
                 if conversation.lock().is_idle() {
@@ -408,7 +410,7 @@ impl Leader {
         Leader {
             from,
             to,
-            received: BytesMut::with_capacity(BUFFER_BYTES),
+            received: BytesMut::new(),
             unsent: BytesMut::new(),
             replaced: Box::pin(async move { serving.replaced(node).await }),
         }
@@ -470,7 +472,8 @@ async fn pass_up(
     server: &Server,
 ) -> io::Result<()> {
     loop {
-        if !received.is_empty() {
+        let read = received.len();
+        if read > 0 {
             let mut conversation = conversation.lock();
             if conversation.journal.is_answered() {
                 conversation.journal.since = server.serving.parts().log.with_state(|it| it.applied);
@@ -488,7 +491,8 @@ async fn pass_up(
             // The other direction notices that the leader is lost.
             return std::future::pending().await;
         }
-        received.reserve(BUFFER_BYTES);
+        wire::grow_after(received, read);
+        wire::make_room(received);
         if client.read_buf(received).await? == 0 {
             return Ok(());
         }
