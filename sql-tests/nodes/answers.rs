@@ -4,16 +4,17 @@
 //! that none waits for another. On a slow machine some are not committed in time, which changes
 //! nothing for a client that can be resumed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::SinkExt;
 use futures::future::join_all;
 use serde_json::json;
 use tokio_postgres::Client;
 
+use super::activity::first_rows;
 use super::failover::is_replaced;
 use super::repeats::answer;
-use super::{Differences, Group, PASSWORD, REACH_MAX, leader, values};
+use super::{Differences, Group, PASSWORD, leader, values};
 use crate::cluster::{Sandbox, http};
 
 /// The time for requests to reach the log. It is shorter than the lease of the paused node.
@@ -67,30 +68,69 @@ const WAYS: [Way; 17] = [
     Way::CommitPrepared,
 ];
 
+/// So many ways are tried at once, since a small machine cannot keep more data clusters in sync.
+const AT_ONCE: usize = 6;
+
+impl Way {
+    /// Whether its session may end with the leader.
+    fn may_end(self) -> bool {
+        use Way::*;
+        matches!(
+            self,
+            LargeCopy
+                | BesideTemporaryTable
+                | LargeResult
+                | LargeResultOfPrepared
+                | SecondTransaction
+                | ScriptThatSets
+                | Execute
+        )
+    }
+
+    /// The name of its data cluster.
+    fn database(self) -> String {
+        format!("way_{}", self as usize % AT_ONCE)
+    }
+}
+
 /// Clients of a follower get their answers after the leader was killed.
 pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
-    let (lost, mut wrong) = (leader(group).await, Differences::default());
+    let (admin, mut wrong) = (
+        group.admin(leader(group).await).await,
+        Differences::default(),
+    );
+    for way in &WAYS[..AT_ONCE] {
+        values(&admin, &format!("CREATE DATABASE {}", way.database())).await;
+    }
+    for ways in WAYS.chunks(AT_ONCE) {
+        let lost = outlast_the_leader(group, ways, &mut wrong).await;
+        group.nodes[lost].kill();
+        group.nodes[lost].restart();
+        group.is_whole().await;
+    }
+    wrong.check("a new data cluster", &survives_its_leader(group).await, "1");
+    wrong.0
+}
+
+/// Returns the node that was killed.
+async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences) -> usize {
+    let lost = leader(group).await;
     let (own, paused) = (&group.nodes[(lost + 1) % 3], &group.nodes[(lost + 2) % 3]);
     let (admin, watcher) = (group.admin((lost + 1) % 3).await, own.client().await);
-    let clients = join_all(WAYS.map(|way| prepare(&admin, own, way))).await;
+    let all = 3 * (AT_ONCE + 1);
+    let in_sync = format!(
+        "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' HAVING count(*) = {all}"
+    );
+    assert_ne!(
+        first_rows(&admin, &in_sync).await,
+        "",
+        "the data clusters lack replicas"
+    );
+    let clients = join_all(ways.iter().map(|way| prepare(own, *way))).await;
     values(&admin, "CREATE USER dropped").await;
-    let all = (3 * (WAYS.len() + 1)).to_string();
-    let deadline = Instant::now() + REACH_MAX;
-    while values(
-        &admin,
-        "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'",
-    )
-    .await
-        != all
-    {
-        assert!(
-            Instant::now() < deadline,
-            "the new data clusters lack replicas"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    values(&watcher, "DROP TABLE IF EXISTS made").await;
     paused.signal("-STOP");
-    let inserts = WAYS
+    let inserts = ways
         .iter()
         .zip(&clients)
         .map(|(way, client)| insert(client, own, *way));
@@ -108,46 +148,25 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
     );
     wrong.check("DROP USER", &dropped, "");
     wrong.check("a table over REST", &created, "1");
-    for ((way, inserted), client) in WAYS.into_iter().zip(inserted).zip(&clients) {
+    for ((&way, inserted), client) in ways.iter().zip(inserted).zip(&clients) {
         println!("{way:?}: {inserted}");
-        let may_end = !matches!(
-            way,
-            Way::Script
-                | Way::LastOfTransaction
-                | Way::LargeRequest
-                | Way::Copy
-                | Way::LargeBody
-                | Way::WithQuery
-                | Way::WithQueryAndCommit
-                | Way::SecondRequest
-                | Way::PrepareTransaction
-                | Way::CommitPrepared
-        );
         let expected = match inserted.as_str() {
-            "57P01" if may_end => "0",
+            "57P01" if way.may_end() => "0",
             "40001" if matches!(way, Way::LastOfTransaction | Way::PrepareTransaction) => "0",
             rows => rows,
         };
         let rows = values(&connect(own, way).await, "SELECT count(*) FROM t").await;
         wrong.check(&format!("{way:?}"), &rows, expected);
-        if !may_end && way != Way::LastOfTransaction {
-            let later = answer(client, "SELECT count(*) FROM t").await;
+        if !way.may_end() {
+            let later = answer(client, "ROLLBACK; SELECT count(*) FROM t").await;
             wrong.check(&format!("the session of {way:?}"), &later, expected);
         }
     }
-    wrong.check(
-        "a new data cluster",
-        &survives_its_leader(group, lost).await,
-        "1",
-    );
-    wrong.0
+    lost
 }
 
 /// Kills the leader as soon as it has created a data cluster, and returns a row of that.
-async fn survives_its_leader(group: &mut Group, stopped: usize) -> String {
-    group.nodes[stopped].kill();
-    group.nodes[stopped].restart();
-    group.is_whole().await;
+async fn survives_its_leader(group: &Group) -> String {
     let lost = leader(group).await;
     let (own, admin) = (
         &group.nodes[(lost + 1) % 3],
@@ -199,19 +218,14 @@ pub(crate) async fn reach_a_former_leader(group: &Group) -> Vec<String> {
     wrong.0
 }
 
-fn database(way: Way) -> String {
-    format!("{way:?}").to_lowercase()
-}
-
 async fn connect(node: &Sandbox, way: Way) -> Client {
-    let client = node.client_as("admin", PASSWORD, &database(way)).await;
+    let client = node.client_as("admin", PASSWORD, &way.database()).await;
     client.expect("the admin owns it")
 }
 
-async fn prepare(admin: &Client, node: &Sandbox, way: Way) -> Client {
-    values(admin, &format!("CREATE DATABASE {}", database(way))).await;
+async fn prepare(node: &Sandbox, way: Way) -> Client {
     let client = connect(node, way).await;
-    values(&client, "CREATE TABLE t (a text)").await;
+    values(&client, "DROP TABLE IF EXISTS t; CREATE TABLE t (a text)").await;
     match way {
         Way::LastOfTransaction => values(&client, "BEGIN; DELETE FROM t").await,
         Way::BesideTemporaryTable => values(&client, "CREATE TEMP TABLE own (a int)").await,
@@ -283,7 +297,7 @@ async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
         Way::LargeCopy => copy(client, format!("{large}\n")).await,
         Way::LargeBody => {
             let row = json!({"a": &large[..LARGE / 10]});
-            post(node, &format!("{}/table/t", database(way)), &row).await
+            post(node, &format!("{}/table/t", way.database()), &row).await
         }
     }
 }
