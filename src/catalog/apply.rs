@@ -42,6 +42,7 @@ impl Schema {
                     .remove(id)
                     .ok_or_else(|| mismatch("table", id.0))?;
                 self.triggers.remove(id);
+                self.partitioning.remove(id);
                 self.sequences
                     .retain(|_, sequence| sequence.owner.is_none_or(|(table, _)| table != *id));
                 Ok(())
@@ -155,6 +156,17 @@ impl Schema {
                 let mut triggers: Vec<_> = triggers.iter().cloned().map(Arc::new).collect();
                 triggers.sort_by(|one, other| one.name.cmp(&other.name));
                 self.triggers.insert(*table, triggers);
+            }
+            SchemaChange::PutPartitioning {
+                table,
+                partitioning,
+            } => {
+                match partitioning.key.is_some() || partitioning.parent.is_some() {
+                    true => self
+                        .partitioning
+                        .insert(*table, Arc::new(partitioning.clone())),
+                    false => self.partitioning.remove(table),
+                };
             }
             other => return self.column_step(other),
         }
@@ -433,7 +445,7 @@ impl Table {
     }
 
     /// The ids of its key, indexes and constraints.
-    fn objects(&self) -> impl Iterator<Item = ObjectId> {
+    pub fn objects(&self) -> impl Iterator<Item = ObjectId> {
         let key = match &self.key {
             PrimaryKey::Declared { id, .. } => Some(*id),
             _ => None,

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::extension::Extension;
+use super::partition::Partitioning;
 use super::properties::Properties;
 use super::routine::Routine;
 use super::schema::{
@@ -189,6 +190,11 @@ pub enum SchemaChange {
         table: TableId,
         triggers: Vec<Trigger>,
     },
+    /// Replaces the partition key of a table, its parent, and what it has from that.
+    PutPartitioning {
+        table: TableId,
+        partitioning: Partitioning,
+    },
     /// Records how far the tables of a database have come; `None` ends its join.
     Arrival {
         database: uuid::Uuid,
@@ -243,6 +249,7 @@ impl SchemaChange {
             | SchemaChange::DropConstraint { table, .. }
             | SchemaChange::SetTriggers { table, .. }
             | SchemaChange::PutTriggers { table, .. }
+            | SchemaChange::PutPartitioning { table, .. }
             | SchemaChange::Validate { table, .. }
             | SchemaChange::RenameConstraint { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),

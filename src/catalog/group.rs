@@ -19,6 +19,9 @@ pub const FORMAT_ROUTINES: u32 = 4;
 /// The format from which on the log keeps prepared transactions.
 pub const FORMAT_TWO_PHASE: u32 = 5;
 
+/// The format from which on schemas can have partitioned tables.
+pub const FORMAT_PARTITIONS: u32 = 5;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = FORMAT_TWO_PHASE;
 

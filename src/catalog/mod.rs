@@ -13,6 +13,8 @@ pub mod group;
 pub mod index_method;
 mod namespace;
 mod naming;
+pub mod partition;
+mod partition_lookup;
 pub mod properties;
 pub mod routine;
 mod routine_lookup;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 pub use super::namespace::Namespace;
+use super::partition::Partitioning;
 use super::properties::{Collation, Properties};
 use super::routine::Routine;
 use super::trigger::Trigger;
@@ -67,6 +68,9 @@ pub struct Schema {
     /// For each table that has some, in the order of their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub triggers: BTreeMap<TableId, Vec<Arc<Trigger>>>,
+    /// For each table that is partitioned or a partition.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub partitioning: BTreeMap<TableId, Arc<Partitioning>>,
 }
 
 /// How far the tables have come that a database brings; see [`super::arrival`].

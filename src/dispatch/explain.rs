@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::partitions::for_replicas;
 use super::read;
 use super::run::{Call, RunResult};
 use super::{Dispatch, point};
@@ -42,7 +43,7 @@ impl Dispatch {
                     .to_owned(),
                 );
                 let chosen = call.replica.filter(|_| query.locks.is_empty());
-                self.explain_read((cluster, chosen), query, &mut lines)
+                self.explain_read((cluster, chosen), call, query, &mut lines)
                     .await?;
             }
             _ if plan.writes_only_temporary() => {
@@ -77,6 +78,7 @@ impl Dispatch {
     async fn explain_read(
         &self,
         (cluster, chosen): (&DataCluster, Option<Chosen>),
+        call: &Call<'_>,
         query: &Query,
         lines: &mut Vec<String>,
     ) -> Result<()> {
@@ -89,7 +91,9 @@ impl Dispatch {
             member.id,
             member.endpoint.engine().name()
         ));
-        let asked = member.endpoint.explain(query).await?;
+        let query = Arc::new(query.clone());
+        let query = for_replicas(cluster, &query, &call.parameters, &call.context)?;
+        let asked = member.endpoint.explain(&query).await?;
         lines.extend(asked.lines().map(|line| format!("  Engine: {line}")));
         Ok(())
     }
@@ -122,7 +126,7 @@ impl Dispatch {
             return Ok(());
         }
         if let Statement::Compound(compound) = statement {
-            return self.explain_steps(cluster, compound, lines).await;
+            return self.explain_steps(cluster, call, compound, lines).await;
         }
         let evaluation = match statement {
             Statement::Update(update) => Some(evaluation::of_update(update)?),
@@ -134,7 +138,7 @@ impl Dispatch {
             "Evaluated once, logged as rows, applied by {in_sync} replicas"
         ));
         if let Some(evaluation) = evaluation {
-            self.explain_read((cluster, None), &evaluation.query, lines)
+            self.explain_read((cluster, None), call, &evaluation.query, lines)
                 .await?;
         }
         Ok(())
@@ -143,6 +147,7 @@ impl Dispatch {
     async fn explain_steps(
         &self,
         cluster: &Arc<DataCluster>,
+        call: &Call<'_>,
         compound: &Compound,
         lines: &mut Vec<String>,
     ) -> Result<()> {
@@ -160,7 +165,8 @@ impl Dispatch {
             };
             lines.push(format!("{name} Step"));
             if let Some(query) = query {
-                self.explain_read((cluster, None), &query, lines).await?;
+                self.explain_read((cluster, None), call, &query, lines)
+                    .await?;
             }
         }
         Ok(())

@@ -23,6 +23,7 @@ mod jobs;
 pub mod joining;
 pub mod members;
 mod nodes;
+mod partitions;
 pub mod point;
 pub mod presence;
 pub mod read;

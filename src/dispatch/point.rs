@@ -25,7 +25,7 @@ use crate::plan::deparse;
 use crate::plan::evaluate::{evaluate, is_evaluable};
 use crate::plan::pin;
 use crate::plan::point::{self, Point};
-use crate::plan::statement::{Insert, InsertSource, Isolation, Statement, Update};
+use crate::plan::statement::{Insert, InsertSource, Isolation, Returning, Statement, Update};
 use crate::types::id::{TableId, UserId};
 use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::write::{Assigned, Assignment, Write};
@@ -80,6 +80,8 @@ impl Caller<'_> {
         let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
         let calls = |table: &Table| table.checks.iter().any(|it| has_calls(&it.expression));
         match statement {
+            Statement::Update(it) if it.table.includes_partitions() => Ok(None),
+            Statement::Delete(it) if it.table.includes_partitions() => Ok(None),
             // Replicas run no routines.
             Statement::Insert(it) if has_triggers(&it.table) => Ok(None),
             Statement::Update(it)
@@ -142,9 +144,15 @@ impl Caller<'_> {
         if !simple {
             return Ok(None);
         }
-        let rules = self
-            .cluster
-            .rules(self.schema, &insert.table, self.context)?;
+        let table = self.schema.without_partitions(&insert.table);
+        let named = self.cluster.rules(self.schema, table, self.context)?;
+        // A point write goes to one table, and must not be given up after its row was computed.
+        if let Some(partitions) = &named.partitions
+            && (rows.len() > 1 || partitions.has_triggers || partitions.has_late_keys)
+        {
+            return Ok(None);
+        }
+        let mut rules = named.clone();
         // Replicas check the parents of a point write, but not for keys that are NOT VALID.
         let mut keys = rules.parents.iter().map(|parent| &parent.key);
         if keys.any(|key| key.deferrable || key.not_valid) {
@@ -155,6 +163,12 @@ impl Caller<'_> {
         let mut returned = Vec::new();
         for row in rows {
             let mut row = row_of_values(insert, row, self.parameters, self.context)?;
+            let leaf = named.route(&row, self.context)?;
+            if let Some(leaf) = leaf {
+                rules = self.cluster.rules(self.schema, &leaf.table, self.context)?;
+                claims.push((ClaimKey::table(leaf.table.id), Mode::Intent));
+                row = leaf.admit(&row, self.context)?;
+            }
             rules.generated.fill(&mut row, self.context)?;
             rules.check(&row, self.context)?;
             claims.extend(
@@ -169,17 +183,8 @@ impl Caller<'_> {
                 }
             }
             if let Some(returning) = &insert.returning {
-                let relations = [(insert.relation, row.as_slice())];
-                let scope = Relations {
-                    relations: &relations,
-                    others: &[],
-                    parameters: self.parameters,
-                };
-                let values = returning
-                    .expressions
-                    .iter()
-                    .map(|e| evaluate(e, &scope, self.context));
-                returned.push(values.collect::<Result<Row>>()?);
+                let whole = leaf.map(|it| it.widen(&row));
+                returned.push(self.returned(insert, returning, whole.as_ref().unwrap_or(&row))?);
             }
             complete.push(row);
         }
@@ -194,6 +199,18 @@ impl Caller<'_> {
             claims,
             returning: returned,
         }))
+    }
+
+    fn returned(&self, insert: &Insert, returning: &Returning, row: &[Value]) -> Result<Row> {
+        let scope = Relations {
+            relations: &[(insert.relation, row)],
+            others: &[],
+            parameters: self.parameters,
+        };
+        let values = returning.expressions.iter();
+        values
+            .map(|it| evaluate(it, &scope, self.context))
+            .collect()
     }
 
     fn update(&self, statement: &Statement, update: &Update) -> Result<Option<PointWrite>> {
@@ -283,10 +300,11 @@ impl Caller<'_> {
     }
 }
 
-/// Whether the column is part of a unique key, or of a foreign key on either
+/// Whether the column is part of a unique or partition key, or of a foreign key on either
 /// side.
 fn concerns_key(rules: &Rules, place: usize) -> bool {
     rules.is_in_unique(place)
+        || rules.fence.involves(place)
         || rules
             .parents
             .iter()

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::partitions::for_replicas;
 use crate::catalog::Cluster;
 use crate::catalog::schema::Schema;
 use crate::endpoint::{Level, Overlay, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId};
@@ -65,7 +66,7 @@ impl Question {
     /// they were when it was planned.
     fn holds_under(&self, now: &Schema) -> bool {
         let then = self.context.schema.stored();
-        let same = |table: &TableId| then.table(*table) == now.table(*table);
+        let same = |table: &TableId| then.has_same_table(now, *table);
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)
     }
@@ -82,7 +83,7 @@ pub async fn read(cluster: &DataCluster, question: &Question) -> Result<Rows, Re
 
 async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
     if let Some(held) = &question.snapshot {
-        return match ask(&held.member, question, question.schema).await {
+        return match ask(cluster, &held.member, question, question.schema).await {
             Ok(rows) => Ok(rows),
             Err(ReadError::Statement(error)) => Err(Refused::Error(error)),
             Err(ReadError::Schema(_)) => Err(Refused::Replan),
@@ -105,12 +106,12 @@ async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows,
         }
         let question = by_quorum.as_deref().unwrap_or(question);
         for member in candidates(cluster, question.replica)? {
-            match ask(&member, question, search.schema).await {
+            match ask(cluster, &member, question, search.schema).await {
                 Ok(rows) => return Ok(rows),
                 Err(ReadError::Schema(has)) if has < search.schema => {
                     let earlier = cluster.earlier_schema(has);
                     if earlier.is_some_and(|earlier| question.holds_under(&earlier))
-                        && let Ok(rows) = ask(&member, question, has).await
+                        && let Ok(rows) = ask(cluster, &member, question, has).await
                     {
                         return Ok(rows);
                     }
@@ -360,16 +361,23 @@ pub async fn level_on(
 }
 
 async fn ask(
+    cluster: &DataCluster,
     member: &Arc<Member>,
     question: &Question,
     schema: SchemaVersion,
 ) -> Result<Rows, ReadError> {
     let incarnation = member.incarnation().ok_or(UNKNOWN)?;
+    let query = for_replicas(
+        cluster,
+        &question.query,
+        &question.parameters,
+        &question.context,
+    );
     let request = Read {
         incarnation,
         level: question.level,
         schema,
-        query: question.query.clone(),
+        query: query.map_err(ReadError::Statement)?,
         parameters: question.parameters.clone(),
         context: question.context.clone(),
         overlay: question.overlay.clone(),

@@ -46,6 +46,7 @@ mod operator;
 mod ordered_set;
 mod output;
 mod part;
+mod partition;
 mod procedure;
 mod properties;
 mod query;
@@ -74,7 +75,7 @@ mod variable;
 mod view;
 mod window;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -96,6 +97,7 @@ use crate::types::datetime::parse::names_current_time;
 use crate::types::id::TableId;
 use crate::types::settings::Io;
 use crate::types::{Type, Value};
+pub use canonical::mean_the_same;
 pub use composite::row_type;
 use scope::{CommonEntry, Scope};
 pub use trigger_condition::{NEW, OLD, trigger_condition};
@@ -160,6 +162,8 @@ struct Binder<'a> {
     compound: bool,
     /// The user tables that the statement has named so far.
     tables: Vec<TableId>,
+    /// See [`Plan::partitions`].
+    partitions: BTreeMap<TableId, Vec<TableId>>,
     system: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
@@ -213,6 +217,7 @@ impl<'a> Binder<'a> {
             stored: false,
             compound: false,
             tables: Vec::new(),
+            partitions: BTreeMap::new(),
             system: false,
             locking: false,
             scopes: Vec::new(),
@@ -305,6 +310,7 @@ impl<'a> Binder<'a> {
             variables: self.variables,
             columns,
             tables: self.tables,
+            partitions: self.partitions,
             system: self.system,
             locking: self.locking,
             schema_version: self.binding.schema.planning_version(),

@@ -197,6 +197,7 @@ pub fn of_select(select: Select) -> Query {
 #[derive(Clone, Debug)]
 pub struct LockedKey {
     pub table: Arc<Table>,
+    pub relation: RelationId,
     pub lock: usize,
     pub places: Vec<usize>,
 }
@@ -228,7 +229,11 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
             else {
                 return Err(Error::unsupported("FOR UPDATE of a subquery or function"));
             };
-            let places = table.key_positions();
+            // Each partition may have another key.
+            let places = match table.includes_partitions() {
+                true => (0..table.columns.len()).collect(),
+                false => table.key_positions(),
+            };
             let first = width + added.len();
             let expressions = places.iter().map(|place| {
                 Expression::column(*relation, *place, table.columns[*place].ty.clone())
@@ -237,6 +242,7 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
             let places = (first..width + added.len()).collect();
             keys.push(LockedKey {
                 table: table.clone(),
+                relation: *relation,
                 lock: number,
                 places,
             });

@@ -21,6 +21,7 @@ pub mod memory_table;
 pub mod monitor;
 pub mod needs;
 pub mod parse;
+pub mod partition;
 pub mod pin;
 pub mod point;
 pub mod procedure;
@@ -34,7 +35,7 @@ pub mod statement;
 pub mod syntax;
 pub mod visit;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::error::{Error, Result, SqlState};
@@ -59,6 +60,8 @@ pub struct Plan {
     pub columns: Vec<OutputColumn>,
     /// The user tables that the statement reads or writes.
     pub tables: Vec<TableId>,
+    /// The partitioned ones among them, each with all tables below it.
+    pub partitions: BTreeMap<TableId, Vec<TableId>>,
     /// Whether the statement uses system relations.
     pub system: bool,
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
@@ -114,6 +117,7 @@ impl Plan {
             variables: None,
             columns: Vec::new(),
             tables: Vec::new(),
+            partitions: BTreeMap::new(),
             system: false,
             locking: false,
             needs_session: false,
@@ -206,7 +210,11 @@ impl Plan {
     /// Returns the tables whose rows the statement reads.
     pub fn tables_read(&self) -> &BTreeSet<TableId> {
         let tables = &self.derived.tables_read;
-        tables.get_or_init(|| reads::tables_read(&self.statement))
+        tables.get_or_init(|| {
+            let named = reads::tables_read(&self.statement);
+            let below = named.iter().filter_map(|it| self.partitions.get(it));
+            named.iter().chain(below.flatten()).copied().collect()
+        })
     }
 
     /// Returns how the statement is evaluated. Calls `make` if that is not

@@ -163,17 +163,9 @@ impl Needs<'_> {
                 right,
                 on,
             } => {
-                let mut own = Vec::new();
-                on.iter().for_each(|it| add_terms(it, &mut own));
-                let both = [terms, &own].concat();
-                let (of_left, of_right): (&[&'a Expression], &[&'a Expression]) = match kind {
-                    JoinKind::Cross | JoinKind::Inner => (&both, &both),
-                    JoinKind::Left => (terms, &own),
-                    JoinKind::Right => (&own, terms),
-                    JoinKind::Full => (&[], &[]),
-                };
-                self.from(left, of_left, places);
-                self.from(right, of_right, places);
+                let [of_left, of_right] = terms_of_sides(*kind, on.as_ref(), terms);
+                self.from(left, &of_left, places);
+                self.from(right, &of_right, places);
             }
         }
     }
@@ -307,8 +299,24 @@ impl Needs<'_> {
     }
 }
 
+/// The terms that the needed rows of each side of a join satisfy, if its own satisfy `terms`.
+pub fn terms_of_sides<'a>(
+    kind: JoinKind,
+    on: Option<&'a Expression>,
+    terms: &[&'a Expression],
+) -> [Vec<&'a Expression>; 2] {
+    let mut own = Vec::new();
+    on.into_iter().for_each(|it| add_terms(it, &mut own));
+    match kind {
+        JoinKind::Cross | JoinKind::Inner => [[terms, &own].concat(), [terms, &own].concat()],
+        JoinKind::Left => [terms.to_vec(), own],
+        JoinKind::Right => [own, terms.to_vec()],
+        JoinKind::Full => [Vec::new(), Vec::new()],
+    }
+}
+
 /// Adds the terms that are joined by AND.
-fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
+pub fn add_terms<'a>(condition: &'a Expression, terms: &mut Vec<&'a Expression>) {
     match &condition.kind {
         ExpressionKind::And(conditions) => {
             conditions.iter().for_each(|it| add_terms(it, terms));

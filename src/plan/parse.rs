@@ -19,6 +19,7 @@ mod keywords;
 mod lexer;
 mod namespace;
 mod parameterize;
+mod partition;
 mod query;
 mod rights;
 mod routine;

@@ -121,6 +121,12 @@ pub fn fires_in_session(statement: &Statement, schema: &Schema) -> bool {
         if Reach::of_triggers(table, schema).needs_session {
             return true;
         }
+        due.extend(
+            schema
+                .partitions_of(table)
+                .iter()
+                .map(|it| (it.0, has_actions)),
+        );
         let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
         let children = schema
             .children_of(table)

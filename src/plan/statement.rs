@@ -289,6 +289,15 @@ pub enum SchemaCheck {
         condition: Expression,
         constraint: String,
     },
+    /// The condition of a partition is true for all rows of this table, which is that partition or
+    /// one below it.
+    Partition {
+        table: TableId,
+        relation: RelationId,
+        condition: Expression,
+        /// Whether it is the default partition, which another one takes values from.
+        is_default: bool,
+    },
     /// Each row has a parent row for the foreign key.
     ForeignKey {
         table: TableId,

@@ -10,6 +10,7 @@ mod drop;
 mod extension;
 mod namespace;
 mod operands;
+mod partition;
 mod routine;
 mod storage;
 mod user_type;
@@ -25,6 +26,7 @@ use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
+pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use routine::{
     CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineOption,
     RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
@@ -330,6 +332,8 @@ pub struct Alias {
 pub enum FromItem {
     Table {
         path: Path,
+        /// ONLY, which leaves out its partitions.
+        only: bool,
         alias: Option<Alias>,
     },
     Subquery {
@@ -382,7 +386,8 @@ pub enum Statement {
     Update(Box<Update>),
     Delete(Box<Delete>),
     Truncate {
-        tables: Vec<Path>,
+        /// Each with whether it follows ONLY.
+        tables: Vec<(Path, bool)>,
         restart_identity: bool,
         cascade: bool,
     },
@@ -449,7 +454,10 @@ pub struct CreateTable {
     pub path: Path,
     pub options: TableOptions,
     pub if_not_exists: bool,
+    /// The columns of a partition have no types.
     pub elements: Vec<TableElement>,
+    pub partition_of: Option<(Path, PartitionBound)>,
+    pub partition_by: Option<PartitionBy>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -571,6 +579,7 @@ pub struct CreateTableAs {
 pub struct CreateIndex {
     pub name: Option<Name>,
     pub table: Path,
+    pub only: bool,
     pub if_not_exists: bool,
     pub unique: bool,
     pub nulls_not_distinct: bool,
@@ -587,6 +596,7 @@ pub struct CreateIndex {
 pub struct AlterTable {
     pub path: Path,
     pub if_exists: bool,
+    pub only: bool,
     pub actions: Vec<AlterAction>,
 }
 
@@ -660,6 +670,7 @@ pub enum AlterAction {
     /// SET (…), or RESET (…) if the flag is false.
     Options(Vec<(String, String)>, bool),
     Storage(StorageAction),
+    Partition(PartitionAction),
     /// OWNER TO and other actions that change nothing.
     Nothing,
 }

@@ -7,6 +7,7 @@ use super::reply::Reply;
 use crate::dispatch::evaluate::Evaluator;
 use crate::dispatch::evaluate::copy::Copying;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::Mode;
 use crate::leader::deferral::Pending;
 use crate::leader::refused::Refused;
 use crate::plan::statement::{Copy, CopyDirection, Statement};
@@ -34,7 +35,7 @@ impl Session {
             table: table.clone(),
             columns: columns.clone(),
             defaults: defaults.clone(),
-            empty: None,
+            empty: Default::default(),
             filter: copy.filter.clone(),
             rows: 0,
             pending: Pending::default(),
@@ -64,10 +65,14 @@ impl Session {
         let taken = match self.check_access() {
             Ok(()) => {
                 self.limits.set_deadline(self.copy_deadline);
+                let claimed = self.claim_partitioned(&copying).await;
                 let take = async |evaluator: &mut Evaluator<'_>| {
                     evaluator.copy_rows(&mut copying, rows).await
                 };
-                let taken = self.with_evaluator(take).await;
+                let taken = match claimed {
+                    Ok(()) => self.with_evaluator(take).await,
+                    failed => failed,
+                };
                 self.limits.set_deadline(None);
                 taken
             }
@@ -78,6 +83,18 @@ impl Session {
             self.fail();
         }
         taken
+    }
+
+    /// Waits for a transaction that changes the partitions, so that rows are routed by the new ones.
+    async fn claim_partitioned(&mut self, copying: &Copying) -> Result<()> {
+        if !copying.table.includes_partitions() {
+            return Ok(());
+        }
+        let id = copying.table.id;
+        let claim = async |evaluator: &mut Evaluator<'_>| {
+            Ok(evaluator.claim_table(id, Mode::Intent).await?)
+        };
+        self.with_evaluator(claim).await
     }
 
     /// Ends a COPY FROM STDIN and returns the number of rows. `failed` is the

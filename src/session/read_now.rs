@@ -13,7 +13,7 @@ impl Session {
     /// waiting. Returns `None` if it cannot, for any reason: then use
     /// [`Session::execute`], which also returns the errors.
     pub fn read_now(&mut self, plan: &Plan, parameters: &[Value]) -> Option<Reply> {
-        let query = plan.plain_query()?;
+        let query = plan.plain_query().filter(|_| plan.partitions.is_empty())?;
         if self.parsed.replica.is_some() {
             // The replica may be in another process.
             return None;

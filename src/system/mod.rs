@@ -12,6 +12,7 @@ mod filled;
 mod information_schema;
 mod inline;
 mod object;
+mod partitioned;
 mod pg_catalog;
 mod pg_type;
 mod pyql;

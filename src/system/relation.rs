@@ -7,7 +7,7 @@
 
 use std::sync::LazyLock;
 
-use super::{CatalogView, information_schema, pg_catalog, pyql};
+use super::{CatalogView, information_schema, partitioned, pg_catalog, pyql};
 use crate::catalog::schema::{Column, Namespace, PrimaryKey, Table};
 use crate::types::id::{ColumnId, TableId};
 use crate::types::{Row, Type, Value};
@@ -88,7 +88,9 @@ impl Relation {
             }
             row
         };
-        rows.into_iter().map(widen).collect()
+        let mut rows: Vec<Row> = rows.into_iter().map(widen).collect();
+        partitioned::amend(&view.schema, &self.table, &mut rows);
+        rows
     }
 }
 

@@ -21,13 +21,16 @@ use crate::types::{Row, Value, row_bytes};
 
 impl Evaluator<'_> {
     pub(super) async fn change(&mut self, change: &Change<'_>) -> Attempt<Done> {
-        let rules = self.rules(change.table)?;
+        let rules = self.named_rules(change.table)?;
         let (event, set) = match change.set {
             Some(set) => (Event::Update, places(set)),
             None => (Event::Delete, Vec::new()),
         };
         self.begin_statement(&rules, &[event], &set).await?;
         let query = self.settled(change.evaluation.query.clone()).await?;
+        if change.table.includes_partitions() {
+            return Box::pin(self.change_partitions(change, &rules, &query)).await;
+        }
         let portions = self.may_take_portions(change, &rules);
         let mut found = self.found(change.table.id, &query, portions).await?;
         let mut seen = Seen::of(&query);
@@ -76,9 +79,7 @@ impl Evaluator<'_> {
         let returned = change.returning.iter().flat_map(|it| &it.expressions);
         let at_once = change.set.is_some() && { returned }.any(is_volatile);
         for (old, rest) in found {
-            let mut new = self
-                .computed(|context, parameters| updated(change, (&old, &rest), parameters, context))
-                .await?;
+            let mut new = self.updated_row(change, &old, &rest).await?;
             if is_stepwise
                 && !Box::pin(self.before_change(rules, (&old, new.as_mut()), &set, read)).await?
             {
@@ -86,6 +87,7 @@ impl Evaluator<'_> {
             }
             if let Some(new) = &mut new {
                 rules.generated.fill(new, &self.context)?;
+                rules.check_bounds(new, &self.context)?;
                 rules.check(new, &self.context)?;
                 for check in change.checks {
                     self.check_view(check, (change.relation, change.table), new)
@@ -101,7 +103,8 @@ impl Evaluator<'_> {
                 tokio::task::consume_budget().await;
             }
             if at_once {
-                self.return_changed(change, &changed, &rest, done).await?;
+                self.return_changed(change, shown(&changed), &rest, done)
+                    .await?;
             }
             changes.push(changed);
             beside.push(rest);
@@ -117,26 +120,39 @@ impl Evaluator<'_> {
         done.rows += changes.len() as u64;
         if !at_once {
             for (changed, rest) in changes.iter().zip(&beside) {
-                self.return_changed(change, changed, rest, done).await?;
+                self.return_changed(change, shown(changed), rest, done)
+                    .await?;
             }
         }
         Ok(())
     }
 
-    async fn return_changed(
+    pub(super) async fn updated_row(
         &mut self,
         change: &Change<'_>,
-        (old, new): &(Row, Option<Row>),
+        old: &Row,
+        rest: &[Value],
+    ) -> Result<Option<Row>> {
+        self.computed(|context, parameters| updated(change, (old, rest), parameters, context))
+            .await
+    }
+
+    pub(super) async fn return_changed(
+        &mut self,
+        change: &Change<'_>,
+        row: &Row,
         rest: &[Value],
         done: &mut Done,
     ) -> Result<()> {
-        let (others, row) = (
-            others(&change.evaluation, rest),
-            new.as_ref().unwrap_or(old),
-        );
+        let others = others(&change.evaluation, rest);
         self.return_row(change.returning, change.relation, row, &others, done)
             .await
     }
+}
+
+/// The row that RETURNING sees.
+fn shown((old, new): &(Row, Option<Row>)) -> &Row {
+    new.as_ref().unwrap_or(old)
 }
 
 /// Computes the new row of an UPDATE; `None` for a DELETE.

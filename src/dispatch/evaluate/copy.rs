@@ -3,12 +3,14 @@
 //! If the table is empty, COPY claims all of it. It then only has to look up
 //! referenced rows on a replica, and checks unique keys among the copied rows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::fired::Fired;
 use super::found::PORTION_BYTES;
 use super::queries::CHILD;
+use super::target::Target;
 use super::triggers::RowEvent;
 use crate::catalog::schema::Table;
 use crate::catalog::trigger::Event;
@@ -24,6 +26,7 @@ use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
 use crate::plan::visit;
+use crate::types::id::TableId;
 use crate::types::{Array, Row, Type, Value, row_bytes};
 
 /// The state of a COPY.
@@ -32,9 +35,9 @@ pub struct Copying {
     pub columns: Vec<usize>,
     pub filter: Option<Box<(Expression, RelationId)>>,
     pub defaults: Vec<(usize, Expression)>,
-    /// Whether the table had no rows when it was claimed. `None` before the
-    /// first rows.
-    pub empty: Option<bool>,
+    /// The table or its partitions that have got rows, each with whether it had none when it was
+    /// claimed.
+    pub empty: BTreeMap<TableId, bool>,
     pub rows: u64,
     /// The foreign keys to be checked when the COPY ends.
     pub pending: Pending,
@@ -98,26 +101,47 @@ impl Evaluator<'_> {
         copying: &mut Copying,
         sent: &mut impl Iterator<Item = Row>,
     ) -> Result<(), Refused> {
-        if copying.empty.is_none() {
-            copying.empty = Some(self.claim_empty(&copying.table).await?);
+        let table = copying.table.clone();
+        // The session has claimed a partitioned table.
+        if !table.includes_partitions() {
+            self.was_empty(copying, &table).await?;
         }
         let rules = self.rules_of_copy(copying)?;
-        if !rules.triggers.is_empty() || copying.calls_session() {
+        let has_triggers = rules.partitions.as_ref().is_some_and(|it| it.has_triggers);
+        if has_triggers || !rules.triggers.is_empty() || copying.calls_session() {
             let taken = Box::pin(self.take_each(copying, &rules, sent)).await;
             return taken.map_err(Interrupted::into_refused);
         }
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let (mut tables, mut bytes) = (BTreeMap::new(), 0);
         while bytes < PORTION_BYTES
             && let Some(row) = sent.next()
         {
-            let Some(mut row) = copying.complete(row, &self.context)? else {
+            let Some(row) = copying.complete(row, &self.context)? else {
                 continue;
             };
+            let (Target { rules, .. }, mut row) = self.route(&rules, row).await?;
             rules.generated.fill(&mut row, &self.context)?;
             bytes += row_bytes(&row);
+            let (_, rows) = tables.entry(rules.table.id).or_insert((rules, Vec::new()));
             rows.push(row);
         }
-        let empty = copying.empty == Some(true) && !rules.has_deferrable();
+        for (rules, rows) in tables.into_values() {
+            self.add_rows(copying, rules, rows).await?;
+        }
+        self.transaction.note_schema(&self.schema);
+        self.spill_if_large()
+            .await
+            .map_err(Interrupted::into_refused)
+    }
+
+    /// Inserts complete rows into a table without triggers.
+    async fn add_rows(
+        &mut self,
+        copying: &mut Copying,
+        rules: Arc<Rules>,
+        rows: Vec<Row>,
+    ) -> Result<(), Refused> {
+        let empty = self.was_empty(copying, &rules.table).await? && !rules.has_deferrable();
         let new = empty
             || self
                 .are_new(&rules, &rows)
@@ -135,17 +159,32 @@ impl Evaluator<'_> {
                 return Err(cancelled().into());
             }
         }
-        self.transaction.note_schema(&self.schema);
-        self.spill_if_large()
-            .await
-            .map_err(Interrupted::into_refused)
+        Ok(())
+    }
+
+    /// Claims a table before its first rows. Returns whether it was empty then.
+    async fn was_empty(
+        &mut self,
+        copying: &mut Copying,
+        table: &Arc<Table>,
+    ) -> Result<bool, Refused> {
+        if let Some(empty) = copying.empty.get(&table.id) {
+            return Ok(*empty);
+        }
+        let empty = self.claim_empty(table).await?;
+        copying.empty.insert(table.id, empty);
+        Ok(empty)
     }
 
     /// Fails if the table was altered since the COPY began. Its rules are shared with other sessions.
     fn rules_of_copy(&self, copying: &Copying) -> Result<Arc<Rules>> {
-        match self.schema.table(copying.table.id) == Some(&copying.table) {
-            true => self.rules(&copying.table),
-            false => Err(Refused::Replan.into_error()),
+        let is_same = |table: &&Arc<Table>| match copying.table.includes_partitions() {
+            true => table.with_partitions() == *copying.table,
+            false => **table == copying.table,
+        };
+        match self.schema.table(copying.table.id).filter(is_same) {
+            Some(table) => self.rules(table),
+            None => Err(Refused::Replan.into_error()),
         }
     }
 
@@ -161,12 +200,12 @@ impl Evaluator<'_> {
             let row = self
                 .computed(|context, _| copying.complete(values.clone(), context))
                 .await?;
-            if let Some(mut row) = row
-                && self.before_row(rules, None, Some(&mut row), &[]).await?
-            {
-                rules.generated.fill(&mut row, &self.context)?;
-                let row = self.insert_row(rules, row).await?;
-                self.after_row(rules, RowEvent::insert(&row)).await?;
+            let Some(row) = row else { continue };
+            let (target, mut row) = self.route(rules, row).await?;
+            if self.before_insert(&target, &mut row).await? {
+                let row = self.insert_row(&target.rules, row).await?;
+                self.after_row(&target.rules, RowEvent::insert(&row))
+                    .await?;
                 self.spill_if_large().await?;
                 copying.rows += 1;
             }

@@ -162,6 +162,9 @@ impl Evaluator<'_> {
     }
 
     pub fn rules(&self, table: &Arc<Table>) -> Result<Arc<Rules>> {
+        if table.includes_partitions() {
+            return Err(Error::unsupported("this statement on a partitioned table"));
+        }
         if let Some(temporary) = self.transaction.written.temporary_with(table.id) {
             return temporary.rules(&self.schema, table, &self.context);
         }

@@ -61,6 +61,21 @@ impl Evaluator<'_> {
                 self.check_unique(table, columns, filter.as_ref(), named)
                     .await
             }
+            SchemaCheck::Partition {
+                table,
+                relation,
+                condition,
+                is_default,
+            } => {
+                let table = self.table(*table).await?;
+                match self
+                    .any_row(&table, *relation, not(condition.clone()))
+                    .await?
+                {
+                    Some(_) => Err(outside_bounds(&table, *is_default).into()),
+                    None => Ok(()),
+                }
+            }
             SchemaCheck::ForeignKey { .. } => {
                 self.check_match_full(check).await?;
                 self.check_foreign_key(check).await
@@ -256,6 +271,19 @@ pub(super) fn contains_nulls(column: &str, table: &Table) -> Error {
         .table(&table.name)
         .schema(table.namespace.name())
         .column(column)
+}
+
+fn outside_bounds(table: &Table, is_default: bool) -> Error {
+    let name = &table.name;
+    let message = match is_default {
+        true => format!(
+            "updated partition constraint for default partition \"{name}\" would be violated by some row"
+        ),
+        false => format!("partition constraint of relation \"{name}\" is violated by some row"),
+    };
+    Error::new(SqlState::CHECK_VIOLATION, message)
+        .table(name)
+        .schema(table.namespace.name())
 }
 
 fn is_null(operand: Expression) -> Expression {

@@ -97,14 +97,20 @@ impl Seen {
         let mut found = Vec::with_capacity(rows.len());
         for mut row in rows {
             let rest = row.split_off(width);
-            let new = match self {
-                Seen::Never => true,
-                Seen::Keys(keys) => keys.insert(encode::row_hash(&rules.key_of(&row)).0),
-            };
-            if new {
+            if self.is_first(rules, &row) {
                 found.push((row, rest));
             }
         }
         found
+    }
+
+    /// Whether this is the first match of a row. Rows of different partitions may have equal keys.
+    pub(super) fn is_first(&mut self, rules: &Rules, row: &Row) -> bool {
+        match self {
+            Seen::Never => true,
+            Seen::Keys(keys) => {
+                keys.insert(encode::row_hash(&rules.key_of(row)).0 ^ u128::from(rules.table.id.0))
+            }
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::plan::evaluate::{RowScope, evaluate, is_evaluable};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Body, OutputColumn, Query};
 use crate::plan::statement::{Insert, InsertColumn, InsertSource};
-use crate::types::id::Index;
+use crate::types::id::{Index, TableId};
 use crate::types::{Row, Value};
 
 /// The state of an INSERT while its rows are inserted one after the other.
@@ -24,7 +24,7 @@ struct Inserting<'a> {
     insert: &'a Insert,
     rules: Arc<Rules>,
     /// The keys of the rows that ON CONFLICT has inserted or updated.
-    touched: HashSet<Vec<u8>>,
+    touched: HashSet<(TableId, Vec<u8>)>,
     done: Done,
 }
 
@@ -32,7 +32,7 @@ impl Evaluator<'_> {
     pub(super) async fn insert(&mut self, insert: &Insert) -> Attempt<Done> {
         let mut inserting = Inserting {
             insert,
-            rules: self.rules(&insert.table)?,
+            rules: self.named_rules(&insert.table)?,
             touched: HashSet::new(),
             done: Done::default(),
         };
@@ -96,32 +96,34 @@ impl Evaluator<'_> {
     }
 
     /// Inserts a complete row.
-    async fn insert_one(&mut self, inserting: &mut Inserting<'_>, mut row: Row) -> Attempt<()> {
+    async fn insert_one(&mut self, inserting: &mut Inserting<'_>, row: Row) -> Attempt<()> {
         let Inserting {
             insert,
             rules,
             touched,
             done,
         } = inserting;
-        if !self.before_row(rules, None, Some(&mut row), &[]).await? {
+        let (target, mut row) = self.route(rules, row).await?;
+        if !self.before_insert(&target, &mut row).await? {
             return Ok(());
         }
-        rules.generated.fill(&mut row, &self.context)?;
+        let rules = &target.rules;
         let inserted = match &insert.on_conflict {
             None => Some((self.insert_row(rules, row).await?, false)),
             Some(conflict) => {
-                self.insert_or(rules, insert, conflict, row, touched)
+                self.insert_or(&target, insert, conflict, row, touched)
                     .await?
             }
         };
         self.spill_if_large().await?;
-        if let Some((mut row, is_updated)) = inserted {
+        if let Some((row, is_updated)) = inserted {
+            if !is_updated {
+                self.after_row(rules, RowEvent::insert(&row)).await?;
+            }
+            let mut row = target.widen(Cow::Owned(row)).into_owned();
             for check in &insert.checks {
                 self.check_view(check, (insert.relation, &insert.table), &row)
                     .await?;
-            }
-            if !is_updated {
-                self.after_row(rules, RowEvent::insert(&row)).await?;
             }
             done.rows += 1;
             let returning = insert.returning.as_ref();

@@ -19,7 +19,7 @@ use crate::plan::evaluation::{self, LockedKey, of_select, plain};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Body, LockStrength, LockWait, OutputColumn, Query, RowLock};
 use crate::plan::visit;
-use crate::types::id::Index;
+use crate::types::id::{Index, TableId};
 use crate::types::{Row, Type, Value};
 
 /// The minimum number of additional rows to read after some were skipped
@@ -123,6 +123,10 @@ impl Evaluator<'_> {
         read::snapshot_of(self.transaction, &self.schema).await?;
         for key in &keys {
             self.claim_table(key.table.id, Mode::RowShare).await?;
+            if key.table.includes_partitions() {
+                self.claim_partitions(&asked, key.relation, Mode::RowShare)
+                    .await?;
+            }
         }
         let window = self.window(query)?;
         let mut extra = 0;
@@ -167,13 +171,12 @@ impl Evaluator<'_> {
             }
             let mut keep = true;
             for key in keys {
-                let values: Vec<Value> =
-                    key.places.iter().map(|place| row[*place].clone()).collect();
+                let (table, values) = self.locked_row(key, &row)?;
                 if values.iter().any(Value::is_null) {
                     continue;
                 }
                 let (mode, contended) = lock_of(&query.locks[key.lock]);
-                let claim = ClaimKey::primary(key.table.id, &values);
+                let claim = ClaimKey::primary(table, &values);
                 let read_state = ReadState::Read(index);
                 let held =
                     self.transaction
@@ -190,6 +193,20 @@ impl Evaluator<'_> {
             }
         }
         Ok(Some(kept))
+    }
+
+    /// The table and the key of the row that a result locks.
+    fn locked_row(&self, key: &LockedKey, result: &Row) -> Result<(TableId, Row)> {
+        let values: Row = key.places.iter().map(|at| result[*at].clone()).collect();
+        if !key.table.includes_partitions() || values.last().is_some_and(Value::is_null) {
+            return Ok((key.table.id, values));
+        }
+        let named = self.rules(self.schema.without_partitions(&key.table))?;
+        let source = self.source_of(&named, &values)?;
+        Ok((
+            source.rules.table.id,
+            source.rules.key_of(&source.narrow(values)),
+        ))
     }
 
     /// Evaluates LIMIT and OFFSET of a locking query. They apply to the rows

@@ -12,6 +12,7 @@
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
 //!   foreign keys and `deferred` for postponed checks;
+//! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
 //! - `evaluator` claims keys and queries replicas, with queries from `queries`;
@@ -21,6 +22,7 @@
 mod caller;
 mod calls;
 mod change;
+mod change_partitions;
 mod collecting;
 mod compound;
 mod constraint;
@@ -44,6 +46,7 @@ mod scope;
 mod snapshot;
 mod statement;
 mod step;
+mod target;
 mod temporary;
 mod triggers;
 mod upsert;

@@ -7,7 +7,7 @@ use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
 use crate::catalog::schema::Action;
 use crate::catalog::trigger::Event;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::leader::claim::{Mode, PRIMARY_KEY};
 use crate::leader::deferral::End;
 use crate::leader::transaction::ReadState;
@@ -131,6 +131,11 @@ impl Evaluator<'_> {
             }
             if let Some(new) = &mut new {
                 rules.generated.fill(new, &self.context)?;
+                let mut lineage = self.schema.object_lineage(rules.table.id, reference.key.id);
+                if lineage.nth(1).is_some() && !rules.fence.encloses(new, &self.context)? {
+                    let what = "an action of a foreign key that moves a row to another partition";
+                    return Err(Error::unsupported(what).into());
+                }
                 rules.check(new, &self.context)?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&child));
                 self.context.limits.check_gathered(growth)?;

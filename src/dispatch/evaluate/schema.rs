@@ -14,8 +14,8 @@ use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::group::FORMAT_ROUTINES;
-use crate::catalog::schema::{PrimaryKey, Table};
+use crate::catalog::group::{FORMAT_PARTITIONS, FORMAT_ROUTINES};
+use crate::catalog::schema::{PrimaryKey, Schema, Table};
 use crate::dispatch::read;
 use crate::engine::sqlite::schema::check_storable;
 use crate::error::{Error, Result, SqlState};
@@ -87,8 +87,9 @@ impl Evaluator<'_> {
             &wait_limits,
         );
         claim.await?;
-        for table in tables_changed(&statement.changes)
+        for table in repartitioned(&statement.changes, &self.schema)
             .into_iter()
+            .chain(tables_changed(&statement.changes))
             .chain(statement.emptied)
         {
             self.claim_table(table, Mode::Update).await?;
@@ -131,6 +132,16 @@ impl Evaluator<'_> {
 
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
+        let is_partition = |it: &SchemaChange| matches!(it, SchemaChange::PutPartitioning { .. });
+        if changes.iter().any(is_partition)
+            && !self.context.catalog.all_nodes_know(FORMAT_PARTITIONS)
+        {
+            let message = "partitioned tables can be created once all nodes are upgraded";
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
         let is_new =
             |it: &SchemaChange| matches!(it, SchemaChange::PutRoutine(_)) && !it.is_temporary();
         match changes.iter().any(is_new) && !self.context.catalog.all_nodes_know(FORMAT_ROUTINES) {
@@ -187,6 +198,26 @@ fn created(changes: &[SchemaChange]) -> impl Iterator<Item = &Table> {
         SchemaChange::CreateTable(table) => Some(table),
         _ => None,
     })
+}
+
+/// The tables that gain or lose rows or values because partitions come or go.
+fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
+    let (mut affected, mut parents) = (Vec::new(), BTreeSet::new());
+    for change in changes {
+        let (table, new) = match change {
+            SchemaChange::DropTable(table) => (*table, None),
+            SchemaChange::PutPartitioning {
+                table,
+                partitioning,
+            } => (*table, partitioning.parent.as_ref().map(|it| it.0)),
+            _ => continue,
+        };
+        let old = schema.partition_parent(table).map(|it| it.0);
+        if let Some(parent) = old.xor(new).filter(|it| parents.insert(*it)) {
+            affected.extend(schema.affected_by_partition(table, parent));
+        }
+    }
+    affected
 }
 
 /// Returns the existing tables that schema changes affect.

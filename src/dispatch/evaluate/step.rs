@@ -64,9 +64,14 @@ impl Evaluator<'_> {
         let SchemaChange::AddColumn { table, column, .. } = change else {
             return Ok(());
         };
-        match fills.iter().find(|fill| fill.column == column.id) {
-            Some(fill) => self.fill_column(*table, fill).await,
-            None => Ok(()),
+        match fills
+            .iter()
+            .find(|fill| (fill.table, fill.column) == (*table, column.id))
+        {
+            Some(fill) if !self.schema.is_partitioned(*table) => {
+                self.fill_column(*table, fill).await
+            }
+            _ => Ok(()),
         }
     }
 
@@ -123,15 +128,21 @@ impl Evaluator<'_> {
                 around.extend(schema.children_of(table).map(|(child, _)| child.id));
             }
         }
+        around.retain(|id| self.transaction.written.holds(*id));
+        let mut after = after.clone();
+        if !after.partitioning.is_empty() && !around.is_empty() {
+            // Partitions may not match their parents between two changes. Storing rows needs neither.
+            let plain = Arc::make_mut(&mut after);
+            plain.partitioning.clear();
+            plain.version = self.transaction.cluster.draft_version();
+        }
         let mut rules = BTreeMap::new();
         for id in around {
-            if let Some(table) = after.table(id)
-                && self.transaction.written.holds(id)
-            {
+            if let Some(table) = after.table(id) {
                 let compiled = self
                     .transaction
                     .cluster
-                    .rules(after, table, &self.context)?;
+                    .rules(&after, table, &self.context)?;
                 rules.insert(id, compiled);
             }
         }

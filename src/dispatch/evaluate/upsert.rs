@@ -1,10 +1,11 @@
 //! INSERT … ON CONFLICT.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::scope::Relations;
+use super::target::Target;
 use super::writing::places;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
@@ -13,12 +14,12 @@ use crate::plan::constraints::{Rules, Unique};
 use crate::plan::evaluate::evaluate;
 use crate::plan::query::RelationId;
 use crate::plan::statement::{ConflictUpdate, Insert, OnConflict};
-use crate::types::id::ObjectId;
+use crate::types::id::{ObjectId, TableId};
 use crate::types::{Row, Value, encode};
 
 /// An INSERT whose row conflicts with an existing one.
 struct Upsert<'a> {
-    rules: &'a Arc<Rules>,
+    into: &'a Target,
     relation: RelationId,
     update: &'a ConflictUpdate,
     proposed: &'a Row,
@@ -29,15 +30,16 @@ impl Evaluator<'_> {
     /// updated.
     pub(super) async fn insert_or(
         &mut self,
-        rules: &Arc<Rules>,
+        into: &Target,
         insert: &Insert,
         conflict: &OnConflict,
         row: Row,
-        touched: &mut HashSet<Vec<u8>>,
+        touched: &mut HashSet<(TableId, Vec<u8>)>,
     ) -> Attempt<Option<(Row, bool)>> {
+        let rules = &into.rules;
         rules.check(&row, &self.context)?;
         let keys = rules.unique_keys(&row)?;
-        let target = self.conflict_target(conflict)?;
+        let target = self.conflict_target(rules, conflict)?;
         let target = target.as_deref();
         refuse_deferrable(rules, target)?;
         let arbiters = keys.iter();
@@ -63,10 +65,10 @@ impl Evaluator<'_> {
                 return Ok(None);
             };
             let upsert = Upsert {
-                rules,
+                into,
                 relation: insert.relation,
                 update,
-                proposed: &row,
+                proposed: &into.widen(Cow::Borrowed(&row)),
             };
             let updated = self.upsert(upsert, existing, read_state, touched).await?;
             return Ok(updated.map(|row| (row, true)));
@@ -86,12 +88,16 @@ impl Evaluator<'_> {
                 Some(_) => return Err(rules.duplicate(&key, &self.context).into()),
             }
         }
-        touched.insert(encode::encode_key(&rules.key_of(&row)));
+        touched.insert((rules.table.id, encode::encode_key(&rules.key_of(&row))));
         Ok(Some((self.put_inserted(rules, row).await?, false)))
     }
 
     /// The keys that ON CONFLICT applies to with these parameters; `None` stands for all.
-    fn conflict_target(&self, conflict: &OnConflict) -> Result<Option<Vec<ObjectId>>> {
+    fn conflict_target(
+        &self,
+        rules: &Rules,
+        conflict: &OnConflict,
+    ) -> Result<Option<Vec<ObjectId>>> {
         let Some(candidates) = &conflict.target else {
             return Ok(None);
         };
@@ -103,7 +109,12 @@ impl Evaluator<'_> {
         let mut target = Vec::new();
         for (key, condition) in candidates {
             if evaluate(condition, &scope, &self.context)? == Value::Bool(true) {
-                target.push(*key);
+                // A partition has keys of its own that stand for those of the named table.
+                let own = rules.uniques.iter().map(|it| it.object);
+                target.extend(own.filter(|own| {
+                    let mut lineage = self.schema.object_lineage(rules.table.id, *own);
+                    lineage.any(|it| it.1 == *key)
+                }));
             }
         }
         match target.is_empty() {
@@ -118,15 +129,12 @@ impl Evaluator<'_> {
         upsert: Upsert<'_>,
         existing: Row,
         read_state: ReadState,
-        touched: &mut HashSet<Vec<u8>>,
+        touched: &mut HashSet<(TableId, Vec<u8>)>,
     ) -> Attempt<Option<Row>> {
-        let Upsert { rules, update, .. } = upsert;
+        let Upsert { into, update, .. } = upsert;
+        let (rules, set) = (&into.rules, into.places(places(&update.set)));
         let key = rules.key_of(&existing);
-        let mode = match update
-            .set
-            .iter()
-            .any(|(place, _)| rules.is_in_unique(*place))
-        {
+        let mode = match set.iter().any(|place| rules.is_in_unique(*place)) {
             true => Mode::Update,
             false => Mode::NoKeyUpdate,
         };
@@ -135,15 +143,19 @@ impl Evaluator<'_> {
             .await?;
         let snapshot = self.snapshot.as_ref();
         let made = snapshot.is_some_and(|snapshot| snapshot.has_made(rules, &existing));
-        let key = encode::encode_key(&key);
+        let key = (rules.table.id, encode::encode_key(&key));
         if touched.contains(&key) || made {
             return Err(second_time().into());
         }
         // A row that the WHERE clause excluded may conflict again.
-        let Some(mut new) = self.upserted(&upsert, &existing).await? else {
+        let shown = into.widen(Cow::Borrowed(&existing));
+        let Some(mut new) = self
+            .upserted(&upsert, &shown)
+            .await?
+            .map(|it| into.narrow(it))
+        else {
             return Ok(None);
         };
-        let set = places(&update.set);
         if self.is_stepwise(rules)
             && !Box::pin(self.before_change(rules, (&existing, Some(&mut new)), &set, read_state))
                 .await?
@@ -152,6 +164,15 @@ impl Evaluator<'_> {
         }
         touched.insert(key);
         rules.generated.fill(&mut new, &self.context)?;
+        if !rules.fence.encloses(&new, &self.context)? {
+            let error = Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "invalid ON UPDATE specification",
+            );
+            return Err(error
+                .detail("The updated row would belong to another partition.")
+                .into());
+        }
         rules.check(&new, &self.context)?;
         let changes = [(existing, Some(new.clone()))];
         self.write_changes(rules, &changes, &set, read_state)

@@ -192,6 +192,7 @@ impl Step<'_> {
             | SchemaChange::AddForeignKey { .. }
             | SchemaChange::SetTriggers { .. }
             | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::Validate { .. }

@@ -14,7 +14,8 @@ use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::statement::{ColumnFill, SchemaCheck};
 use crate::plan::syntax::{
-    AlterAction, AlterTable, ColumnDefinition, Expr, Name, Place, TableConstraintKind, TypeName,
+    AlterAction, AlterTable, ColumnDefinition, Expr, Name, PartitionAction, Place,
+    TableConstraintKind, TypeName,
 };
 use crate::types::id::TableId;
 use crate::types::{Type, Value};
@@ -36,6 +37,9 @@ impl Definer<'_> {
                         .change_parameters(parameters, *is_set);
                     return Ok(TAG);
                 }
+                (Some(index), [AlterAction::Partition(PartitionAction::AttachIndex(path))]) => {
+                    return self.attach_index(index, path).map(|()| TAG);
+                }
                 (Some(_), _) => return Err(Error::unsupported("this change of an index")),
                 _ => {}
             }
@@ -51,12 +55,15 @@ impl Definer<'_> {
         self.enter(table.namespace);
         let mut actions: Vec<_> = alter.actions.iter().collect();
         actions.sort_by_key(|it| pass(it));
-        for action in actions {
+        self.is_only = alter.only;
+        for action in &actions {
+            self.expect_alterable(table.id, action)?;
             if !self.alter_view(table.id, action)? {
                 self.alter_action(table.id, action)?;
             }
         }
         self.recheck_foreign_keys(table.id)?;
+        self.alter_partitions(table.id, &actions)?;
         Ok(TAG)
     }
 
@@ -82,7 +89,7 @@ impl Definer<'_> {
         Ok("ALTER TABLE")
     }
 
-    fn alter_action(&mut self, id: TableId, action: &AlterAction) -> Result<()> {
+    pub(super) fn alter_action(&mut self, id: TableId, action: &AlterAction) -> Result<()> {
         let table = self.current(id)?;
         match action {
             AlterAction::AddColumn {
@@ -143,6 +150,7 @@ impl Definer<'_> {
                 self.switch_triggers(&table, which, *enabled)
             }
             AlterAction::Storage(action) => self.alter_storage(&table, action),
+            AlterAction::Partition(action) => self.partition_action(&table, action),
             AlterAction::Options(parameters, is_set) => {
                 self.relation_properties(id.0)
                     .change_parameters(parameters, *is_set);
@@ -192,6 +200,16 @@ impl Definer<'_> {
         for sequence in draft.sequences {
             self.change(SchemaChange::CreateSequence(sequence))?;
         }
+        self.put_column(table, column)?;
+        for constraint in &in_order(draft.constraints) {
+            let table = self.current(table.id)?;
+            self.add_constraint(&table, constraint)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a column, and fills it in the existing rows.
+    pub(super) fn put_column(&mut self, table: &Arc<Table>, column: Column) -> Result<()> {
         let filled = match &column.generated {
             Some(text) => self.generated_value(text, table, &column)?,
             None => self.filling(&column)?,
@@ -222,12 +240,7 @@ impl Definer<'_> {
             table: table.id,
             column,
             fill,
-        })?;
-        for constraint in &in_order(draft.constraints) {
-            let table = self.current(table.id)?;
-            self.add_constraint(&table, constraint)?;
-        }
-        Ok(())
+        })
     }
 
     /// Returns the value of a new column in existing rows, as a constant if

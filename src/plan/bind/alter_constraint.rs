@@ -384,7 +384,7 @@ impl Definer<'_> {
     }
 
     /// Requires that each existing row has a parent row.
-    fn check_foreign_key(&mut self, table: &Table, key: &ForeignKey) -> Result<()> {
+    pub(super) fn check_foreign_key(&mut self, table: &Table, key: &ForeignKey) -> Result<()> {
         if key.parent == table.id
             && key
                 .parent_columns

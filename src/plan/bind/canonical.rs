@@ -163,7 +163,7 @@ fn level(part: &mut Expression) {
 }
 
 /// Whether two expressions differ at most in how they were written.
-pub(super) fn mean_the_same(one: &Expression, other: &Expression) -> bool {
+pub fn mean_the_same(one: &Expression, other: &Expression) -> bool {
     let (mut one, mut other) = (one.clone(), other.clone());
     visit::each_part_mut(&mut one, &mut level);
     visit::each_part_mut(&mut other, &mut level);

@@ -401,6 +401,9 @@ impl Binder<'_> {
             }
             _ => return Ok(None),
         }
+        if table.includes_partitions() {
+            return Ok(item.columns.last().cloned());
+        }
         let Some(there) = presence_in(table, relation) else {
             return self.unsupported("tableoid of this relation", name.place);
         };

@@ -487,7 +487,7 @@ impl NewKey {
     }
 }
 
-fn plain_columns(columns: Vec<ColumnId>) -> Vec<IndexColumn> {
+pub(super) fn plain_columns(columns: Vec<ColumnId>) -> Vec<IndexColumn> {
     let plain = |id| IndexColumn {
         key: IndexKey::Column(id),
         descending: false,

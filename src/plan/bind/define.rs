@@ -58,6 +58,8 @@ pub(super) struct Definer<'a> {
     pub(super) namespace: Namespace,
     /// The names in use there, collected when they are first needed.
     pub(super) names: Option<Names>,
+    /// Whether the statement names its table with ONLY, and so leaves out the partitions.
+    pub(super) is_only: bool,
 }
 
 impl Binder<'_> {
@@ -81,6 +83,7 @@ impl Binder<'_> {
             next_temporary: 0,
             on_commit: None,
             names: None,
+            is_only: false,
             namespace: Namespace::Public,
         };
         let tag = self.define_with(&mut definer, statement).map_err(|error| {
@@ -146,6 +149,7 @@ impl Binder<'_> {
         };
         definer
             .drop_routines_without_types(matches!(statement, Statement::Drop(it) if it.cascade))?;
+        definer.complete_partitions()?;
         definer.check_row_type_names()?;
         definer.rewrite_triggers()?;
         definer.rewrite_domains()?;

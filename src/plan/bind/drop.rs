@@ -119,6 +119,7 @@ impl Definer<'_> {
         }
         let oids: Vec<u32> = tables.iter().map(|id| id.0).collect();
         self.drop_views_over(&oids, drop.cascade)?;
+        let tables = self.with_dropped_partitions(tables, drop.cascade)?;
         for id in &tables {
             self.drop_referring(*id, &tables, drop.cascade)?;
         }

@@ -70,7 +70,7 @@ impl Binder<'_> {
 
     fn bind_item(&mut self, item: &FromItem) -> Result<Bound> {
         let bound = self.nested(|binder| match item {
-            FromItem::Table { path, alias } => binder.bind_table(path, alias.as_ref()),
+            FromItem::Table { path, only, alias } => binder.bind_table(path, *only, alias.as_ref()),
             FromItem::Subquery {
                 query,
                 alias,
@@ -97,7 +97,7 @@ impl Binder<'_> {
         Ok(bound)
     }
 
-    fn bind_table(&mut self, path: &Path, alias: Option<&Alias>) -> Result<Bound> {
+    fn bind_table(&mut self, path: &Path, only: bool, alias: Option<&Alias>) -> Result<Bound> {
         let relation = self.relation();
         if let [name] = path.as_slice()
             && let Some(entry) = self.commons.iter_mut().rev().find(|e| e.name == name.text)
@@ -135,7 +135,7 @@ impl Binder<'_> {
             });
         }
         let shown = alias.map(|alias| alias.name.text.as_str());
-        let Some((from, mut item)) = self.table_or_view(path, relation, shown)? else {
+        let Some((from, mut item)) = self.table_or_view(path, only, relation, shown)? else {
             let (query, own) = self.sequence_row(path)?;
             let notes = self.notes.take();
             let bound = self.bind_subquery(&query, alias.or(Some(&own)), false);

@@ -28,6 +28,7 @@ impl Definer<'_> {
             return Err(self.unknown_relation(&create.table));
         };
         self.enter(table.namespace);
+        self.is_only = create.only;
         let method = self.index_method(create)?;
         if let Some(name) = &create.name
             && self.is_taken(&name.text)
@@ -110,7 +111,7 @@ impl Definer<'_> {
         }
     }
 
-    fn index_column(
+    pub(super) fn index_column(
         &self,
         item: &SortItem,
         table: &Arc<Table>,

@@ -83,6 +83,7 @@ impl Definer<'_> {
         self.put_types(types)?;
         self.edit_view_defaults(&redefinition)?;
         self.edit_routines(&redefinition)?;
+        self.edit_partitions(&before, &new.defined, &|text| redefinition.edit(text))?;
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))

@@ -53,8 +53,14 @@ impl Definer<'_> {
         }
         let mut draft = self.draft(&name.text);
         self.set_table_options(draft.table.id, &create.options)?;
+        if let Some((parent, _)) = &create.partition_of {
+            self.draft_partition(&mut draft, parent)?;
+        }
         for element in &create.elements {
             match element {
+                TableElement::Column(definition) if create.partition_of.is_some() => {
+                    self.draft_partition_column(&mut draft, definition)?
+                }
                 TableElement::Column(definition) => self.draft_column(&mut draft, definition)?,
                 TableElement::Constraint(constraint) => {
                     draft.constraints.push(constraint.clone());
@@ -63,7 +69,9 @@ impl Definer<'_> {
             }
         }
         self.draft_defaults(&mut draft)?;
+        let id = draft.table.id;
         self.finish_table(draft)?;
+        self.partition_new_table(id, create)?;
         Ok(TAG)
     }
 
@@ -178,7 +186,7 @@ impl Definer<'_> {
         bound
     }
 
-    fn column_constraints(
+    pub(super) fn column_constraints(
         &mut self,
         draft: &mut Draft,
         column: &mut Column,
@@ -333,7 +341,12 @@ impl Definer<'_> {
 
     /// Handles LIKE: copies the columns of another table, and the parts that
     /// INCLUDING specifies.
-    fn like(&mut self, draft: &mut Draft, path: &Path, options: &[LikeOption]) -> Result<()> {
+    pub(super) fn like(
+        &mut self,
+        draft: &mut Draft,
+        path: &Path,
+        options: &[LikeOption],
+    ) -> Result<()> {
         let Some(source) = self.heading(path)? else {
             let place = path.first().map_or(Place(0), |name| name.place);
             let position = crate::plan::parse::position(self.text, place);

@@ -22,6 +22,7 @@ impl Binder<'_> {
         let outside = self.commons.len();
         let with = self.with(update.with.as_ref())?;
         let mut written = self.enter_written(&update.table, update.alias.as_ref(), "update")?;
+        written.leave_out_partitions(update.only);
         let (table, relation) = (written.table.clone(), written.relation);
         written.assign(update.set.iter().flat_map(|it| &it.columns))?;
         let mut from = self.other_relations(&update.from)?;
@@ -51,7 +52,9 @@ impl Binder<'_> {
     pub(super) fn delete(&mut self, delete: &Delete) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(delete.with.as_ref())?;
-        let written = self.enter_written(&delete.table, delete.alias.as_ref(), "delete from")?;
+        let mut written =
+            self.enter_written(&delete.table, delete.alias.as_ref(), "delete from")?;
+        written.leave_out_partitions(delete.only);
         let (table, relation) = (written.table.clone(), written.relation);
         let using = self.other_relations(&delete.using)?;
         let filter = written.restricted(self.filter(delete.filter.as_ref())?);

@@ -36,6 +36,7 @@ impl Binder<'_> {
             parameters: Vec::new(),
             columns,
             tables: self.tables.clone(),
+            partitions: self.partitions.clone(),
             system: self.system,
             locking: self.locking,
             schema_version: self.binding.schema.planning_version(),
@@ -56,17 +57,25 @@ impl Binder<'_> {
 
     pub(super) fn truncate(
         &mut self,
-        paths: &[Path],
+        paths: &[(Path, bool)],
         restart_identity: bool,
         cascade: bool,
     ) -> Outcome {
         let mut tables: Vec<TableId> = Vec::with_capacity(paths.len());
-        for path in paths {
+        for (path, only) in paths {
             self.refuse_view(path, |_, name| format!("\"{name}\" is not a table"))?;
             let table = self.unplaced(path, Self::written_table)?;
-            if !tables.contains(&table.id) {
-                tables.push(table.id);
+            if *only && self.binding.schema.is_partitioned(table.id) {
+                let error = Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    "cannot truncate only a partitioned table",
+                );
+                return Err(error.hint("Omit ONLY, or truncate single partitions."));
             }
+            let mut all = self.binding.schema.partition_tree(table.id);
+            all.retain(|it| !tables.contains(it));
+            tables.extend(all);
+            self.with_partitions(table);
         }
         // Tables with foreign keys to these must be truncated too; without
         // CASCADE, this is an error.
@@ -126,7 +135,8 @@ impl Binder<'_> {
     pub(super) fn lock(&mut self, paths: &[Path], exclusive: bool, no_wait: bool) -> Outcome {
         for path in paths {
             if !self.use_view(path)? {
-                self.unplaced(path, Self::written_table)?;
+                let table = self.unplaced(path, Self::written_table)?;
+                self.with_partitions(table);
             }
         }
         self.system = false;
@@ -275,6 +285,7 @@ impl Binder<'_> {
             format!("cannot copy to {kind} \"{name}\"")
         })?;
         let table = self.written_table(path)?;
+        let table = self.with_partitions(table);
         let columns = self.copied_columns(&table, names)?;
         let mut defaults = Vec::new();
         for place in 0..table.columns.len() {
@@ -323,6 +334,11 @@ impl Binder<'_> {
             format!("cannot copy from {kind} \"{name}\"")
         })?;
         let table = self.table(path)?;
+        if self.binding.schema.is_partitioned(table.id) {
+            let message = format!("cannot copy from partitioned table \"{}\"", table.name);
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+                .hint("Try the COPY (SELECT ...) TO variant."));
+        }
         let places = self.copied_columns(&table, names)?;
         let relation = self.relation();
         let item = Item::table(&table, relation, None);

@@ -38,11 +38,13 @@ impl<'a> Binder<'a> {
     pub(super) fn table_or_view(
         &mut self,
         path: &Path,
+        only: bool,
         relation: RelationId,
         alias: Option<&str>,
     ) -> Result<Option<(From, Item)>> {
         let (table, view) = match self.find_table(path)? {
-            Some(_) => (self.table(path)?, None),
+            Some(_) if only || self.notes.is_some() => (self.table(path)?, None),
+            Some(_) => (self.table(path).map(|it| self.with_partitions(it))?, None),
             None => match self.find_view(path)? {
                 Some((view, heading)) => (heading.clone(), Some(view)),
                 None => return Ok(None),

@@ -22,6 +22,7 @@ use crate::plan::evaluate::{RowScope, evaluate};
 use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
 use crate::plan::expression::{Expression, ExpressionKind, Guard};
 use crate::plan::function::resolve;
+use crate::plan::partition::tree::{Fence, Leaf, Partitions};
 use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
 use crate::types::claim::{ClaimKey, PRIMARY_KEY};
@@ -53,6 +54,9 @@ pub struct Rules {
     /// The constraints of domains, by the positions of their columns.
     pub guards: Vec<(usize, Guard)>,
     pub triggers: Vec<Arc<Armed>>,
+    pub fence: Fence,
+    /// `None` unless the table is partitioned.
+    pub partitions: Option<Arc<Partitions>>,
     sizes: EntrySizes,
     context: Arc<Context>,
 }
@@ -210,6 +214,8 @@ impl Rules {
             generated: Generated::of(table, &binding)?,
             guards: binding.guards(table)?,
             triggers: Armed::all(table, &binding)?,
+            fence: Fence::of(table, &binding)?,
+            partitions: Partitions::of(table, &binding)?,
             checks,
             parents: parents.collect::<Result<_>>()?,
             children: children.collect::<Result<_>>()?,
@@ -223,7 +229,7 @@ impl Rules {
         self.key.iter().map(|place| row[*place].clone()).collect()
     }
 
-    /// Checks NOT NULL and CHECK constraints, and the sizes of index entries.
+    /// Checks NOT NULL, CHECK and the bounds of a partition, and the sizes of index entries.
     pub fn check(&self, row: &Row, context: &Context) -> Result<()> {
         for (place, guard) in &self.guards {
             guard.check(&row[*place], context)?;
@@ -249,7 +255,25 @@ impl Rules {
                 ));
             }
         }
+        self.check_bounds(row, context)?;
         self.sizes.check(row)
+    }
+
+    /// Fails if the table is a partition to which the row does not belong.
+    pub fn check_bounds(&self, row: &Row, context: &Context) -> Result<()> {
+        match self.fence.encloses(row, context)? {
+            true => Ok(()),
+            false => Err(violation::partition(&self.table, row, context.io())),
+        }
+    }
+
+    /// The partition to which a new row belongs. `None` if the table is not partitioned.
+    pub fn route(&self, row: &Row, context: &Context) -> Result<Option<&Arc<Leaf>>> {
+        let Some(partitions) = &self.partitions else {
+            return Ok(None);
+        };
+        self.check_bounds(row, context)?;
+        partitions.route(row, context).map(Some)
     }
 
     /// Whether an index entry with this part may be too large for a replica.
@@ -426,7 +450,8 @@ impl Reference {
     /// Returns the error 23503 for a referenced row that is changed or deleted.
     pub fn still_referenced(&self, values: &[Value], context: &Context) -> Error {
         let key = columns_text(&self.parent, &self.parent_places, values, context.io());
-        violation::still_referenced(&self.parent, &self.child, &self.key.name, &key)
+        let (child, declared) = context.schema.declared_key(&self.child, &self.key);
+        violation::still_referenced(&self.parent, child, &declared.name, &key)
     }
 }
 

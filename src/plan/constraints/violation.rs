@@ -46,6 +46,18 @@ pub fn check(table: &Table, constraint: &str, row: &[Value], io: Io<'_>) -> Erro
         .constraint(constraint)
 }
 
+/// The error 23514 for a row that is outside the bounds of a partition.
+pub fn partition(table: &Table, row: &[Value], io: Io<'_>) -> Error {
+    let message = format!(
+        "new row for relation \"{}\" violates partition constraint",
+        table.name
+    );
+    Error::new(SqlState::CHECK_VIOLATION, message)
+        .detail(failing_row(table, row, io))
+        .table(&table.name)
+        .schema(table.namespace.name())
+}
+
 /// The error 44000 for a row that a view WITH CHECK OPTION would not show.
 pub fn check_option(table: &Table, view: &str, row: &[Value], io: Io<'_>) -> Error {
     let message = format!("new row violates check option for view \"{view}\"");

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::arguments::{boolean, int, text};
 use super::definition::{Definition, scalar};
+use super::partition_text::bound_text;
 use super::string::{quote_identifier, quote_literal};
 use super::{
     Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, routine_text, shown,
@@ -59,11 +60,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         serial_sequence,
     )
     .stable(),
-    scalar("pg_get_partkeydef", "oid -> text", |_, _| Ok(Value::Null)).stable(),
-    scalar("pg_get_partition_constraintdef", "oid -> text", |_, _| {
-        Ok(Value::Null)
-    })
-    .stable(),
     scalar("pg_get_statisticsobjdef_columns", "oid -> text", |_, _| {
         Ok(Value::Null)
     })
@@ -95,6 +91,11 @@ fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (stored, oid) = (text(&arguments[0])?, int(&arguments[1])?);
     let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
     let id = TableId(u32::try_from(oid).unwrap_or_default());
+    if (stored.starts_with("FOR VALUES ") || &**stored == "DEFAULT")
+        && let Some(bound) = bound_text(&call.context.schema, id, call.io())
+    {
+        return Ok(Value::text(bound));
+    }
     let mut schemas = schemas(call).into_iter();
     let table = schemas.find_map(|schema| schema.tables.get(&id));
     let table = table.map(|table| &**table);
@@ -243,6 +244,7 @@ fn schemas<'a>(call: &Call<'a>) -> [&'a Schema; 2] {
 /// An index or primary key, with the data needed to print it.
 struct Shown<'a> {
     table: &'a Table,
+    is_partitioned: bool,
     name: &'a str,
     unique: bool,
     nulls_not_distinct: bool,
@@ -284,6 +286,7 @@ fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>>
         {
             return Some(Shown {
                 table,
+                is_partitioned: context.schema.is_partitioned(table.id),
                 name,
                 unique: true,
                 nulls_not_distinct: false,
@@ -352,6 +355,7 @@ fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bo
         classes: classes.collect(),
         parameters: context.schema.relation_properties(index.id.0).parameters,
         table,
+        is_partitioned: context.schema.is_partitioned(table.id),
         name: &index.name,
         unique: index.unique,
         nulls_not_distinct: index.nulls_not_distinct,
@@ -403,9 +407,10 @@ impl Shown<'_> {
             })
             .collect();
         let mut out = format!(
-            "CREATE {}INDEX {} ON {}{} USING {} ({})",
+            "CREATE {}INDEX {} ON {}{}{} USING {} ({})",
             if self.unique { "UNIQUE " } else { "" },
             quote_identifier(self.name),
+            if self.is_partitioned { "ONLY " } else { "" },
             match bare {
                 true => String::new(),
                 false => format!("{}.", quote_identifier(self.table.namespace.name())),

@@ -9,22 +9,24 @@ use crate::types::Value;
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("hashtext", "text -> int4", |_, a| {
-        Ok(Value::Int((hash(text(&a[0])?, 0)? as i32).into()))
+        Ok(Value::Int(
+            (hash(text(&a[0])?.as_bytes(), 0)? as i32).into(),
+        ))
     }),
     scalar("hashtextextended", "text int8 -> int8", |_, a| {
-        hash(text(&a[0])?, int(&a[1])?).map(Value::Int)
+        hash(text(&a[0])?.as_bytes(), int(&a[1])?).map(Value::Int)
     }),
 ]];
 
 const INITIAL: u32 = 0x9e37_79b9 + 3_923_095;
 const BLOCK_BYTES: usize = 12;
 
-fn hash(text: &str, seed: i64) -> Result<i64> {
-    let mut state = [INITIAL.wrapping_add(text.len() as u32); 3];
+pub(super) fn hash(bytes: &[u8], seed: i64) -> Result<i64> {
+    let mut state = [INITIAL.wrapping_add(bytes.len() as u32); 3];
     if seed != 0 {
         state = mix(add(state, [(seed >> 32) as u32, seed as u32, 0]));
     }
-    let (blocks, rest) = text.as_bytes().as_chunks::<BLOCK_BYTES>();
+    let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
     for block in blocks {
         spend(BLOCK_BYTES)?;
         state = mix(add(state, words(block)));

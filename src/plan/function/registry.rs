@@ -38,6 +38,8 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::effects::TABLES,
     super::hashtext::TABLES,
     super::monitor::TABLES,
+    super::partition::TABLES,
+    super::partition_hash::TABLES,
     system::TABLES,
     acl::TABLES,
     privilege::TABLES,

@@ -68,11 +68,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         |_, _| Ok(KEYWORDS.lines().filter_map(keyword).collect()),
     )
     .stable(),
-    // Partitioned tables are not supported.
-    rows("pg_partition_ancestors", "regclass -> regclass", |_, _| {
-        Ok(Vec::new())
-    })
-    .stable(),
 ]];
 
 /// PostgreSQL's keywords, one per line. The line has the word, with the prefix

@@ -3,13 +3,14 @@
 use super::Parser;
 use crate::error::Result;
 use crate::plan::syntax::{
-    AlterAction, AlterTable, Drop, DropKind, SequenceOption, Statement, StorageAction,
+    AlterAction, AlterTable, Drop, DropKind, PartitionAction, SequenceOption, Statement,
+    StorageAction,
 };
 
 impl Parser<'_> {
     pub(super) fn alter_table(&mut self) -> Result<Statement> {
         let if_exists = self.if_exists();
-        self.take_keyword("only");
+        let only = self.take_keyword("only");
         let path = self.path()?;
         self.take_operator("*");
         if self.take_keywords(&["set", "schema"]) {
@@ -17,12 +18,15 @@ impl Parser<'_> {
         }
         let actions = if self.take_keyword("rename") {
             vec![self.rename()?]
+        } else if let Some(action) = self.partition_action()? {
+            vec![AlterAction::Partition(action)]
         } else {
             self.list(Self::alter_action)?
         };
         Ok(Statement::AlterTable(Box::new(AlterTable {
             path,
             if_exists,
+            only,
             actions,
         })))
     }
@@ -99,10 +103,9 @@ impl Parser<'_> {
                 Ok(AlterAction::Options(self.parameters()?, false))
             }
             _ if self.alters_nothing() => Ok(AlterAction::Nothing),
-            Some(
-                "enable" | "disable" | "inherit" | "no" | "force" | "attach" | "detach" | "of"
-                | "not",
-            ) => self.unsupported("this form of ALTER TABLE"),
+            Some("enable" | "disable" | "inherit" | "no" | "force" | "of" | "not") => {
+                self.unsupported("this form of ALTER TABLE")
+            }
             _ => self.unexpected(),
         }
     }
@@ -252,14 +255,22 @@ impl Parser<'_> {
                 if_exists,
             });
         }
-        let actions = self.list(Self::alter_action)?;
-        match actions
-            .iter()
-            .all(|it| matches!(it, AlterAction::Nothing | AlterAction::Options(..)))
-        {
+        let actions = match self.take_keywords(&["attach", "partition"]) {
+            true => vec![AlterAction::Partition(PartitionAction::AttachIndex(
+                self.path()?,
+            ))],
+            false => self.list(Self::alter_action)?,
+        };
+        match actions.iter().all(|it| {
+            matches!(
+                it,
+                AlterAction::Nothing | AlterAction::Options(..) | AlterAction::Partition(_)
+            )
+        }) {
             true => Ok(Statement::AlterIndex(Box::new(AlterTable {
                 path,
                 if_exists,
+                only: false,
                 actions,
             }))),
             false => self.unsupported("this form of ALTER INDEX"),

@@ -27,8 +27,8 @@ impl Parser<'_> {
         if self.is_keyword("of") {
             return self.unsupported("CREATE TABLE OF");
         }
-        if self.are_keywords(&["partition", "of"]) {
-            return self.unsupported("PARTITION OF");
+        if self.take_keywords(&["partition", "of"]) {
+            return self.create_partition(path, if_not_exists);
         }
         let columns_then_as = self.is_keyword("as") || self.names_then_as();
         if columns_then_as {
@@ -44,15 +44,15 @@ impl Parser<'_> {
         if self.is_keyword("inherits") {
             return self.unsupported("INHERITS");
         }
-        if self.is_keyword("partition") {
-            return self.unsupported("PARTITION BY");
-        }
+        let partition_by = self.partition_by()?;
         let options = self.table_options()?;
         Ok(Statement::CreateTable(Box::new(CreateTable {
             path,
             options,
             if_not_exists,
             elements,
+            partition_of: None,
+            partition_by,
         })))
     }
 
@@ -115,7 +115,7 @@ impl Parser<'_> {
         self.column_definition().map(TableElement::Column)
     }
 
-    fn starts_table_constraint(&self) -> bool {
+    pub(super) fn starts_table_constraint(&self) -> bool {
         matches!(
             self.word(0),
             Some("constraint" | "check" | "unique" | "primary" | "foreign" | "exclude")
@@ -160,15 +160,20 @@ impl Parser<'_> {
     pub(super) fn column_definition(&mut self) -> Result<ColumnDefinition> {
         let name = self.name()?;
         let ty = self.type_name()?;
-        let mut constraints = Vec::new();
-        while let Some(constraint) = self.column_constraint(&mut constraints)? {
-            constraints.push(constraint);
-        }
+        let constraints = self.column_constraints()?;
         Ok(ColumnDefinition {
             name,
             ty,
             constraints,
         })
+    }
+
+    pub(super) fn column_constraints(&mut self) -> Result<Vec<ColumnConstraint>> {
+        let mut constraints = Vec::new();
+        while let Some(constraint) = self.column_constraint(&mut constraints)? {
+            constraints.push(constraint);
+        }
+        Ok(constraints)
     }
 
     pub(super) fn column_constraint(
@@ -519,7 +524,7 @@ impl Parser<'_> {
             Some(self.name()?)
         };
         self.expect_keyword("on")?;
-        self.take_keyword("only");
+        let only = self.take_keyword("only");
         let table = self.path()?;
         let method = if self.take_keyword("using") {
             Some(self.name()?)
@@ -534,6 +539,7 @@ impl Parser<'_> {
         Ok(Statement::CreateIndex(Box::new(CreateIndex {
             name,
             table,
+            only,
             if_not_exists,
             unique,
             nulls_not_distinct,

@@ -183,7 +183,7 @@ impl Parser<'_> {
         if self.is_keyword("tablesample") {
             return self.unsupported("TABLESAMPLE");
         }
-        Ok(FromItem::Table { path, alias })
+        Ok(FromItem::Table { path, only, alias })
     }
 
     /// Parses one function call in ROWS FROM.

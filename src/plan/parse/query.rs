@@ -280,7 +280,7 @@ impl Parser<'_> {
     /// Parses TABLE name, which means SELECT * FROM name.
     fn whole_table(&mut self) -> Result<Select> {
         let place = self.place();
-        self.take_keyword("only");
+        let only = self.take_keyword("only");
         let path = self.path()?;
         Ok(Select {
             distinct: Distinct::No,
@@ -288,7 +288,11 @@ impl Parser<'_> {
                 expr: expr(place, Node::Star(Vec::new())),
                 alias: None,
             }],
-            from: vec![FromItem::Table { path, alias: None }],
+            from: vec![FromItem::Table {
+                path,
+                only,
+                alias: None,
+            }],
             filter: None,
             group_by: GroupBy::default(),
             having: None,

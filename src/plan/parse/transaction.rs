@@ -438,7 +438,7 @@ impl Parser<'_> {
     pub(super) fn lock_table(&mut self) -> Result<Statement> {
         self.expect_keyword("lock")?;
         self.take_keyword("table");
-        let tables = self.table_list()?;
+        let tables = self.table_list()?.into_iter().map(|it| it.0).collect();
         let mut exclusive = true;
         if self.take_keyword("in") {
             let start = self.at;

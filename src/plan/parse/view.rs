@@ -152,6 +152,7 @@ fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
         targets: columns.iter().map(target).collect(),
         from: vec![FromItem::Table {
             path: vec![name.clone()],
+            only: false,
             alias: None,
         }],
         filter: None,

@@ -171,7 +171,6 @@ impl Parser<'_> {
 
     /// Parses the table of UPDATE or DELETE and its alias.
     fn written_table(&mut self, next: &str) -> Result<(Path, Option<Name>)> {
-        self.take_keyword("only");
         let table = self.path()?;
         self.take_operator("*");
         let alias = if self.take_keyword("as") || (self.is_name() && !self.is_keyword(next)) {
@@ -184,6 +183,7 @@ impl Parser<'_> {
 
     pub(super) fn update(&mut self, with: Option<With>) -> Result<Statement> {
         self.expect_keyword("update")?;
+        let only = self.take_keyword("only");
         let (table, alias) = self.written_table("set")?;
         self.expect_keyword("set")?;
         let set = self.assignments()?;
@@ -197,6 +197,7 @@ impl Parser<'_> {
         Ok(Statement::Update(Box::new(Update {
             with,
             table,
+            only,
             alias,
             set,
             from,
@@ -207,6 +208,7 @@ impl Parser<'_> {
 
     pub(super) fn delete(&mut self, with: Option<With>) -> Result<Statement> {
         self.expect_keywords(&["delete", "from"])?;
+        let only = self.take_keyword("only");
         let (table, alias) = self.written_table("using")?;
         let using = if self.take_keyword("using") {
             self.list(Self::relation_item)?
@@ -218,6 +220,7 @@ impl Parser<'_> {
         Ok(Statement::Delete(Box::new(Delete {
             with,
             table,
+            only,
             alias,
             using,
             filter,
@@ -225,14 +228,13 @@ impl Parser<'_> {
         })))
     }
 
-    /// Parses a list of tables. `ONLY` and `*` have no effect, since there is
-    /// no inheritance.
-    pub(super) fn table_list(&mut self) -> Result<Vec<Path>> {
+    /// Parses a list of tables, each with whether it follows ONLY.
+    pub(super) fn table_list(&mut self) -> Result<Vec<(Path, bool)>> {
         self.list(|parser| {
-            parser.take_keyword("only");
+            let only = parser.take_keyword("only");
             let path = parser.path()?;
             parser.take_operator("*");
-            Ok(path)
+            Ok((path, only))
         })
     }
 

@@ -54,6 +54,7 @@ pub struct Assignment {
 pub struct Update {
     pub with: Option<With>,
     pub table: Path,
+    pub only: bool,
     pub alias: Option<Name>,
     pub set: Vec<Assignment>,
     pub from: Vec<FromItem>,
@@ -65,6 +66,7 @@ pub struct Update {
 pub struct Delete {
     pub with: Option<With>,
     pub table: Path,
+    pub only: bool,
     pub alias: Option<Name>,
     pub using: Vec<FromItem>,
     pub filter: Option<Expr>,

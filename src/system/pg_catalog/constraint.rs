@@ -191,6 +191,7 @@ pub(crate) fn dependencies(view: &CatalogView) -> Rows {
     let extended = |class, object| dependency((class, object), EXTENSION, OWN_EXTENSION, 0, 'e');
     rows.extend(super::user_type::dependencies(view));
     rows.extend(super::routine::dependencies(view));
+    rows.extend(super::partition::dependencies(view));
 
     let schema = Namespace::Pyql.oid();
     rows.push(extended(NAMESPACE, schema));

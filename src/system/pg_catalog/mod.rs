@@ -12,6 +12,7 @@ mod constraint;
 mod extension;
 mod function;
 mod listing;
+mod partition;
 mod routine;
 mod session;
 pub(super) mod statistics;
@@ -47,6 +48,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_extension", extension::extensions),
     ("pg_index", class::indexes),
     ("pg_indexes", listing::indexes),
+    ("pg_inherits", partition::inherits),
     ("pg_language", support::languages),
     ("pg_locks", activity::locks),
     ("pg_matviews", view::materialized),
@@ -54,6 +56,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_opclass", extension::operator_classes),
     ("pg_operator", function::operators),
     ("pg_opfamily", pg_type::operator_families),
+    ("pg_partitioned_table", partition::tables),
     ("pg_prepared_statements", session::prepared_statements),
     ("pg_prepared_xacts", activity::prepared_transactions),
     ("pg_proc", function::functions),

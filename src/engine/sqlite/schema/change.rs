@@ -118,6 +118,7 @@ impl Step<'_> {
             | SchemaChange::RenameIndex { .. }
             | SchemaChange::SetTriggers { .. }
             | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::AddCheck { .. }

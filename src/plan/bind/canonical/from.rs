@@ -26,7 +26,7 @@ impl Rewriter<'_> {
                 self.name_item(left, aliases)?;
                 return self.name_item(right, aliases);
             }
-            FromItem::Table { path, alias } => {
+            FromItem::Table { path, alias, .. } => {
                 if let Some(oid) = noted.and_then(|it| it.oid) {
                     let relation = self.relation(oid).ok_or_else(unresolved)?;
                     *path = vec![name(relation.namespace.name()), name(relation.name)];

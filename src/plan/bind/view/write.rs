@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::catalog::schema::{Table, View};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::arbiter::truth;
 use crate::plan::bind::expression::boolean;
 use crate::plan::bind::scope::{Item, ItemColumn, Scope};
 use crate::plan::bind::{Binder, MAX_DEPTH, too_complex};
@@ -51,6 +52,7 @@ impl Binder<'_> {
         let alias = alias.map(|it| it.text.as_str());
         let Some((view, heading)) = self.find_view(path)? else {
             let table = self.written_table(path)?;
+            let table = self.with_partitions(table);
             if self.binding.schema.views.contains_key(&table.id) {
                 self.refuse_view(path, |kind, name| {
                     format!("cannot change {kind} \"{name}\"")
@@ -76,11 +78,18 @@ impl Binder<'_> {
             );
         }
         if let QueryBody::Select(select) = parse::parse_query(&view.query)?.body
-            && let [FromItem::Table { path, alias: inner }] = select.from.as_slice()
+            && let [
+                FromItem::Table {
+                    path,
+                    only,
+                    alias: inner,
+                },
+            ] = select.from.as_slice()
         {
             return self.apart(&view.query, |binder| {
                 let mut written =
                     binder.written(path, inner.as_ref().map(|it| &it.name), relation, verb)?;
+                written.leave_out_partitions(*only);
                 binder.rename_columns(&mut written.item, inner.as_ref())?;
                 let item = Item::table(heading, relation, alias);
                 binder.put_over(&mut written, (view, heading), &select, item)?;
@@ -170,6 +179,17 @@ impl Binder<'_> {
 }
 
 impl Written {
+    /// Handles ONLY. A partitioned table has no rows of its own.
+    pub(in crate::plan::bind) fn leave_out_partitions(&mut self, only: bool) {
+        if only && !self.is_view && self.table.includes_partitions() {
+            self.conditions.push(Condition {
+                view: self.table.name.clone(),
+                filter: truth(false),
+                is_checked: false,
+            });
+        }
+    }
+
     /// Requires that these columns of a view are columns of the table. If the view has one
     /// of those twice, it gets the name that is used here.
     pub(in crate::plan::bind) fn assign<'n>(

@@ -133,7 +133,7 @@ impl<'a> Printer<'a> {
             FromItem::Join { left, right, .. } => {
                 [left, right].iter().for_each(|it| self.note_sources(it))
             }
-            FromItem::Table { path, alias } => {
+            FromItem::Table { path, alias, .. } => {
                 let (schema, parts) = (
                     &self.context.schema,
                     path.iter().map(|it| quote_identifier(&it.text)),
@@ -300,7 +300,8 @@ impl<'a> Printer<'a> {
 
     fn item(&mut self, item: &FromItem) {
         let alias = match item {
-            FromItem::Table { path, alias } => {
+            FromItem::Table { path, only, alias } => {
+                self.push(if *only { "ONLY " } else { "" });
                 match path.as_slice() {
                     [schema, name] if self.finds(schema, name) => self.name(name),
                     _ => self.separated(path, ".", Self::name),

@@ -1,0 +1,163 @@
+//! UPDATE and DELETE of a partitioned table. Each row is changed in its partition. If it no longer
+//! belongs there, it is deleted, and inserted into another one.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::evaluator::{Attempt, Done, Evaluator};
+use super::found::Seen;
+use super::target::Target;
+use super::triggers::RowEvent;
+use super::writing::{Change, places};
+use crate::leader::claim::Mode;
+use crate::leader::transaction::ReadState;
+use crate::plan::constraints::Rules;
+use crate::plan::query::Query;
+use crate::types::{Row, Value, row_bytes};
+
+/// What has become of a row.
+struct Changed {
+    /// The old and the new row in the partition that had it.
+    stored: (Row, Option<Row>),
+    /// The row for RETURNING. `None` if a trigger has kept it out of its new partition.
+    shown: Option<Row>,
+}
+
+impl Evaluator<'_> {
+    /// `query` finds the rows, and `named` has the partitions.
+    pub(super) async fn change_partitions(
+        &mut self,
+        change: &Change<'_>,
+        named: &Arc<Rules>,
+        query: &Arc<Query>,
+    ) -> Attempt<Done> {
+        let mut portions = true;
+        for table in self
+            .claim_partitions(query, change.relation, Mode::Intent)
+            .await?
+        {
+            let target = self.source_of(named, &[Value::Int(table.0.into())])?;
+            portions &= target.rules.children.is_empty()
+                && (change.set.is_none() || target.has_same_order())
+                && self.may_take_portions(change, &target.rules);
+        }
+        let mut found = self.found(change.table.id, query, portions).await?;
+        let (mut seen, mut done) = (Seen::of(query), Done::default());
+        let (mut waiting, mut growth) = (Vec::new(), 0);
+        while let rows = found.next().await?
+            && !rows.is_empty()
+        {
+            for mut row in rows {
+                let rest = row.split_off(change.table.columns.len());
+                let source = self.source_of(named, &row)?;
+                let (rules, old) = (&source.rules, source.narrow(row.clone()));
+                let is_changed = self
+                    .snapshot
+                    .as_ref()
+                    .is_some_and(|it| it.has_changed(rules, &old));
+                if is_changed || !seen.is_first(rules, &old) {
+                    continue;
+                }
+                let new = self.updated_row(change, &row, &rest).await?;
+                let (rows, read) = (
+                    (old, new.map(|it| source.narrow(it))),
+                    ReadState::Read(found.index),
+                );
+                let Some(Changed { stored, shown }) =
+                    self.change_in(change, (named, &source), rows, read).await?
+                else {
+                    continue;
+                };
+                if let Some(shown) = shown {
+                    done.rows += 1;
+                    self.return_changed(change, &shown, &rest, &mut done)
+                        .await?;
+                }
+                if portions {
+                    self.act_on_changes(rules, &[stored], 0).await?;
+                    self.spill_if_large().await?;
+                    continue;
+                }
+                let size = stored.1.as_deref().map_or(0, row_bytes);
+                growth += size.saturating_sub(row_bytes(&stored.0));
+                self.context.limits.check_gathered(growth)?;
+                waiting.push((source.rules, stored));
+                tokio::task::consume_budget().await;
+            }
+        }
+        // The actions of foreign keys may reach other partitions, so they follow all changes.
+        for (rules, stored) in waiting {
+            self.act_on_changes(&rules, &[stored], 0).await?;
+        }
+        self.spill_if_large().await?;
+        self.finish_returning(change.returning, &mut done).await?;
+        Ok(done)
+    }
+
+    /// Returns `None` if a trigger has left the row as it is.
+    async fn change_in(
+        &mut self,
+        change: &Change<'_>,
+        (named, source): (&Arc<Rules>, &Target),
+        (old, mut new): (Row, Option<Row>),
+        read: ReadState,
+    ) -> Attempt<Option<Changed>> {
+        let (rules, set) = (
+            &source.rules,
+            source.places(places(change.set.unwrap_or_default())),
+        );
+        let is_stepwise = self.is_stepwise(rules);
+        if is_stepwise
+            && !self
+                .before_change(rules, (&old, new.as_mut()), &set, read)
+                .await?
+        {
+            return Ok(None);
+        }
+        let stays = match &mut new {
+            Some(new) => {
+                rules.generated.fill(new, &self.context)?;
+                rules.fence.encloses(new, &self.context)?
+            }
+            None => true,
+        };
+        let whole = source
+            .widen(Cow::Borrowed(new.as_ref().unwrap_or(&old)))
+            .into_owned();
+        match &new {
+            Some(new) if stays => rules.check(new, &self.context)?,
+            Some(_)
+                if is_stepwise && !self.before_change(rules, (&old, None), &[], read).await? =>
+            {
+                return Ok(None);
+            }
+            _ => {}
+        }
+        let stored = (old, new.filter(|_| stays));
+        self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
+            .await?;
+        let shown = match stays {
+            true => Some(whole),
+            false => self.insert_moved(named, whole).await?,
+        };
+        if let Some(row) = &shown {
+            for check in change.checks {
+                self.check_view(check, (change.relation, change.table), row)
+                    .await?;
+            }
+        }
+        Ok(Some(Changed { stored, shown }))
+    }
+
+    /// Inserts a row that has left its partition, and returns it as it is now.
+    async fn insert_moved(&mut self, named: &Arc<Rules>, row: Row) -> Attempt<Option<Row>> {
+        let (target, mut row) = self.route(named, row).await?;
+        if !self.before_insert(&target, &mut row).await? {
+            return Ok(None);
+        }
+        let row = self.insert_row(&target.rules, row).await?;
+        self.after_row(&target.rules, RowEvent::insert(&row))
+            .await?;
+        Ok(Some(target.widen(Cow::Owned(row)).into_owned()))
+    }
+}

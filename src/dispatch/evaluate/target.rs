@@ -1,0 +1,134 @@
+//! The table that has a row: the one that the statement names, or one of its partitions.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::evaluator::Evaluator;
+use crate::catalog::schema::Table;
+use crate::dispatch::partitions::expanded;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::Mode;
+use crate::leader::refused::Refused;
+use crate::plan::constraints::Rules;
+use crate::plan::partition::tree::Leaf;
+use crate::plan::query::{Query, RelationId};
+use crate::types::id::TableId;
+use crate::types::{Row, Value};
+
+pub(super) struct Target {
+    pub(super) rules: Arc<Rules>,
+    /// `None` if the statement names this table.
+    leaf: Option<Arc<Leaf>>,
+}
+
+impl Target {
+    /// Converts a row as the statement sees it to one as it is stored.
+    pub(super) fn narrow(&self, row: Row) -> Row {
+        self.leaf.as_ref().map(|it| it.narrow(&row)).unwrap_or(row)
+    }
+
+    /// The reverse.
+    pub(super) fn widen<'r>(&self, row: Cow<'r, Row>) -> Cow<'r, Row> {
+        self.leaf
+            .as_ref()
+            .map(|it| Cow::Owned(it.widen(&row)))
+            .unwrap_or(row)
+    }
+
+    /// Converts the positions of columns that the statement names.
+    pub(super) fn places(&self, named: Vec<usize>) -> Vec<usize> {
+        match &self.leaf {
+            Some(leaf) => named.iter().filter_map(|it| leaf.place_of(*it)).collect(),
+            None => named,
+        }
+    }
+
+    pub(super) fn has_same_order(&self) -> bool {
+        self.leaf.as_ref().is_none_or(|it| it.has_same_order())
+    }
+}
+
+impl Evaluator<'_> {
+    /// The rules of the table that a statement names, which it has claimed.
+    pub(super) fn named_rules(&self, table: &Arc<Table>) -> Result<Arc<Rules>, Refused> {
+        if table.includes_partitions() && self.transaction.changes.is_empty() {
+            // The statement may have waited for one that has added the partition for its rows.
+            let now = &self.transaction.cluster.definition()?.schema;
+            if now.version != self.schema.version && !now.has_same_table(&self.schema, table.id) {
+                return Err(Refused::Replan);
+            }
+        }
+        Ok(self.rules(self.schema.without_partitions(table))?)
+    }
+
+    /// Finds and claims the table for a new row, and returns the row as it is stored there.
+    pub(super) async fn route(
+        &mut self,
+        named: &Arc<Rules>,
+        row: Row,
+    ) -> Result<(Target, Row), Refused> {
+        let Some(leaf) = named.route(&row, &self.context)? else {
+            let rules = named.clone();
+            return Ok((Target { rules, leaf: None }, row));
+        };
+        Box::pin(self.claim_table(leaf.table.id, Mode::Intent)).await?;
+        Box::pin(self.load_converted_tables(&[leaf.table.id])).await?;
+        Ok((self.target_in(leaf)?, leaf.admit(&row, &self.context)?))
+    }
+
+    /// The partition from which a row of a partitioned table was read.
+    pub(super) fn source_of(&self, named: &Rules, row: &[Value]) -> Result<Target> {
+        let partitions = named.partitions.as_ref();
+        let partitions = partitions.ok_or_else(|| Error::internal("a table without partitions"))?;
+        self.target_in(partitions.source_of(row)?)
+    }
+
+    fn target_in(&self, leaf: &Arc<Leaf>) -> Result<Target> {
+        Ok(Target {
+            rules: self.rules(&leaf.table)?,
+            leaf: Some(leaf.clone()),
+        })
+    }
+
+    /// Fires the triggers BEFORE a new row and computes its generated columns. Returns `false` if
+    /// it is to be skipped.
+    pub(super) async fn before_insert(&mut self, target: &Target, row: &mut Row) -> Result<bool> {
+        let rules = &target.rules;
+        if !self.before_row(rules, None, Some(row), &[]).await? {
+            return Ok(false);
+        }
+        if target.leaf.is_some()
+            && !rules.triggers.is_empty()
+            && !rules.fence.encloses(row, &self.context)?
+        {
+            let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        rules.generated.fill(row, &self.context)?;
+        Ok(true)
+    }
+
+    /// Claims and returns the partitions of a relation that a query will read.
+    pub(super) async fn claim_partitions(
+        &mut self,
+        query: &Query,
+        relation: RelationId,
+        mode: Mode,
+    ) -> Result<Vec<TableId>> {
+        let read = expanded(
+            &self.transaction.cluster,
+            query,
+            &self.parameters,
+            &self.context,
+        )?;
+        let own = read.partitions.iter().filter(|it| it.0 == relation);
+        let own = own
+            .map(|it| it.1)
+            .filter(|it| !self.schema.is_partitioned(*it));
+        let own: Vec<_> = own.collect();
+        for table in &own {
+            self.claim_table(*table, mode).await?;
+        }
+        Ok(own)
+    }
+}

@@ -1,0 +1,122 @@
+//! How the rows of `pg_catalog` differ for partitioned tables and partitions. The sources of these
+//! rows describe them like other tables.
+
+use std::collections::HashMap;
+
+use super::value::{int, letter, oid, optional};
+use crate::catalog::schema::{Schema, Table};
+use crate::plan::function::partition_text::bound_text;
+use crate::types::id::{ObjectId, TableId};
+use crate::types::settings::Io;
+use crate::types::{Row, Value};
+
+/// The names of columns with their values.
+type Differences = Vec<(&'static str, Value)>;
+
+/// Changes complete rows of a system relation. Each begins with the oid of what it describes.
+pub(super) fn amend(schema: &Schema, relation: &Table, rows: &mut [Row]) {
+    let differences: fn(&Schema, &Table, ObjectId, &Row) -> Differences =
+        match relation.name.as_str() {
+            _ if schema.partitioning.is_empty() => return,
+            "pg_class" => class,
+            "pg_attribute" => attribute,
+            "pg_index" => |schema, table, id, _| {
+                vec![(
+                    "indisvalid",
+                    Value::Bool(schema.is_index_complete(table.id, id)),
+                )]
+            },
+            "pg_constraint" => constraint,
+            "pg_trigger" => |schema, table, id, _| {
+                vec![("tgparentid", oid(origin(schema, table.id, id).unwrap_or(0)))]
+            },
+            _ => return,
+        };
+    let mut owners = HashMap::new();
+    for table in schema
+        .partitioning
+        .keys()
+        .filter_map(|id| schema.table(*id))
+    {
+        let triggers = schema.triggers_of(table.id).iter().map(|it| it.id);
+        let objects = table
+            .objects()
+            .chain(triggers)
+            .chain([ObjectId(table.id.0)]);
+        owners.extend(objects.map(|id| (i64::from(id.0), (table, id))));
+    }
+    for row in rows {
+        let Some(Value::Int(first)) = row.first() else {
+            continue;
+        };
+        let Some((table, id)) = owners.get(first) else {
+            continue;
+        };
+        for (name, value) in differences(schema, table, *id, row) {
+            if let Some((place, _)) = relation.column_named(name) {
+                row[place] = value;
+            }
+        }
+    }
+}
+
+/// The oid of the object of the parent for which one of a partition stands.
+fn origin(schema: &Schema, table: TableId, object: ObjectId) -> Option<u32> {
+    schema.object_lineage(table, object).nth(1).map(|it| it.1.0)
+}
+
+fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
+    let (is_table, partitions) = (id.0 == table.id.0, schema.partitions_of(table.id));
+    let bound = bound_text(schema, table.id, Io::stored()).filter(|_| is_table);
+    let has_partitions = partitions
+        .iter()
+        .any(|it| is_table || schema.heir(it.0, id).is_some());
+    let mut all = vec![
+        (
+            "relispartition",
+            Value::Bool(bound.is_some() || origin(schema, table.id, id).is_some()),
+        ),
+        ("relpartbound", optional(bound.as_deref())),
+        ("relhassubclass", Value::Bool(has_partitions)),
+    ];
+    if schema.is_partitioned(table.id) {
+        all.extend([
+            ("relkind", letter(if is_table { 'p' } else { 'I' })),
+            ("relfilenode", oid(0)),
+        ]);
+        all.extend(is_table.then(|| ("relam", oid(0))));
+    }
+    all
+}
+
+fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differences {
+    let is_column = matches!(&row[1], Value::Text(name) if table.column_named(name).is_some());
+    match id.0 == table.id.0 && is_column && schema.partition_parent(table.id).is_some() {
+        true => vec![("attislocal", Value::Bool(false)), ("attinhcount", int(1))],
+        false => Vec::new(),
+    }
+}
+
+fn constraint(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
+    let (origin, check) = (
+        origin(schema, table.id, id),
+        table.checks.iter().find(|it| it.id == id),
+    );
+    let parent = schema
+        .partition_parent(table.id)
+        .and_then(|it| schema.table(it.0));
+    let is_inherited = origin.is_some()
+        || check
+            .zip(parent)
+            .is_some_and(|(own, parent)| parent.checks.iter().any(|it| it.name == own.name));
+    let is_foreign = table.foreign_keys.iter().any(|it| it.id == id);
+    let mut all = vec![
+        ("conparentid", oid(origin.unwrap_or(0))),
+        ("conislocal", Value::Bool(!is_inherited)),
+        ("coninhcount", int(is_inherited.into())),
+    ];
+    if is_inherited || is_foreign && schema.is_partitioned(table.id) {
+        all.push(("connoinherit", Value::Bool(false)));
+    }
+    all
+}

@@ -1,0 +1,114 @@
+//! The relations that list partitioned tables and their partitions.
+
+use super::super::CatalogView;
+use super::super::pg_type;
+use super::super::relation::Rows;
+use super::super::value::{int, int2_vector, letter, oid, oid_vector, optional};
+use super::catalog_oid::{CLASS, TYPE};
+use crate::catalog::index_method::IndexMethod;
+use crate::catalog::partition::{KeyPart, Strategy};
+use crate::catalog::schema::{FIRST_USER_OID, Schema};
+use crate::types::Row;
+use crate::types::id::ObjectId;
+
+pub(crate) fn tables(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "partrelid",
+        "partstrat",
+        "partnatts",
+        "partdefid",
+        "partattrs",
+        "partclass",
+        "partcollation",
+        "partexprs",
+    ];
+    let schema = &view.schema;
+    let rows = schema.partitioning.iter().filter_map(|(id, own)| {
+        let (key, table) = (own.key.as_ref()?, schema.table(*id)?);
+        let (mut numbers, mut expressions) = (Vec::new(), Vec::new());
+        for part in &key.parts {
+            numbers.push(match part {
+                KeyPart::Column(id) => i64::from(id.0),
+                KeyPart::Expression(text, _) => {
+                    expressions.push(text.as_str());
+                    0
+                }
+            });
+        }
+        let types = key.parts.iter().map(|it| table.type_of_part(it));
+        let classes = types.clone().map(|ty| match key.strategy {
+            Strategy::Hash => IndexMethod::Hash.default_class(ty).map_or(0, |it| it.oid),
+            _ => pg_type::operator_class(ty),
+        });
+        Some(vec![
+            oid(id.0),
+            letter(key.strategy.name().chars().next()?),
+            int(key.parts.len() as u64),
+            oid(schema.default_partition(*id).map_or(0, |it| it.0)),
+            int2_vector(numbers),
+            oid_vector(classes),
+            oid_vector(types.map(|ty| pg_type::described(ty).collation)),
+            optional(
+                (!expressions.is_empty())
+                    .then(|| expressions.join(", "))
+                    .as_deref(),
+            ),
+        ])
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn inherits(view: &CatalogView) -> Rows {
+    let rows = links(&view.schema)
+        .into_iter()
+        .map(|(own, of, _)| vec![oid(own), oid(of), int(1)]);
+    Rows::new(&["inhrelid", "inhparent", "inhseqno"], rows.collect())
+}
+
+/// The rows of `pg_depend`.
+pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
+    let (schema, mut rows) = (&view.schema, Vec::new());
+    let mut add = |own, (class, on), kind| {
+        rows.push(vec![
+            oid(CLASS),
+            oid(own),
+            oid(0),
+            oid(class),
+            oid(on),
+            oid(0),
+            letter(kind),
+        ]);
+    };
+    for (own, of, table) in links(schema) {
+        add(own, (CLASS, of), if own == table { 'a' } else { 'P' });
+        if own != table {
+            add(own, (CLASS, table), 'S');
+        }
+    }
+    for (id, own) in &schema.partitioning {
+        for part in own.key.iter().flat_map(|it| &it.parts) {
+            if let KeyPart::Expression(_, ty) = part
+                && ty.oid() >= FIRST_USER_OID
+            {
+                add(id.0, (TYPE, ty.oid()), 'n');
+            }
+        }
+    }
+    rows
+}
+
+/// The oids of each table or index that is a partition, of its parent, and of its table.
+fn links(schema: &Schema) -> Vec<(u32, u32, u32)> {
+    let mut links = Vec::new();
+    for (id, own) in &schema.partitioning {
+        links.extend(own.parent.iter().map(|it| (id.0, it.0.0, id.0)));
+        let indexes = schema
+            .table(*id)
+            .into_iter()
+            .flat_map(|it| it.relations().skip(1));
+        links.extend(
+            indexes.filter_map(|it| Some((it.oid, own.inherited.get(&ObjectId(it.oid))?.0, id.0))),
+        );
+    }
+    links
+}
