@@ -37,6 +37,33 @@ pub struct Routine {
     pub body: String,
     pub options: Options,
     pub comment: Option<String>,
+    /// An aggregate has this instead of a language and a body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aggregate: Option<Aggregate>,
+}
+
+/// How an aggregate computes its result.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Aggregate {
+    /// SFUNC, which gets the state and the arguments for a row, and returns the next state.
+    pub step: Callee,
+    /// The oid of the type of the state.
+    pub state: u32,
+    /// The text of the first state, unless that is NULL.
+    pub initial: Option<String>,
+    /// FINALFUNC, which turns the last state into the result.
+    pub finish: Option<Callee>,
+    /// Whether that also gets NULL for each argument.
+    pub has_extra: bool,
+    /// COMBINEFUNC, which is only shown in the catalogs.
+    pub combine: Option<Callee>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Callee {
+    Routine(ObjectId),
+    /// By its unique name, which contains the types of its arguments.
+    BuiltIn(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -96,9 +123,26 @@ impl Routine {
         self.inputs().map(|it| it.ty).collect()
     }
 
+    /// The routines of which an aggregate consists.
+    pub fn callees(&self) -> impl Iterator<Item = ObjectId> {
+        let all = self
+            .aggregate
+            .iter()
+            .flat_map(|it| [&it.step].into_iter().chain(&it.finish).chain(&it.combine));
+        all.filter_map(|it| match it {
+            Callee::Routine(id) => Some(*id),
+            Callee::BuiltIn(_) => None,
+        })
+    }
+
     /// The oids of all types in its heading.
     pub fn types(&self) -> impl Iterator<Item = u32> {
-        self.parameters.iter().map(|it| it.ty).chain([self.result])
+        let state = self.aggregate.as_ref().map(|it| it.state);
+        self.parameters
+            .iter()
+            .map(|it| it.ty)
+            .chain([self.result])
+            .chain(state)
     }
 
     pub fn is_variadic(&self) -> bool {

@@ -69,6 +69,7 @@ mod trigger_condition;
 mod typed_value;
 mod typename;
 mod update;
+mod user_aggregate;
 mod user_type;
 mod utility;
 mod variable;

@@ -7,6 +7,7 @@
 //! Not handled: some constructs, such as MERGE and TABLESAMPLE, which fail with
 //! SQLSTATE 0A000 and their name.
 
+mod aggregate;
 mod alter;
 pub(crate) mod casts;
 mod comment;

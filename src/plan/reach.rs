@@ -8,7 +8,7 @@ use super::parse::parse_body;
 use super::parse::uses::Uses;
 use super::script::{Source, Step};
 use super::statement::Statement;
-use crate::catalog::routine::{Routine, called_in, stored_id};
+use crate::catalog::routine::{Routine, called_in, stored_id, stored_name};
 use crate::catalog::schema::{Action, Schema};
 use crate::types::id::{ObjectId, TableId};
 
@@ -73,6 +73,12 @@ impl Reach {
     }
 
     fn add_routine(&mut self, routine: &Routine, uses: &mut Uses) {
+        if routine.aggregate.is_some() {
+            // Only a query can call it.
+            self.needs_session = true;
+            uses.calls.extend(routine.callees().map(stored_name));
+            return;
+        }
         let mut settings = routine.options.settings.iter();
         self.needs_session |= routine.returns_set || settings.any(|it| it.0 != "search_path");
         for default in routine.parameters.iter().flat_map(|it| &it.default) {

@@ -287,6 +287,7 @@ mod tests {
             body: String::new(),
             options: Options::usual(false),
             comment: None,
+            aggregate: None,
         };
         Invocation {
             routine: Arc::new(routine),

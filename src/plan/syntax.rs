@@ -28,8 +28,8 @@ pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use routine::{
-    CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineOption,
-    RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
+    CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineKind,
+    RoutineOption, RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
 };
 pub use storage::{ColumnStorage, StorageAction, TableOptions};
 pub use user_type::{TypeAction, TypeStatement};

@@ -59,6 +59,10 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("plan/function/oids.rs", "plan/function/registry.rs"),
             ("plan/function/shown.rs", "plan/function/registry.rs"),
             (
+                "plan/function/user_aggregate.rs",
+                "plan/function/registry.rs",
+            ),
+            (
                 "plan/function/regex/mod.rs",
                 "plan/function/regex/functions.rs",
             ),

@@ -14,7 +14,7 @@ use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::group::{FORMAT_PARTITIONS, FORMAT_ROUTINES};
+use crate::catalog::group::{FORMAT_AGGREGATES, FORMAT_PARTITIONS, FORMAT_ROUTINES};
 use crate::catalog::schema::{PrimaryKey, Schema, Table};
 use crate::dispatch::read;
 use crate::engine::sqlite::schema::check_storable;
@@ -132,25 +132,24 @@ impl Evaluator<'_> {
 
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
-        let is_partition = |it: &SchemaChange| matches!(it, SchemaChange::PutPartitioning { .. });
-        if changes.iter().any(is_partition)
-            && !self.context.catalog.all_nodes_know(FORMAT_PARTITIONS)
-        {
-            let message = "partitioned tables can be created once all nodes are upgraded";
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                message,
-            ));
+        for change in changes.iter().filter(|it| !it.is_temporary()) {
+            let (format, objects) = match change {
+                SchemaChange::PutRoutine(it) if it.aggregate.is_some() => {
+                    (FORMAT_AGGREGATES, "aggregates")
+                }
+                SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
+                SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
+                _ => continue,
+            };
+            if !self.context.catalog.all_nodes_know(format) {
+                let message = format!("{objects} can be created once all nodes are upgraded");
+                return Err(Error::new(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    message,
+                ));
+            }
         }
-        let is_new =
-            |it: &SchemaChange| matches!(it, SchemaChange::PutRoutine(_)) && !it.is_temporary();
-        match changes.iter().any(is_new) && !self.context.catalog.all_nodes_know(FORMAT_ROUTINES) {
-            true => Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "functions can be created once all nodes are upgraded",
-            )),
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     /// Inserts the rows of a query into an empty table, with hidden keys. Returns their number.

@@ -16,6 +16,9 @@ use crate::types::{Type, Value};
 /// descending, whether nulls come first.
 pub(super) type Sorted = (Expression, bool, bool);
 
+/// The name in a call, and the function if that is not to be found by the name.
+pub(super) type Named<'a> = (&'a str, Option<Resolved>);
+
 impl Binder<'_> {
     pub(super) fn function_call(&mut self, call: &Call, place: Place) -> Result<Expression> {
         if let Some(called) = self.routine_call(call, place)? {
@@ -41,12 +44,12 @@ impl Binder<'_> {
             return self.ordered_set(&name, call, place);
         }
         if let Some(over) = &call.over {
-            return self.window_call(&name, call, over, place);
+            return self.window_call((&name, None), call, over, place);
         }
         // The arguments of an aggregate are bound differently.
         let aggregate = registry::named(&name).any(|f| f.is_aggregate());
         if aggregate {
-            return self.aggregate(&name, call, place);
+            return self.aggregate((&name, None), call, place);
         }
         let arguments = self.expressions(&call.arguments)?;
         let resolved = self.resolve(&name, call, &arguments, place)?;
@@ -171,9 +174,14 @@ impl Binder<'_> {
         Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message))
     }
 
-    fn aggregate(&mut self, name: &str, call: &Call, place: Place) -> Result<Expression> {
+    pub(super) fn aggregate(
+        &mut self,
+        callee: Named<'_>,
+        call: &Call,
+        place: Place,
+    ) -> Result<Expression> {
         self.enter_aggregate(place)?;
-        let bound = self.aggregate_parts(name, call, place);
+        let bound = self.aggregate_parts(callee, call, place);
         self.leave_aggregate(bound, place)
     }
 
@@ -233,14 +241,14 @@ impl Binder<'_> {
 
     fn aggregate_parts(
         &mut self,
-        name: &str,
+        (name, known): Named<'_>,
         call: &Call,
         place: Place,
     ) -> Result<(Aggregate, Type)> {
         let arguments = self.expressions(&call.arguments)?;
         if arguments.is_empty() && !call.star {
             // Only `count()` has its own error message for missing arguments.
-            if name != "count" {
+            if name != "count" && known.is_none() {
                 self.resolve(name, call, &[], place)?;
             }
             return Err(self.error(
@@ -249,7 +257,7 @@ impl Binder<'_> {
                 format!("{name}(*) must be used to call a parameterless aggregate function"),
             ));
         }
-        let resolved = self.resolve(name, call, &arguments, place)?;
+        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, place), Ok)?;
         let places = argument_places(call);
         let arguments = self.call_arguments(&resolved.arguments, arguments, &places)?;
         let arguments = arguments

@@ -10,7 +10,8 @@ use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::{Routine, called_in, pseudo_type_name};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::resolve;
-use crate::plan::syntax::{Path, Signature};
+use crate::plan::function::routine_text::is_aggregate;
+use crate::plan::syntax::{Path, RoutineKind, Signature};
 
 const CASCADES: &str = "drop cascades to ";
 
@@ -25,6 +26,12 @@ impl Definer<'_> {
         for signature in signatures {
             let path = &signature.path;
             match self.routine(signature) {
+                Ok(routine)
+                    if routine.aggregate.is_some() && signature.kind == RoutineKind::Function =>
+                {
+                    return Err(is_aggregate(&routine)
+                        .hint("Use DROP AGGREGATE to drop aggregate functions."));
+                }
                 Ok(routine) => routines.push(routine),
                 Err(_)
                     if path.last().is_some_and(|it| resolve::is_built_in(&it.text))
@@ -32,7 +39,11 @@ impl Definer<'_> {
                 {
                     return Err(Error::unsupported("dropping a built-in function"));
                 }
-                Err(error) if !if_exists || error.state() == SqlState::AMBIGUOUS_FUNCTION => {
+                Err(error)
+                    if !if_exists
+                        || [SqlState::AMBIGUOUS_FUNCTION, SqlState::WRONG_OBJECT_TYPE]
+                            .contains(&error.state()) =>
+                {
                     return Err(error);
                 }
                 Err(error) if error.state() != SqlState::UNDEFINED_FUNCTION => {
@@ -45,7 +56,8 @@ impl Definer<'_> {
                     self.skip_missing(
                         path,
                         format!(
-                            "function {}({})",
+                            "{} {}({})",
+                            signature.kind.word(),
                             dotted(path),
                             types.collect::<Vec<_>>().join(",")
                         ),
@@ -100,14 +112,11 @@ impl Definer<'_> {
         self.notices
             .extend(dropped.iter().map(|it| format!("{CASCADES}{it}")));
         self.change(SchemaChange::DropRoutine(routine.id))?;
-        let has_default = |other: &&Arc<Routine>| {
-            other
-                .parameters
-                .iter()
-                .flat_map(|it| &it.default)
-                .any(calls)
+        let is_caller = |other: &&Arc<Routine>| {
+            let mut defaults = other.parameters.iter().flat_map(|it| &it.default);
+            defaults.any(calls) || other.callees().any(|it| it == routine.id)
         };
-        while let Some(other) = self.schema.routines.values().find(has_default).cloned() {
+        while let Some(other) = self.schema.routines.values().find(is_caller).cloned() {
             self.notices
                 .push(format!("{CASCADES}function {}", self.shown_routine(&other)));
             self.remove_routine(&other)?;

@@ -12,10 +12,11 @@ use crate::catalog::routine::{
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::Strength;
+use crate::plan::function::routine_text::is_aggregate;
 use crate::plan::function::{names, type_names};
 use crate::plan::syntax::{
-    CreateRoutine, Name, ParameterDefinition, RoutineAction, RoutineOption, RoutineStatement,
-    Signature, WrittenType,
+    CreateRoutine, Name, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
+    RoutineStatement, Signature, WrittenType,
 };
 use crate::types::Type;
 use crate::types::id::ObjectId;
@@ -35,6 +36,9 @@ impl Definer<'_> {
             RoutineStatement::Create(create) => {
                 self.create_routine(create).map(|()| "CREATE FUNCTION")
             }
+            RoutineStatement::CreateAggregate(create) => {
+                self.create_aggregate(create).map(|()| "CREATE AGGREGATE")
+            }
             RoutineStatement::Alter(signature, action) => self.alter_routine(signature, action),
             RoutineStatement::Drop {
                 routines,
@@ -42,7 +46,10 @@ impl Definer<'_> {
                 cascade,
             } => self
                 .drop_routines(routines, *if_exists, *cascade)
-                .map(|()| "DROP FUNCTION"),
+                .map(|()| match routines.first().map(|it| it.kind) {
+                    Some(RoutineKind::Aggregate) => "DROP AGGREGATE",
+                    _ => "DROP FUNCTION",
+                }),
             RoutineStatement::CreateTrigger(create) => {
                 self.create_trigger(create).map(|()| "CREATE TRIGGER")
             }
@@ -80,12 +87,25 @@ impl Definer<'_> {
                 .ok_or_else(|| invalid("no function body specified"))?,
             options: Options::usual(create.returns_set),
             comment: None,
+            aggregate: None,
         };
         check_heading(&routine)?;
         self.apply_options(&mut routine, &create.options)?;
-        match self.namesake(&routine) {
-            Some(old) if create.or_replace => {
-                self.check_replacement(&old, &routine)?;
+        self.add_routine(&mut routine, create.or_replace)?;
+        self.check_body(&routine)
+    }
+
+    /// Gives a routine a new id or that of the one that it replaces, and adds it.
+    pub(super) fn add_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<()> {
+        match self.namesake(routine) {
+            Some(old) if or_replace && old.aggregate.is_some() != routine.aggregate.is_some() => {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    "cannot change routine kind",
+                ));
+            }
+            Some(old) if or_replace => {
+                self.check_replacement(&old, routine)?;
                 (routine.id, routine.comment) = (old.id, old.comment.clone());
             }
             Some(_) => {
@@ -97,11 +117,10 @@ impl Definer<'_> {
             }
             None => routine.id = self.object(),
         }
-        self.put_routine(routine.clone())?;
-        self.check_body(&routine)
+        self.put_routine(routine.clone())
     }
 
-    fn parameter(&self, definition: &ParameterDefinition) -> Result<Parameter> {
+    pub(super) fn parameter(&self, definition: &ParameterDefinition) -> Result<Parameter> {
         let ty = self.type_oid(&definition.ty)?;
         let is_array = pseudo_type_name(ty).map_or_else(
             || matches!(self.schema.type_with(ty), Some(Type::Array(_))),
@@ -127,7 +146,7 @@ impl Definer<'_> {
         })
     }
 
-    fn type_oid(&self, WrittenType { name, is_of_column }: &WrittenType) -> Result<u32> {
+    pub(super) fn type_oid(&self, WrittenType { name, is_of_column }: &WrittenType) -> Result<u32> {
         let path: Vec<Name> = name
             .path
             .iter()
@@ -268,6 +287,11 @@ impl Definer<'_> {
     ) -> Result<&'static str> {
         let mut routine = Routine::clone(&*self.routine(signature)?);
         match action {
+            RoutineAction::Options(options)
+                if routine.aggregate.is_some() && !options.is_empty() =>
+            {
+                return Err(is_aggregate(&routine));
+            }
             RoutineAction::Options(options) => self.apply_options(&mut routine, options)?,
             RoutineAction::Comment(text) => routine.comment.clone_from(text),
             RoutineAction::Rename(name) => {
@@ -294,6 +318,8 @@ impl Definer<'_> {
         self.put_routine(routine)?;
         Ok(if matches!(action, RoutineAction::Comment(_)) {
             "COMMENT"
+        } else if signature.kind == RoutineKind::Aggregate {
+            "ALTER AGGREGATE"
         } else {
             "ALTER FUNCTION"
         })
@@ -328,7 +354,10 @@ impl Definer<'_> {
     }
 
     /// Finds the routine that a statement names. Fails with 42883 if there is none.
-    pub(super) fn routine(&self, Signature { path, types }: &Signature) -> Result<Arc<Routine>> {
+    pub(super) fn routine(
+        &self,
+        Signature { path, types, kind }: &Signature,
+    ) -> Result<Arc<Routine>> {
         let types = types
             .as_ref()
             .map(|all| {
@@ -347,6 +376,12 @@ impl Definer<'_> {
         found.retain(|it| types.as_ref().is_none_or(|types| *types == it.signature()));
         let name = dotted(path);
         Err(match (&found[..], types) {
+            ([only], _) if *kind == RoutineKind::Aggregate && only.aggregate.is_none() => {
+                Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("function {} is not an aggregate", self.shown_routine(only)),
+                )
+            }
             ([only], _) => return Ok(only.clone()),
             ([], None) => Error::new(
                 SqlState::UNDEFINED_FUNCTION,
@@ -354,7 +389,11 @@ impl Definer<'_> {
             ),
             ([], Some(types)) => Error::new(
                 SqlState::UNDEFINED_FUNCTION,
-                format!("function {name}({}) does not exist", self.type_list(&types)),
+                format!(
+                    "{} {name}({}) does not exist",
+                    kind.word(),
+                    self.type_list(&types)
+                ),
             ),
             _ => Error::new(
                 SqlState::AMBIGUOUS_FUNCTION,
@@ -364,7 +403,7 @@ impl Definer<'_> {
         })
     }
 
-    fn type_list(&self, types: &[u32]) -> String {
+    pub(super) fn type_list(&self, types: &[u32]) -> String {
         let names = types
             .iter()
             .map(|it| type_names::of_oid((*it).into(), self.binding.context));
@@ -378,7 +417,7 @@ impl Definer<'_> {
     }
 }
 
-fn check_heading(routine: &Routine) -> Result<()> {
+pub(super) fn check_heading(routine: &Routine) -> Result<()> {
     let is_polymorphic = |oid: u32| oid != TRIGGER && pseudo_type_name(oid).is_some();
     let (all, inputs) = (&routine.parameters, routine.inputs().collect::<Vec<_>>());
     if inputs.len() > PARAMETERS_MAX {
@@ -438,6 +477,6 @@ fn check_heading(routine: &Routine) -> Result<()> {
     }))
 }
 
-fn invalid(message: &str) -> Error {
+pub(super) fn invalid(message: &str) -> Error {
     Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message)
 }

@@ -64,10 +64,9 @@ impl<'a> Binder<'a> {
     /// Binds a call, unless it means no routine.
     pub(super) fn routine_call(&mut self, call: &Call, place: Place) -> Result<Option<Expression>> {
         let routines = self.routines(&call.name)?;
-        let Some((name, qualifiers)) = call
-            .name
-            .split_last()
-            .filter(|_| !routines.is_empty() && call.over.is_none())
+        let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
+        let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
+        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
         else {
             return Ok(None);
         };
@@ -95,14 +94,23 @@ impl<'a> Binder<'a> {
             return Ok(None);
         };
         let fit = &fits[chosen.place];
-        self.only_plain(call, &name.text, place)?;
         if let Some(notes) = &mut self.notes {
             notes.routines.insert(place, fit.routine.id);
         }
+        let type_of = |oid| chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?);
+        if let Some(aggregate) = &fit.routine.aggregate {
+            let types = (
+                chosen.arguments.clone(),
+                type_of(aggregate.state)?,
+                type_of(fit.routine.result)?,
+            );
+            return self
+                .aggregate_call(fit.routine, types, call, place)
+                .map(Some);
+        }
+        self.only_plain(call, &name.text, place)?;
         let arguments = self.complete(fit, &chosen, arguments, &argument_places(call))?;
-        let result = result_type(fit.routine, &|oid| {
-            chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?)
-        })?;
+        let result = result_type(fit.routine, &type_of)?;
         self.called(fit.routine, arguments, result, place).map(Some)
     }
 

@@ -125,6 +125,7 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
                         .is_some_and(|it| it.id.is_temporary())
             };
             return routine.types().any(is_temporary)
+                || routine.callees().any(|it| it.is_temporary())
                 || routine
                     .parameters
                     .iter()

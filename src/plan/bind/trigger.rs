@@ -12,7 +12,9 @@ use crate::catalog::routine::TRIGGER;
 use crate::catalog::schema::{Column, Table};
 use crate::catalog::trigger::{Event, Trigger};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::syntax::{CreateTrigger, Name, Path, Signature, TriggerAction, Triggers};
+use crate::plan::syntax::{
+    CreateTrigger, Name, Path, RoutineKind, Signature, TriggerAction, Triggers,
+};
 use crate::plan::{parse, visit};
 use crate::types::id::TableId;
 
@@ -32,6 +34,7 @@ impl Definer<'_> {
         let routine = self.routine(&Signature {
             path: create.routine.clone(),
             types: Some(Vec::new()),
+            kind: RoutineKind::Function,
         })?;
         if routine.result != TRIGGER {
             return Err(invalid(&format!(

@@ -1,6 +1,7 @@
 //! Window functions and their windows.
 
 use super::Binder;
+use super::call::Named;
 use super::scope::Clause;
 use crate::error::{Result, SqlState};
 use crate::plan::coerce::{self, Strength};
@@ -14,7 +15,7 @@ use crate::types::Type;
 impl Binder<'_> {
     pub(super) fn window_call(
         &mut self,
-        name: &str,
+        callee: Named<'_>,
         call: &Call,
         over: &Over,
         place: Place,
@@ -57,7 +58,7 @@ impl Binder<'_> {
             ));
         }
         self.set_in_window(true);
-        let bound = self.window_parts(name, call, over, place);
+        let bound = self.window_parts(callee, call, over, place);
         self.set_in_window(false);
         bound
     }
@@ -70,13 +71,13 @@ impl Binder<'_> {
 
     fn window_parts(
         &mut self,
-        name: &str,
+        (name, known): Named<'_>,
         call: &Call,
         over: &Over,
         place: Place,
     ) -> Result<Expression> {
         let arguments = self.expressions(&call.arguments)?;
-        let resolved = self.resolve(name, call, &arguments, place)?;
+        let resolved = known.map_or_else(|| self.resolve(name, call, &arguments, place), Ok)?;
         if !resolved.function.is_window() && !resolved.function.is_aggregate() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,

@@ -64,6 +64,7 @@ mod trigram;
 pub mod type_names;
 mod unaccent;
 mod unimplemented;
+mod user_aggregate;
 mod uuids;
 mod view;
 mod window;

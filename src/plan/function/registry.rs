@@ -54,6 +54,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     window::TABLES,
     super::routine::TABLES,
     super::routine_text::TABLES,
+    super::user_aggregate::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

@@ -19,7 +19,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("pg_get_triggerdef", "oid bool -> text", trigger_definition).stable(),
     scalar("pg_get_functiondef", "oid -> text", |call, a| {
         let routine = call.context.schema.routine_with(int(&a[0])?);
-        Ok(routine.map_or(Value::Null, |it| Value::text(definition(it, call.context))))
+        match routine {
+            Some(it) if it.aggregate.is_some() => Err(is_aggregate(it)),
+            _ => Ok(routine.map_or(Value::Null, |it| Value::text(definition(it, call.context)))),
+        }
     })
     .stable(),
     scalar("pg_function_is_visible", "oid -> bool", |call, a| {
@@ -38,6 +41,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })
     .stable(),
 ]];
+
+/// The error for treating an aggregate like a function.
+pub fn is_aggregate(routine: &Routine) -> Error {
+    let message = format!("\"{}\" is an aggregate function", routine.name);
+    Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+}
 
 /// The parameters as in CREATE FUNCTION.
 pub(super) fn parameters(routine: &Routine, with_defaults: bool, context: &Context) -> String {

@@ -8,6 +8,7 @@ use super::definition::{Definition, scalar};
 use super::type_names;
 use super::{Call, names};
 use crate::catalog::properties::INTERVAL_FIELDS;
+use crate::catalog::routine::pseudo_type_name;
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::cast::read_reg;
@@ -265,7 +266,8 @@ fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::text("-"));
     }
     let Some(ty) = type_names::with_oid(oid, call.context) else {
-        return Ok(Value::text("???"));
+        let pseudo = u32::try_from(oid).ok().and_then(pseudo_type_name);
+        return Ok(Value::text(pseudo.unwrap_or("???")));
     };
     Ok(Value::text(match modifier {
         None => type_names::of_oid(oid, call.context),

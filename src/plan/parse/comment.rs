@@ -9,10 +9,11 @@ impl Parser<'_> {
     pub(super) fn comment(&mut self) -> Result<Statement> {
         self.expect_keyword("comment")?;
         self.expect_keyword("on")?;
-        match self.take_one_of(&["function", "routine", "trigger"]) {
-            Some("trigger") => return self.comment_on_trigger(),
-            Some(_) => return self.comment_on_routine(),
-            None => {}
+        if matches!(self.word(0), Some("function" | "aggregate" | "routine")) {
+            return self.comment_on_routine();
+        }
+        if self.take_keyword("trigger") {
+            return self.comment_on_trigger();
         }
         const OBJECTS: &[&str] = &[
             "table",

@@ -8,8 +8,8 @@ use crate::catalog::routine::Mode;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::SettingValue;
 use crate::plan::syntax::{
-    CreateRoutine, ParameterDefinition, RoutineAction, RoutineOption, RoutineStatement, Signature,
-    Statement, WrittenType,
+    CreateRoutine, ParameterDefinition, RoutineAction, RoutineKind, RoutineOption,
+    RoutineStatement, Signature, Statement, WrittenType,
 };
 
 impl Parser<'_> {
@@ -140,7 +140,12 @@ impl Parser<'_> {
         Ok(number)
     }
 
-    fn parameter_definitions(&mut self) -> Result<Vec<ParameterDefinition>> {
+    pub(super) fn parameter_definitions(&mut self) -> Result<Vec<ParameterDefinition>> {
+        // An aggregate without parameters has `(*)`.
+        if self.is_mark("(") && matches!(self.token(1), Token::Operator(it) if it == "*") {
+            self.at += 2;
+            return self.expect_mark(")").map(|()| Vec::new());
+        }
         if self.is_mark("(") && self.mark_ahead(1, ")") {
             self.at += 2;
             return Ok(Vec::new());
@@ -183,7 +188,7 @@ impl Parser<'_> {
         )
     }
 
-    fn written_type(&mut self) -> Result<WrittenType> {
+    pub(super) fn written_type(&mut self) -> Result<WrittenType> {
         let name = self.qualified_type_name()?;
         let is_of_column = self.take_operator("%");
         if is_of_column {
@@ -217,13 +222,31 @@ impl Parser<'_> {
         Ok(Signature {
             path,
             types: parameters.map(inputs),
+            kind: RoutineKind::Function,
+        })
+    }
+
+    /// Takes FUNCTION, AGGREGATE or ROUTINE.
+    fn routine_kind(&mut self) -> Result<RoutineKind> {
+        use RoutineKind::{Aggregate, Any, Function};
+        self.chosen(&[
+            ("function", Function),
+            ("aggregate", Aggregate),
+            ("routine", Any),
+        ])
+    }
+
+    fn signature_of(&mut self, kind: RoutineKind) -> Result<Signature> {
+        Ok(Signature {
+            kind,
+            ..self.signature()?
         })
     }
 
     /// Parses the statement after ALTER.
     pub(super) fn alter_routine(&mut self) -> Result<Statement> {
-        self.advance();
-        let signature = self.signature()?;
+        let kind = self.routine_kind()?;
+        let signature = self.signature_of(kind)?;
         let action = if self.take_keywords(&["rename", "to"]) {
             RoutineAction::Rename(self.label()?)
         } else if self.take_keywords(&["set", "schema"]) {
@@ -243,17 +266,18 @@ impl Parser<'_> {
 
     /// Parses the statement after DROP.
     pub(super) fn drop_routines(&mut self) -> Result<Statement> {
-        self.advance();
+        let kind = self.routine_kind()?;
         Ok(statement(RoutineStatement::Drop {
             if_exists: self.if_exists(),
-            routines: self.list(Self::signature)?,
+            routines: self.list(|parser| parser.signature_of(kind))?,
             cascade: self.cascade(),
         }))
     }
 
-    /// Parses the statement after COMMENT ON FUNCTION.
+    /// Parses the statement after COMMENT ON.
     pub(super) fn comment_on_routine(&mut self) -> Result<Statement> {
-        let (signature, text) = (self.signature()?, self.comment_text()?);
+        let kind = self.routine_kind()?;
+        let (signature, text) = (self.signature_of(kind)?, self.comment_text()?);
         Ok(statement(RoutineStatement::Alter(
             signature,
             RoutineAction::Comment(text),

@@ -179,7 +179,8 @@ impl Parser<'_> {
             return self.create_view();
         }
         let or_replace = self.take_keywords(&["or", "replace"]);
-        match self.take_one_of(&["function", "trigger"]) {
+        match self.take_one_of(&["function", "aggregate", "trigger"]) {
+            Some("aggregate") => return self.create_aggregate(or_replace),
             Some("function") => return self.create_routine(or_replace),
             Some(_) => return self.create_trigger(or_replace),
             None if or_replace => return self.refused_object("CREATE OR REPLACE"),
@@ -247,11 +248,11 @@ impl Parser<'_> {
             Some("text") => "TEXT SEARCH",
             Some(
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
-                | "domain" | "extension" | "rule" | "policy" | "aggregate" | "operator"
-                | "cast" | "collation" | "conversion" | "language" | "publication"
-                | "subscription" | "server" | "tablespace" | "statistics" | "access"
-                | "transform" | "recursive" | "constraint" | "system" | "group" | "owned"
-                | "large" | "routine" | "trusted"),
+                | "domain" | "extension" | "rule" | "policy" | "operator" | "cast"
+                | "collation" | "conversion" | "language" | "publication" | "subscription"
+                | "server" | "tablespace" | "statistics" | "access" | "transform"
+                | "recursive" | "constraint" | "system" | "group" | "owned" | "large"
+                | "routine" | "trusted"),
             ) => {
                 let construct = format!("{verb} {}", word.to_ascii_uppercase());
                 return self.unsupported(&construct);
@@ -409,7 +410,7 @@ impl Parser<'_> {
             Some("database") => self.alter_database(),
             Some("default") => self.alter_default_privileges(),
             Some("schema") => self.alter_schema(),
-            Some("function" | "routine") => self.alter_routine(),
+            Some("function" | "aggregate" | "routine") => self.alter_routine(),
             Some("trigger") => self.alter_trigger(),
             Some(word @ ("type" | "domain")) => self.alter_type(word == "domain"),
             Some(_) => self.refused_object("ALTER"),
@@ -449,7 +450,7 @@ impl Parser<'_> {
                 }));
             }
             Some("owned") => return self.drop_owned(),
-            Some("function" | "routine") => return self.drop_routines(),
+            Some("function" | "aggregate" | "routine") => return self.drop_routines(),
             Some("trigger") => return self.drop_trigger(),
             Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {

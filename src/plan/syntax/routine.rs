@@ -9,6 +9,7 @@ use crate::catalog::trigger::Event;
 #[derive(Clone, Debug, PartialEq)]
 pub enum RoutineStatement {
     Create(CreateRoutine),
+    CreateAggregate(CreateAggregate),
     /// ALTER or COMMENT ON FUNCTION.
     Alter(Signature, RoutineAction),
     Drop {
@@ -34,6 +35,21 @@ pub struct CreateRoutine {
     pub options: Vec<RoutineOption>,
 }
 
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct CreateAggregate {
+    pub path: Path,
+    pub or_replace: bool,
+    pub parameters: Vec<ParameterDefinition>,
+    /// This and the following are those of [`crate::catalog::routine::Aggregate`].
+    pub step: Option<Path>,
+    pub state: Option<WrittenType>,
+    pub initial: Option<String>,
+    pub finish: Option<Path>,
+    pub has_extra: bool,
+    pub combine: Option<Path>,
+    pub parallel: Option<char>,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParameterDefinition {
     pub mode: Mode,
@@ -54,6 +70,16 @@ pub struct WrittenType {
 pub struct Signature {
     pub path: Path,
     pub types: Option<Vec<WrittenType>>,
+    pub kind: RoutineKind,
+}
+
+/// The keyword before a signature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoutineKind {
+    Function,
+    Aggregate,
+    /// ROUTINE.
+    Any,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -108,4 +134,14 @@ pub enum Triggers {
     All,
     User,
     Named(Name),
+}
+
+impl RoutineKind {
+    /// What messages call such a routine.
+    pub fn word(self) -> &'static str {
+        match self {
+            RoutineKind::Aggregate => "aggregate",
+            _ => "function",
+        }
+    }
 }

@@ -39,25 +39,19 @@ pub(super) fn routines(view: &CatalogView) -> Rows {
         "is_udt_dependent",
     ];
     let rows = view.schema.routines.values().map(|it| {
-        let (mut row, language) = (
-            typed(view, it, it.result),
-            it.language.name().to_uppercase(),
-        );
+        let mut row = typed(view, it, it.result);
+        let (kind, language) = match it.aggregate {
+            Some(_) => (Value::Null, "INTERNAL".to_owned()),
+            None => (Value::text("FUNCTION"), it.language.name().to_uppercase()),
+        };
         row.push(catalog(view));
         let body = if language == "SQL" { "SQL" } else { "EXTERNAL" };
-        row.extend(
-            [
-                it.namespace.name(),
-                &it.name,
-                "FUNCTION",
-                "0",
-                body,
-                &it.body,
-                &language,
-                "GENERAL",
-            ]
-            .map(Value::text),
-        );
+        row.extend([
+            Value::text(it.namespace.name()),
+            Value::text(it.name.as_str()),
+            kind,
+        ]);
+        row.extend(["0", body, &it.body, &language, "GENERAL"].map(Value::text));
         row.extend([
             yes_or_no(it.is_immutable()),
             Value::text("MODIFIES"),

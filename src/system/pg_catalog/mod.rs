@@ -5,6 +5,7 @@
 //! fail with 42P01 instead of returning no rows.
 
 mod activity;
+mod aggregate;
 mod catalog_oid;
 mod class;
 mod cluster;
@@ -28,6 +29,7 @@ use crate::catalog::schema::Namespace;
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
 /// describe objects that do not exist here: policies, publications…
 const SOURCES: &[(&str, Source)] = &[
+    ("pg_aggregate", aggregate::aggregates),
     ("pg_am", support::access_methods),
     ("pg_amop", support::family_operators),
     ("pg_amproc", support::family_functions),

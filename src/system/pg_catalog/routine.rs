@@ -7,6 +7,7 @@ use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optio
 use super::catalog_oid::{CLASS, CONSTRAINT, DEFAULT, FUNCTION, NAMESPACE, RULE, TRIGGER, TYPE};
 use crate::catalog::routine::{Mode, Routine, called_in};
 use crate::catalog::schema::FIRST_USER_OID;
+use crate::plan::function::names::INTERNAL_LANGUAGE;
 use crate::plan::function::string::quote_identifier;
 use crate::types::{Row, Type, Value};
 
@@ -40,16 +41,20 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Mode::Variadic => 'v',
         Mode::Table => 't',
     });
+    let (kind, language) = match routine.aggregate {
+        Some(_) => ('a', INTERNAL_LANGUAGE),
+        None => ('f', routine.language.oid()),
+    };
     vec![
         oid(routine.id.0),
         Value::text(routine.name.as_str()),
         oid(routine.namespace.oid()),
         oid(view.owner()),
-        oid(routine.language.oid()),
+        oid(language),
         Value::Float(options.cost.into()),
         Value::Float(options.rows.into()),
         oid(variadic.map_or(0, |it| it.element().oid())),
-        letter('f'),
+        letter(kind),
         Value::Bool(options.is_strict),
         Value::Bool(routine.returns_set),
         letter(options.volatility),
@@ -153,6 +158,9 @@ pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
             .types()
             .filter(|it| *it >= FIRST_USER_OID)
             .for_each(|ty| add(own, (TYPE, ty), 'n'));
+        routine
+            .callees()
+            .for_each(|it| add(own, (FUNCTION, it.0), 'n'));
         let tables = routine.types().filter_map(|it| schema.table_of_type(it));
         tables.for_each(|table| add(own, (CLASS, table.id.0), 'n'));
         texts.extend(
