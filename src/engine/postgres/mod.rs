@@ -23,6 +23,7 @@ mod position;
 mod privileges;
 mod reading;
 mod release;
+mod release_partitions;
 mod release_types;
 pub mod room;
 mod rows;

@@ -13,6 +13,7 @@ use super::change::{drop_entries, drop_table};
 use super::edits;
 use super::existing::read_types;
 use super::privileges;
+use super::release_partitions;
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use crate::catalog::Counters;
@@ -97,8 +98,11 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
     }
     statements.extend(super::release_types::statements(schema, own));
     for table in schema.tables.values() {
+        match release_partitions::replacement(table, &context) {
+            Some(replacement) => statements.extend(replacement),
+            None => add_indexes(table, &context, &mut statements),
+        }
         add_columns(table, schema, &context, &mut statements);
-        add_indexes(table, &context, &mut statements);
         for check in &table.checks {
             add_constraint(table, (check.id, &check.name), &context, &mut statements);
         }
@@ -108,6 +112,8 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
             add_constraint(table, (key.id, &key.name), &context, &mut statements);
         }
     }
+    let tables = schema.tables.values();
+    statements.extend(tables.filter_map(|it| release_partitions::attachment(it, &context)));
     for sequence in sequences {
         let name = sequence.qualified();
         statements.push(privileges::restore(sequence.namespace, &sequence.name));

@@ -38,7 +38,7 @@ pub mod names;
 mod notation;
 pub mod oids;
 mod ordered;
-mod partition;
+pub mod partition;
 pub mod partition_hash;
 pub mod partition_text;
 pub mod parts;

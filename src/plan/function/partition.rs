@@ -7,11 +7,16 @@ use super::{Call, shown};
 use crate::catalog::partition::KeyPart;
 use crate::catalog::schema::Schema;
 use crate::error::Result;
+use crate::plan::context::Context;
 use crate::types::id::{ObjectId, TableId};
 use crate::types::{Row, Value};
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("pg_get_partkeydef", "oid -> text", key_definition).stable(),
+    scalar("pg_get_partkeydef", "oid -> text", |call, a| {
+        let key = key_text(TableId(int(&a[0])? as u32), call.context);
+        Ok(key.map_or(Value::Null, Value::text))
+    })
+    .stable(),
     scalar(
         "pg_get_partition_constraintdef",
         "oid -> text",
@@ -76,15 +81,16 @@ impl Member {
     }
 }
 
-fn key_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (schema, id) = (&call.context.schema, TableId(int(&arguments[0])? as u32));
-    let Some((key, table)) = schema.partition_key(id).zip(schema.table(id)) else {
-        return Ok(Value::Null);
-    };
+/// What follows PARTITION BY.
+pub fn key_text(id: TableId, context: &Context) -> Option<String> {
+    let (key, table) = context
+        .schema
+        .partition_key(id)
+        .zip(context.schema.table(id))?;
     let parts = key.parts.iter().map(|part| match part {
         KeyPart::Column(_) => part_text(table, part),
         KeyPart::Expression(text, _) => {
-            match shown::expression(text, Some(table), call.context, false) {
+            match shown::expression(text, Some(table), context, false) {
                 shown if shown.is_call => shown.text,
                 shown => format!("({})", shown.text),
             }
@@ -94,7 +100,7 @@ fn key_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         key.strategy.name().to_uppercase(),
         parts.collect::<Vec<_>>(),
     );
-    Ok(Value::text(format!("{strategy} ({})", parts.join(", "))))
+    Some(format!("{strategy} ({})", parts.join(", ")))
 }
 
 /// A relation and those above it. Empty unless it is partitioned or a partition.
