@@ -297,7 +297,7 @@ impl Definer<'_> {
 
     /// Drops the defaults of remaining tables that use a sequence, which goes with the
     /// object `what`. Without CASCADE, they are an error.
-    fn drop_defaults(
+    pub(super) fn drop_defaults(
         &mut self,
         sequence: &Sequence,
         going: &[TableId],

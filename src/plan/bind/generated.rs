@@ -154,6 +154,12 @@ impl Definer<'_> {
             let what = format!("column {} of table {of}", name.text);
             self.drop_views_using(&what, cascade, |view| view.uses_column(table.id, column.id))?;
             self.drop_triggers_of_column(table, column, &what, cascade)?;
+            for sequence in self.owned_sequences(table.id) {
+                if sequence.owner == Some((table.id, column.id)) {
+                    let going = self.schema.partition_tree(table.id);
+                    self.drop_defaults(&sequence, &going, &what, cascade)?;
+                }
+            }
             for generated in self.generated_from(table, place)? {
                 let other = format!("column {} of table {of}", generated.name);
                 if !cascade {
