@@ -4,10 +4,13 @@
 //! With `PYQL_TEST_ALL`, they also run on PostgreSQL and MariaDB alone, what they leave is
 //! copied to a SQLite file, and its dump is restored. `SLT` selects scripts by name.
 //! Migrations run twice, and then once more on the restored dump.
+//!
+//! One more script loads the schema of the sample database Pagila as it is, if that file is there.
+//! `PAGILA` names another place than `../shared/schemas/pagila-schema.sql`.
 
 mod random;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::alone::consists_of;
@@ -24,6 +27,10 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
         "CREATE USER admin SUPERUSER",
     )
     .await;
+    // Pagila's objects belong to this user.
+    for client in [place.database("postgres").await, place.client("pyql").await] {
+        run(&client, "CREATE USER postgres").await;
+    }
     let chosen = std::env::var("SLT").unwrap_or_default();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/objects");
     let listed = directory.read_dir().expect("the scripts are there");
@@ -32,6 +39,7 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     for script in listed
         .map(|it| it.expect("it can be listed").path())
         .chain([random])
+        .chain(pagila(&place))
     {
         let name = script
             .file_stem()
@@ -45,6 +53,23 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
         }
     }
     wrong
+}
+
+/// Writes the script for Pagila, whose schema is not part of this repository.
+fn pagila(place: &Place) -> Option<PathBuf> {
+    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/schemas/pagila-schema.sql");
+    let source = std::env::var_os("PAGILA").map_or(usual, PathBuf::from);
+    let Ok(schema) = std::fs::read_to_string(&source) else {
+        println!("pagila is left out: there is no {}", source.display());
+        return None;
+    };
+    let (path, uses) = (
+        place.directory.path().join("pagila.sql"),
+        include_str!("objects/pagila.sql"),
+    );
+    let script = format!("\\set ECHO errors\n{schema}\n{uses}");
+    std::fs::write(&path, script).expect("it can be written");
+    Some(path)
 }
 
 async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String> {
