@@ -276,7 +276,7 @@ fn requirements_are_mended(place: &Place) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_and_sqlite_are_mended() {
     let place = Place::start().await;
-    let tables = "CREATE UNLOGGED TABLE \"T\" (a int, p point); CREATE VIEW v AS SELECT a FROM \"T\";
+    let tables = "CREATE UNLOGGED TABLE \"T\" (a int, p polygon); CREATE VIEW v AS SELECT a FROM \"T\";
         CREATE TABLE u (a int PRIMARY KEY, EXCLUDE (a WITH =)); CREATE TABLE heir () INHERITS (u);
         CREATE SCHEMA o; CREATE TABLE o.child (a int REFERENCES u); CREATE PUBLICATION p FOR TABLE ONLY u;
         ALTER TABLE \"T\" FORCE ROW LEVEL SECURITY, ADD CHECK (a > 0) NOT VALID;

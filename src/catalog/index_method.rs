@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use crate::types::Type;
+use crate::types::packed::Kind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexMethod {
@@ -129,6 +130,9 @@ impl OperatorClass {
 fn input_name(ty: &Type) -> String {
     match ty {
         Type::Varchar(_) => "text".to_owned(),
+        Type::Packed(Kind::Cidr, _) => "inet".to_owned(),
+        Type::Packed(Kind::Range(_), _) => "anyrange".to_owned(),
+        Type::Packed(Kind::Multirange(_), _) => "anymultirange".to_owned(),
         Type::Array(_) => "anyarray".to_owned(),
         ty if ty.is_enum() => "anyenum".to_owned(),
         ty if ty.is_composite() => "record".to_owned(),

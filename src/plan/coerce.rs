@@ -4,6 +4,7 @@
 use super::expression::{Expression, ExpressionKind};
 use super::function::names::type_name;
 use crate::error::{Error, Result, SqlState};
+use crate::types::packed::Kind;
 use crate::types::settings::Io;
 use crate::types::ty::Shape;
 use crate::types::{Type, Value, cast, text};
@@ -213,6 +214,27 @@ pub fn in_catalog(from: &Type, to: &Type) -> Option<Strength> {
         (Array(element), _) if to.is_hstore() && **element == Text => Explicit,
         (Int2Vector, Array(element)) if **element == Int2 => Implicit,
         (OidVector, Array(element)) if **element == Oid => Implicit,
+        _ => return of_packed(from, to),
+    })
+}
+
+/// Like [`in_catalog`], for the casts from and to packed types.
+fn of_packed(from: &Type, to: &Type) -> Option<Strength> {
+    use Kind::{Bit, Cidr, Inet, Macaddr, Macaddr8, Money, Multirange, Range, Regconfig, Varbit};
+    use Strength::{Assignment, Explicit, Implicit};
+    use Type::{Int2, Int4, Int8, Numeric, Oid, Packed};
+    Some(match (from, to) {
+        (Packed(from, _), Packed(to, _)) => match (from, to) {
+            (Cidr, Inet) | (Macaddr, Macaddr8) | (Macaddr8, Macaddr) => Implicit,
+            (Bit, Varbit) | (Varbit, Bit) => Implicit,
+            (Inet, Cidr) => Assignment,
+            (Range(from), Multirange(to)) if from == to => Explicit,
+            _ => return None,
+        },
+        (Int4 | Int8, Packed(Bit, _)) | (Packed(Bit, _), Int4 | Int8) => Explicit,
+        (Int4 | Int8 | Numeric(_), Packed(Money, _)) | (Packed(Money, _), Numeric(_)) => Assignment,
+        (Int2 | Int4 | Int8 | Oid, Packed(Regconfig, _)) | (Packed(Regconfig, _), Oid) => Implicit,
+        (Packed(Regconfig, _), Int4 | Int8) => Assignment,
         _ => return None,
     })
 }
@@ -268,6 +290,7 @@ pub fn category(ty: &Type) -> char {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => 'A',
         Type::Record | Type::Row(_) | Type::Void => PSEUDO,
         Type::Unknown => 'X',
+        Type::Packed(kind, _) => kind.category(),
         Type::Defined(defined) => match &defined.shape {
             Shape::Enum(_) => 'E',
             Shape::Composite { .. } => 'C',
@@ -288,6 +311,7 @@ pub fn is_preferred(ty: &Type) -> bool {
             | Type::Oid
             | Type::Timestamptz(_)
             | Type::Interval(_)
+            | Type::Packed(Kind::Inet | Kind::Varbit, _)
     )
 }
 

@@ -39,6 +39,8 @@ pub(super) enum Kind {
     Locale,
     TimeZone,
     DateStyle,
+    /// The name of a configuration of text search.
+    TextSearch,
     /// A list of schema names. Schemas that do not exist are ignored.
     SearchPath,
     /// The id or the endpoint of a replica, or nothing.

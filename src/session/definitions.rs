@@ -77,6 +77,12 @@ static DEFINITIONS: &[Definition] = &[
         "Accepted, without effect.",
     ),
     definition(
+        "default_text_search_config",
+        "pg_catalog.english",
+        Kind::TextSearch,
+        "How text search finds lexemes.",
+    ),
+    definition(
         "default_transaction_isolation",
         "read committed",
         Kind::Words(ISOLATION),

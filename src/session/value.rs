@@ -7,6 +7,7 @@ use crate::leader::chosen::Chosen;
 use crate::plan::function::string::quote_identifier;
 use crate::types::datetime::zone;
 use crate::types::interval::Interval;
+use crate::types::packed::configuration::Configuration;
 use crate::types::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Settings};
 
 /// The maximum length of a value.
@@ -84,6 +85,11 @@ pub(super) fn normalise(
             }
             value
         }
+        Kind::TextSearch => match Configuration::parse(&value) {
+            Ok(found) => format!("pg_catalog.{}", found.name()),
+            Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+            Err(_) => return Err(invalid(definition, &value)),
+        },
         Kind::Locale => locale(definition, value)?,
         Kind::TimeZone => time_zone(&value).map_err(detailed)?,
         Kind::DateStyle => {

@@ -18,6 +18,7 @@ use crate::plan::context::Variables;
 use crate::plan::statement::Isolation;
 use crate::system::Setting;
 use crate::types::datetime::zone;
+use crate::types::packed::configuration::Configuration;
 use crate::types::settings::Settings;
 
 /// The maximum number of settings that differ from their defaults, custom ones
@@ -292,6 +293,8 @@ impl SessionVariables {
             extra_float_digits: self.raw("extra_float_digits").parse().unwrap_or(1),
             bytea_hex: self.raw("bytea_output") == "hex",
             search_path: identifiers(self.raw("search_path")).unwrap_or_default(),
+            text_search: Configuration::parse(self.raw("default_text_search_config"))
+                .unwrap_or(Configuration::English),
         }
     }
 

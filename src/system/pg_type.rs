@@ -8,6 +8,7 @@ use super::CatalogView;
 use super::object::{self, SYSTEM_ROLE};
 use super::relation::Rows;
 use super::value::{letter, oid};
+use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::Namespace;
 use crate::catalog::user_type::UserType;
 use crate::plan::function::{names, oids};
@@ -332,6 +333,7 @@ pub(crate) fn operator_class(ty: &Type) -> u32 {
         ty if ty.is_enum() => 3500,
         ty if ty.is_composite() => Type::Record.oid(),
         ty if ty.is_citext() => Type::Text.oid(),
+        Type::Packed(..) => return IndexMethod::Btree.default_class(ty).map_or(0, |it| it.oid),
         other => other.oid(),
     };
     let found = OPERATOR_CLASSES.iter().find(|class| class.3 == wanted);

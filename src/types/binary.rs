@@ -8,8 +8,10 @@ use num_traits::ToPrimitive;
 
 use super::hstore::{Hstore, pair};
 use super::numeric::Numeric;
+pub use super::reading::TRAILING;
+use super::reading::{invalid, put_i32, take, take_all, take_bytes, take_i32, take_text};
 use super::ty::{Defined, Shape};
-use super::{Array, Interval, Type, Value, array, datetime, json, text};
+use super::{Array, Interval, Type, Value, array, datetime, json, packed, text};
 use crate::error::{Error, Result, SqlState};
 use crate::types::datetime::timetz::Timetz;
 
@@ -27,9 +29,6 @@ const JSONB_VERSION: u8 = 1;
 /// The base of a numeric's digits on the wire, and the decimal digits in each.
 const BASE: u32 = 10_000;
 const BASE_DIGITS: i64 = 4;
-
-/// The error message for superfluous bytes after a value.
-pub const TRAILING: &str = "incorrect binary data format";
 
 /// Reads a value in binary format; the modifier is not applied.
 #[inline]
@@ -79,16 +78,7 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
             }
             Value::Date(days)
         }
-        Type::Time(_) => {
-            let time = i64::from_be_bytes(take(input)?);
-            if !(0..=datetime::MICROSECONDS_PER_DAY).contains(&time) {
-                return Err(Error::new(
-                    SqlState::DATETIME_FIELD_OVERFLOW,
-                    "time out of range",
-                ));
-            }
-            Value::Time(time)
-        }
+        Type::Time(_) => Value::Time(receive_time(input)?),
         Type::Timetz(_) => Value::Timetz(receive_timetz(input)?),
         Type::Timestamp(_) => Value::Timestamp(receive_timestamp(input)?),
         Type::Timestamptz(_) => Value::Timestamptz(receive_timestamp(input)?),
@@ -117,6 +107,7 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
         }
         Type::Void => Value::text(take_text(input)?),
         Type::Defined(defined) => receive_defined(input, defined)?,
+        Type::Packed(kind, _) => packed::format::receive(input, *kind, &receive)?,
     })
 }
 
@@ -159,13 +150,10 @@ fn receive_defined(input: &mut &[u8], defined: &Defined) -> Result<Value> {
 
 /// Reads the length of a value and the value.
 fn receive_sized(input: &mut &[u8], ty: &Type) -> Result<Value> {
-    let length = match take_i32(input)? {
-        -1 => return Ok(Value::Null),
-        length => usize::try_from(length).map_err(|_| insufficient())?,
-    };
-    let (content, rest) = input.split_at_checked(length).ok_or_else(insufficient)?;
-    *input = rest;
-    receive(content, ty)
+    match take_i32(input)? {
+        -1 => Ok(Value::Null),
+        length => receive(take_bytes(input, length as usize)?, ty),
+    }
 }
 
 fn receive_jsonb(input: &mut &[u8]) -> Result<Value> {
@@ -228,6 +216,7 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
         Value::Citext(text) => out.extend_from_slice(text.as_bytes()),
         Value::Array(array) => send_array(array, array.element_in(ty), out),
         Value::Record(values) => send_record(values, ty, out),
+        Value::Packed(kind, _) => packed::format::send(value, *kind, &send_sized, out),
     }
 }
 
@@ -346,6 +335,17 @@ fn receive_array(input: &mut &[u8], element: &Type) -> Result<Array> {
         dimensions,
         values,
     })
+}
+
+fn receive_time(input: &mut &[u8]) -> Result<i64> {
+    let time = i64::from_be_bytes(take(input)?);
+    match (0..=datetime::MICROSECONDS_PER_DAY).contains(&time) {
+        true => Ok(time),
+        false => Err(Error::new(
+            SqlState::DATETIME_FIELD_OVERFLOW,
+            "time out of range",
+        )),
+    }
 }
 
 fn receive_timestamp(input: &mut &[u8]) -> Result<i64> {
@@ -472,59 +472,6 @@ fn send_numeric(number: &Numeric, out: &mut Vec<u8>) {
     for group in groups.iter().rev() {
         out.extend_from_slice(&group.to_be_bytes());
     }
-}
-
-fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N]> {
-    let (bytes, rest) = input.split_first_chunk::<N>().ok_or_else(insufficient)?;
-    *input = rest;
-    Ok(*bytes)
-}
-
-fn take_i32(input: &mut &[u8]) -> Result<i32> {
-    take(input).map(i32::from_be_bytes)
-}
-
-fn take_all<'a>(input: &mut &'a [u8]) -> &'a [u8] {
-    std::mem::take(input)
-}
-
-fn take_text<'a>(input: &mut &'a [u8]) -> Result<&'a str> {
-    let bytes = take_all(input);
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let at = error.valid_up_to();
-        let wrong = &bytes[at..bytes.len().min(at + error.error_len().unwrap_or(1))];
-        invalid_bytes(wrong)
-    })?;
-    if bytes.contains(&0) {
-        return Err(invalid_bytes(&[0]));
-    }
-    Ok(text)
-}
-
-fn invalid_bytes(bytes: &[u8]) -> Error {
-    let shown: Vec<String> = bytes.iter().map(|byte| format!("0x{byte:02x}")).collect();
-    Error::new(
-        SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-        format!(
-            "invalid byte sequence for encoding \"UTF8\": {}",
-            shown.join(" ")
-        ),
-    )
-}
-
-fn put_i32(value: usize, out: &mut Vec<u8>) {
-    out.extend_from_slice(&(value as i32).to_be_bytes());
-}
-
-fn insufficient() -> Error {
-    Error::new(
-        SqlState::PROTOCOL_VIOLATION,
-        "insufficient data left in message",
-    )
-}
-
-fn invalid(message: impl Into<String>) -> Error {
-    Error::new(SqlState::INVALID_BINARY_REPRESENTATION, message)
 }
 
 /// The format counts the offset westwards.

@@ -5,8 +5,10 @@
 //! schema.
 
 use super::hstore::Hstore;
+use super::packed::Kind;
+use super::packed::network::Network;
 use super::settings::Io;
-use super::{Array, Interval, Numeric, Type, Value, datetime, json, text};
+use super::{Array, Interval, Numeric, Type, Value, datetime, json, packed, text};
 use crate::error::{Error, Result, SqlState};
 use crate::types::datetime::timetz::Timetz;
 use datetime::zone::Zone;
@@ -31,6 +33,9 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             return text::input(&json::build::of_hstore(pairs, false), to, io);
         }
         Value::Array(array) if to.is_hstore() => Some(Hstore::of_array(array)?.to_value()),
+        Value::Text(text) | Value::Citext(text) if to.element().kind().is_some() => {
+            Some(text::input(text, &to.without_modifier(), io)?)
+        }
         Value::Text(text) | Value::Citext(text) => return text::input(text, to, io),
         _ if to.is_citext() => {
             let text = cast_to_string(value, from, &Type::Text, explicit, io)?;
@@ -45,6 +50,7 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             array_to(array, from, to, true, io)?
         }
         _ if from.same_base(to) => return fit(value.clone(), to, explicit),
+        _ if from.kind().or(to.kind()).is_some() => packed::cast::cast(value, to)?,
         Value::Bool(b) => bool_to(*b, to),
         // Casts between oid and int4 keep the 32 bits.
         Value::Int(n) if (from, to) == (&Type::Oid, &Type::Int4) => {
@@ -99,6 +105,9 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
             let mut interval = *interval;
             interval.microseconds = round_to_digits(interval.microseconds, *digits);
             Ok(Value::Interval(interval))
+        }
+        (Value::Packed(..), Type::Packed(kind, Some(length))) => {
+            packed::bits::fit(value, *kind, *length as usize, explicit)
         }
         (Value::Array(array), Type::Array(element)) if element.modifier() >= 0 => {
             let values = array.values.iter().cloned();
@@ -158,8 +167,8 @@ pub fn round_to_digits(microseconds: i64, digits: u8) -> i64 {
     }
 }
 
-/// Casts to a string type. Only booleans differ from their output text: `true`,
-/// not `t`.
+/// Casts to a string type. Only booleans and inet differ from their output text: `true`,
+/// not `t`, and an address with its prefix.
 fn cast_to_string(
     value: &Value,
     from: &Type,
@@ -192,6 +201,7 @@ fn cast_to_string(
         Value::Bool(value) if *to == Type::Name => if *value { "t" } else { "f" }.into(),
         Value::Bool(true) => "true".into(),
         Value::Bool(false) => "false".into(),
+        Value::Packed(Kind::Inet, _) if *to != Type::Name => Network::of(value).text(true).into(),
         other => text::to_text(other, from, io).into(),
     };
     match to {

@@ -38,6 +38,9 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         }
         (Value::Array(a), Value::Array(b)) => compare_arrays(a, b),
         (Value::Record(a), Value::Record(b)) => compare_lists(a, b),
+        (Value::Packed(kind, a), Value::Packed(_, b)) => {
+            compare_lists(kind.compared(a), kind.compared(b))
+        }
         (Value::Int(a), Value::Numeric(b)) => Numeric::from_i64(*a).compare(b),
         (Value::Numeric(a), Value::Int(b)) => a.compare(&Numeric::from_i64(*b)),
         (Value::Int(a), Value::Float(b)) => compare_floats(*a as f64, *b),
@@ -180,7 +183,7 @@ fn rank(value: &Value) -> u8 {
         Value::Json(_) => 10,
         Value::Jsonb(_) => 11,
         Value::Array(_) => 12,
-        Value::Record(_) => 13,
+        Value::Record(_) | Value::Packed(..) => 13,
         Value::Null => 14,
     }
 }

@@ -103,12 +103,17 @@ impl Type {
 
     /// Whether a short text may take long to read as a value of this type.
     pub fn is_costly_to_read(&self) -> bool {
-        matches!(self, Type::Numeric(_) | Type::Jsonb | Type::Array(_)) || self.is_composite()
+        matches!(
+            self,
+            Type::Numeric(_) | Type::Jsonb | Type::Array(_) | Type::Packed(..)
+        ) || self.is_composite()
     }
 
     /// Whether its values have no equality and order.
     pub fn lacks_order(&self) -> bool {
-        self.contains(Type::Json.oid())
+        *self == Type::Json
+            || self.kind().is_some_and(|it| !it.has_order())
+            || self.parts().into_iter().any(Type::lacks_order)
     }
 
     /// Returns this type with a new definition of itself or of one of its parts.

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use num_bigint::{BigInt, Sign};
 
 use super::nested::MAXIMUM_DEPTH;
+use super::packed::Kind;
 use super::write::RowHash;
 use super::{Array, Interval, Numeric, Row, Type, Value, json};
 use crate::error::{Error, Result, SqlState};
@@ -51,6 +52,8 @@ mod tag {
     pub(super) const TIMETZ: u8 = 23;
     pub(super) const ENUM: u8 = 32;
     pub(super) const CITEXT: u8 = 33;
+    /// Followed by the oid of the type and the list of the parts.
+    pub(super) const PACKED: u8 = 34;
 }
 
 /// Appends the version byte and the values.
@@ -136,6 +139,10 @@ pub fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Citext(text) => put_bytes(tag::CITEXT, text.as_bytes(), out),
         Value::Array(array) => put_array(array, encode_value, out),
         Value::Record(values) => put_record(values, encode_value, out),
+        Value::Packed(kind, parts) => {
+            put_tagged(tag::PACKED, kind.oid().into(), out);
+            put_list(parts, encode_value, out);
+        }
     }
 }
 
@@ -156,6 +163,7 @@ fn encode_key_value(value: &Value, out: &mut Vec<u8>) {
         Value::Citext(text) => put_bytes(tag::CITEXT, text.to_ascii_lowercase().as_bytes(), out),
         Value::Array(array) => put_array(&array.unpadded(), encode_key_value, out),
         Value::Record(values) => put_record(values, encode_key_value, out),
+        Value::Packed(kind, parts) => put_record(kind.compared(parts), encode_key_value, out),
         other => encode_value(other, out),
     }
 }
@@ -217,14 +225,15 @@ fn put_array(array: &Array, element: fn(&Value, &mut Vec<u8>), out: &mut Vec<u8>
         put_signed(i64::from(*length), out);
         put_signed(i64::from(*bound), out);
     }
-    put_unsigned(array.values.len() as u64, out);
-    for value in &array.values {
-        element(value, out);
-    }
+    put_list(&array.values, element, out);
 }
 
 fn put_record(values: &[Value], element: fn(&Value, &mut Vec<u8>), out: &mut Vec<u8>) {
     out.push(tag::RECORD);
+    put_list(values, element, out);
+}
+
+fn put_list(values: &[Value], element: fn(&Value, &mut Vec<u8>), out: &mut Vec<u8>) {
     put_unsigned(values.len() as u64, out);
     for value in values {
         element(value, out);
@@ -273,6 +282,10 @@ fn take_value(input: &mut &[u8], depth: usize) -> Result<Value> {
         tag::CITEXT => Value::Citext(take_text(input)?),
         tag::ARRAY => Value::Array(Arc::new(take_array(input, depth)?)),
         tag::RECORD => Value::Record(take_list(input, depth + 1)?.into()),
+        tag::PACKED => {
+            let kind = Kind::from_oid(take_i32(input)? as u32).ok_or_else(|| corrupt("type"))?;
+            Value::Packed(kind, take_list(input, depth + 1)?.into())
+        }
         tag::NUMERIC_NAN => Value::Numeric(Numeric::NaN),
         tag::NUMERIC_NEGATIVE_INFINITY => Value::Numeric(Numeric::NegativeInfinity),
         tag::NUMERIC_POSITIVE_INFINITY => Value::Numeric(Numeric::PositiveInfinity),

@@ -25,6 +25,8 @@ impl Random {
 /// Every type that can read text, and some with modifiers.
 fn types() -> Vec<Type> {
     let mut all: Vec<Type> = (0..5_000).filter_map(Type::from_oid).collect();
+    // Arrays of packed types would add much time and no code.
+    all.retain(|it| it.kind() == it.element().kind());
     all.extend([
         Type::Numeric(Some((5, 2))),
         Type::Numeric(Some((1000, -1000))),
@@ -93,6 +95,10 @@ const SEEDS: &[&str] = &[
     "\"x\"",
     "äöü€😀",
     "(1,\"a b\",)",
+    "{[1,2),empty,(3,)}",
+    "!a:*B <2> ('b' | c)",
+    "10.1.2.0/24",
+    "<a b='&lt;'><!-- c --></a>",
 ];
 
 const PIECES: &[&str] = &[

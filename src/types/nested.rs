@@ -52,6 +52,11 @@ impl Size {
         let (parts, own, quotes): (&[Value], _, _) = match value {
             Value::Array(array) => (&array.values, 0, 2),
             Value::Record(fields) => (fields, 0, 2),
+            // The parts are a level of the encoding, and a text may consist of quotes.
+            Value::Packed(..) if depth >= MAXIMUM_DEPTH => return Err(too_large()),
+            Value::Packed(..) if depth > UNCOUNTED_DEPTH => {
+                (&[], value.heap_bytes(), value.heap_bytes())
+            }
             _ if depth <= UNCOUNTED_DEPTH => (&[], value.heap_bytes(), 0),
             Value::Text(text)
             | Value::Citext(text)

@@ -45,6 +45,7 @@ fn put(value: &Value, out: &mut Vec<u8>) {
             Err(_) => put_text(text, out),
         },
         Value::Record(fields) => put_list(fields, out),
+        Value::Packed(kind, parts) => put_list(kind.compared(parts), out),
         Value::Array(array) => {
             put_list(&array.unpadded().values, out);
             out.push(array.dimensions.len() as u8);

@@ -1,5 +1,7 @@
 //! Session settings that affect how values are read and printed.
 
+use super::packed::configuration::Configuration;
+
 /// Session settings that affect how values are read and printed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
@@ -14,6 +16,8 @@ pub struct Settings {
     pub bytea_hex: bool,
     /// The schemas in which names are looked for that say none.
     pub search_path: Vec<String>,
+    /// `default_text_search_config`.
+    pub text_search: Configuration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,6 +61,7 @@ impl Default for Settings {
             extra_float_digits: 1,
             bytea_hex: true,
             search_path: vec!["$user".to_owned(), "public".to_owned()],
+            text_search: Configuration::English,
         }
     }
 }

@@ -7,9 +7,10 @@
 use std::fmt::Write;
 use std::str::FromStr;
 
+use super::reading::invalid_syntax;
 use super::settings::Io;
 use super::ty::{Defined, Shape};
-use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float, json};
+use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float, json, packed};
 use crate::error::{Error, Result, SqlState};
 
 /// The maximum length of a `name` in bytes; longer ones are truncated.
@@ -81,6 +82,10 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         }
         Type::Void => Ok(Value::text("")),
         Type::Defined(defined) => input_defined(text, defined, io),
+        Type::Packed(kind, _) => {
+            let value = packed::format::input(checked(text)?, *kind, &|it, ty| input(it, ty, io))?;
+            cast::fit(value, ty, false)
+        }
     }
 }
 
@@ -143,6 +148,15 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
         Value::Enum(value) => out.push_str(super::label::text(value)),
         Value::Citext(text) => out.push_str(text),
         Value::Record(values) => write_record(values, ty, io, out),
+        Value::Packed(kind, _) => {
+            packed::format::output(
+                value,
+                *kind,
+                io,
+                &|it, ty, out| output(it, ty, io, out),
+                out,
+            );
+        }
     }
 }
 
@@ -174,16 +188,9 @@ pub fn natural_type(value: &Value) -> Type {
         Value::Jsonb(_) => Type::Jsonb,
         Value::Array(array) => Type::Array(Box::new(array.element.clone())),
         Value::Record(_) => Type::Record,
+        Value::Packed(kind, _) => Type::packed(*kind),
         Value::Enum(_) | Value::Citext(_) => Type::Text,
     }
-}
-
-/// The error 22P02 that all input functions report.
-pub(crate) fn invalid_syntax(type_name: &str, text: &str) -> Error {
-    Error::new(
-        SqlState::INVALID_TEXT_REPRESENTATION,
-        format!("invalid input syntax for type {type_name}: \"{text}\""),
-    )
 }
 
 /// Refuses the NUL character, which text cannot contain.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::packed::Kind;
+
 /// A data type with its modifier.
 ///
 /// Some appear only in expressions and in the system catalogs; see [`Type::is_storable`].
@@ -62,6 +64,8 @@ pub enum Type {
     Defined(Arc<Defined>),
     /// Can be stored, and has the same modifier as `Time`.
     Timetz(Option<u8>),
+    /// One of the types of [`super::packed`], with the length of bit(n) or varbit(n).
+    Packed(Kind, Option<u32>),
 }
 
 /// A type of CREATE TYPE, CREATE DOMAIN or CREATE EXTENSION, with all that is needed to read
@@ -157,7 +161,7 @@ impl Type {
             "record" => Type::Record,
             "unknown" => Type::Unknown,
             "void" => Type::Void,
-            _ => return None,
+            _ => Type::Packed(Kind::named(name)?, None),
         })
     }
 
@@ -200,6 +204,7 @@ impl Type {
             Type::Regrole => 4096,
             Type::Array(element) => element.array_oid(),
             Type::Defined(defined) => defined.oid,
+            Type::Packed(kind, _) => kind.oid(),
         }
     }
 
@@ -240,13 +245,22 @@ impl Type {
             Type::Regrole => 4097,
             Type::Array(_) | Type::Unknown | Type::Void => 0,
             Type::Defined(defined) => defined.oid + 1,
+            Type::Packed(kind, _) => kind.array_oid(),
         }
     }
 
     /// The type with this oid, without a modifier; `None` if it is not
     /// supported.
     pub fn from_oid(oid: u32) -> Option<Type> {
-        const ALL: [Type; 34] = [
+        Type::built_in().find(|ty| ty.oid() == oid).or_else(|| {
+            let element = Type::built_in().find(|ty| ty.array_oid() == oid && oid != 0);
+            element.map(|ty| Type::Array(Box::new(ty)))
+        })
+    }
+
+    /// All built-in types except arrays, without modifiers.
+    pub fn built_in() -> impl Iterator<Item = Type> {
+        static ALL: [Type; 34] = [
             Type::Bool,
             Type::Bytea,
             Type::InternalChar,
@@ -282,11 +296,8 @@ impl Type {
             Type::Regprocedure,
             Type::Regrole,
         ];
-        ALL.iter().find(|ty| ty.oid() == oid).cloned().or_else(|| {
-            ALL.iter()
-                .find(|ty| ty.array_oid() == oid && oid != 0)
-                .map(|ty| Type::Array(Box::new(ty.clone())))
-        })
+        let packed = Kind::all().map(|kind| Type::Packed(kind, None));
+        ALL.iter().cloned().chain(packed)
     }
 
     /// PostgreSQL's `atttypmod`: -1 without a modifier.
@@ -301,6 +312,7 @@ impl Type {
             | Type::Timestamp(Some(p))
             | Type::Timestamptz(Some(p)) => i32::from(*p),
             Type::Interval(Some(p)) => (0x7fff << 16) | i32::from(*p),
+            Type::Packed(_, Some(length)) => *length as i32,
             Type::Array(element) => element.modifier(),
             _ => -1,
         }
@@ -320,6 +332,7 @@ impl Type {
             Type::Name => 64,
             Type::Timetz(_) => 12,
             Type::Unknown => -2,
+            Type::Packed(kind, _) => kind.length(),
             Type::Defined(defined) => match &defined.shape {
                 Shape::Enum(_) => 4,
                 Shape::Domain(over) => over.length(),
@@ -342,6 +355,7 @@ impl Type {
             Type::Interval(_) => Type::INTERVAL,
             Type::Array(element) => Type::Array(Box::new(element.without_modifier())),
             Type::Row(_) => Type::Record,
+            Type::Packed(kind, _) => Type::Packed(*kind, None),
             other => other.clone(),
         }
     }
@@ -363,6 +377,8 @@ impl Type {
     pub fn is_storable(&self) -> bool {
         match self {
             Type::Defined(_) => return true,
+            // The oids of configurations differ between the databases of replicas.
+            Type::Packed(kind, _) => return *kind != Kind::Regconfig,
             Type::Array(element) => return element.is_storable(),
             _ => {}
         }
@@ -485,6 +501,7 @@ impl Type {
             Type::Unknown => "unknown",
             Type::Void => "void",
             Type::Defined(defined) => &defined.name,
+            Type::Packed(kind, _) => kind.name(),
             Type::Array(element) => return format!("_{}", element.catalog_name()),
         };
         name.to_owned()
@@ -514,6 +531,10 @@ impl fmt::Display for Type {
             Type::Timestamp(p) => write!(f, "timestamp{} without time zone", digits(p)),
             Type::Timestamptz(p) => write!(f, "timestamp{} with time zone", digits(p)),
             Type::Interval(p) => write!(f, "interval{}", digits(p)),
+            Type::Packed(Kind::Bit, None) => f.write_str("\"bit\""),
+            Type::Packed(Kind::Bit, Some(n)) => write!(f, "bit({n})"),
+            Type::Packed(Kind::Varbit, None) => f.write_str("bit varying"),
+            Type::Packed(Kind::Varbit, Some(n)) => write!(f, "bit varying({n})"),
             Type::InternalChar => f.write_str("\"char\""),
             Type::Array(element) => write!(f, "{element}[]"),
             Type::Defined(defined) => f.write_str(&defined.stored_name),
@@ -534,7 +555,7 @@ mod tests {
             assert_eq!(Type::from_oid(oid).map(|ty| ty.oid()), Some(oid));
         }
         assert_eq!(Type::from_oid(0), None);
-        assert_eq!(Type::from_oid(600), None);
+        assert_eq!(Type::from_oid(603), None);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::interval::Interval;
 use super::numeric::Numeric;
+use super::packed::Kind;
 use super::ty::Type;
 use crate::types::datetime::timetz::Timetz;
 
@@ -51,6 +52,8 @@ pub enum Value {
     Enum(Arc<str>),
     Citext(Arc<str>),
     Timetz(Timetz),
+    /// The parts of a value of a type of [`super::packed`].
+    Packed(Kind, Arc<[Value]>),
 }
 
 /// An array value: PostgreSQL's dimensions, lower bounds and elements in row-major order.
@@ -85,7 +88,7 @@ impl Value {
             Value::Bytes(bytes) => bytes.len(),
             Value::Numeric(number) => number.heap_bytes(),
             Value::Array(array) => row_bytes(&array.values),
-            Value::Record(fields) => row_bytes(fields),
+            Value::Record(fields) | Value::Packed(_, fields) => row_bytes(fields),
             _ => 0,
         }
     }
@@ -105,7 +108,7 @@ pub fn estimated_bytes(values: &[Value]) -> usize {
         Value::Bytes(bytes) => bytes.len() + 5,
         Value::Numeric(_) | Value::Uuid(_) => 24,
         Value::Array(array) => 32 + estimated_bytes(&array.values),
-        Value::Record(values) => 32 + estimated_bytes(values),
+        Value::Record(values) | Value::Packed(_, values) => 32 + estimated_bytes(values),
         _ => 9,
     };
     values.iter().map(value).sum()

@@ -37,6 +37,7 @@ mod insert;
 mod locking;
 mod lookup;
 mod memory;
+mod packed_types;
 mod portions;
 mod queries;
 mod reference;

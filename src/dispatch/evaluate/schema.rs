@@ -132,6 +132,7 @@ impl Evaluator<'_> {
 
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
+        super::packed_types::check(changes, &self.context.catalog)?;
         for change in changes.iter().filter(|it| !it.is_temporary()) {
             let (format, objects) = match change {
                 SchemaChange::PutRoutine(it) if it.aggregate.is_some() => {

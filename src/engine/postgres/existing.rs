@@ -246,6 +246,7 @@ pub(super) fn with_modifier(ty: Type, modifier: i32) -> Type {
             let scale = (((modifier - 4) & 0x7ff) ^ 1024) - 1024;
             Type::Numeric(Some((precision as u16, scale as i16)))
         }
+        Type::Packed(kind, _) => Type::Packed(kind, Some(modifier as u32)),
         Type::Time(_) => Type::Time(digits),
         Type::Timetz(_) => Type::Timetz(digits),
         Type::Timestamp(_) => Type::Timestamp(digits),

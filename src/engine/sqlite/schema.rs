@@ -38,7 +38,9 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
         ty if ty.is_citext() => "TEXT COLLATE NOCASE",
-        ty if matches!(ty, Type::Array(_)) || ty.is_composite() => "TEXT COLLATE pyql_value",
+        ty if matches!(ty, Type::Array(_) | Type::Packed(..)) || ty.is_composite() => {
+            "TEXT COLLATE pyql_value"
+        }
         ty if ty.is_integer() || *ty == Type::Oid || ty.is_reg() => "INTEGER",
         Type::Bool
         | Type::Date

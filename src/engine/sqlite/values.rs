@@ -14,7 +14,7 @@
 //! | jsonb | TEXT, canonical, collation `pyql_jsonb` |
 //! | enums | TEXT: rank and label, byte order |
 //! | citext | TEXT, collation `NOCASE` |
-//! | arrays, records | TEXT: the canonical encoding in hex, collation `pyql_value` |
+//! | arrays, records, packed types | TEXT: the canonical encoding in hex, collation `pyql_value` |
 //!
 //! Not handled: a value with the wrong storage class, which another program
 //! must have written, leads to an error.
@@ -48,7 +48,7 @@ pub(super) fn check_copy(value: &Value) -> Result<()> {
         Value::Citext(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(number) => ENCODED_PART * number.heap_bytes(),
-        Value::Array(_) | Value::Record(_) => {
+        Value::Array(_) | Value::Record(_) | Value::Packed(..) => {
             estimated_bytes(std::slice::from_ref(value)).saturating_mul(ENCODED_PART)
         }
         _ => return Ok(()),
@@ -93,7 +93,7 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
         }
         Value::Interval(_) => SqlValue::Text(printed(value, &Type::INTERVAL)),
         Value::Uuid(bytes) => SqlValue::Text(uuid::Uuid::from_bytes(*bytes).to_string()),
-        Value::Array(_) | Value::Record(_) => SqlValue::Text(to_hex(value)),
+        Value::Array(_) | Value::Record(_) | Value::Packed(..) => SqlValue::Text(to_hex(value)),
     };
     ToSqlOutput::Owned(owned)
 }
@@ -178,6 +178,7 @@ fn from_text(bytes: &[u8], ty: &Type) -> Result<Value> {
         | Type::Row(_)
         | Type::Int2Vector
         | Type::OidVector
+        | Type::Packed(..)
         | Type::Defined(_) => {
             let mut value = from_hex(read).ok_or_else(|| misplaced("other text", ty))?;
             if let Value::Array(array) = &mut value {
@@ -230,6 +231,7 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Numeric(_) => Some("pyql_numeric"),
         Type::Interval(_) => Some("pyql_interval"),
         Type::Jsonb => Some("pyql_jsonb"),
+        Type::Packed(..) => Some("pyql_value"),
         Type::Defined(_) if ty.is_citext() => Some("NOCASE"),
         Type::Defined(_) if ty.is_composite() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {

@@ -99,7 +99,7 @@ impl Definer<'_> {
     fn check_default_class(&self, method: IndexMethod, ty: &Type) -> Result<()> {
         let exists = |it: &OperatorClass| self.schema.namespace_of(it.extension).is_some();
         let is_ordered = method == IndexMethod::Btree && !ty.lacks_order();
-        if is_ordered || (!ty.lacks_order() && method.default_class(ty).is_some_and(exists)) {
+        if is_ordered || (is_indexable(ty) && method.default_class(ty).is_some_and(exists)) {
             return Ok(());
         }
         let (ty, method) = (type_name(ty), method.name());
@@ -124,10 +124,15 @@ impl Definer<'_> {
 }
 
 fn check_accepted(class: &OperatorClass, ty: &Type) -> Result<()> {
-    if class.accepts(ty) && !ty.lacks_order() {
+    if class.accepts(ty) && is_indexable(ty) {
         return Ok(());
     }
     let (name, ty) = (class.name, type_name(ty));
     let message = format!("operator class \"{name}\" does not accept data type {ty}");
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+}
+
+/// The classes of arrays and records need the order of their parts.
+fn is_indexable(ty: &Type) -> bool {
+    !ty.parts().into_iter().any(Type::lacks_order)
 }

@@ -74,6 +74,8 @@ fn find(expr: &Expr) -> Option<(String, bool)> {
         Node::Exists(_) => good("exists"),
         Node::Array(_) | Node::ArrayQuery(_) => good("array"),
         Node::Row(_) => good("row"),
+        // The type of a bit string literal is not written.
+        Node::Cast { operand, ty } if ty.place == operand.place && ty.path == ["bit"] => None,
         Node::Cast { operand, ty } => match find(operand) {
             Some((name, true)) => Some((name, true)),
             _ => ty.path.last().map(|name| (name.clone(), false)),

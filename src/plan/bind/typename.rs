@@ -5,6 +5,7 @@ use crate::catalog::properties::INTERVAL_FIELDS;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{Name, TypeName};
 use crate::types::Type;
+use crate::types::packed::{Kind, bits};
 
 /// The maximum length of varchar and char, as in PostgreSQL.
 const MAX_CHARACTERS: i64 = 10_485_760;
@@ -12,49 +13,25 @@ const MAX_CHARACTERS: i64 = 10_485_760;
 /// The types of PostgreSQL that are not supported.
 const UNBUILT: &[&str] = &[
     "aclitem",
-    "bit",
-    "varbit",
     "box",
     "cid",
-    "cidr",
     "circle",
-    "inet",
     "line",
     "lseg",
-    "macaddr",
-    "macaddr8",
-    "money",
     "path",
-    "point",
     "polygon",
     "pg_lsn",
     "pg_node_tree",
     "pg_snapshot",
     "refcursor",
     "regcollation",
-    "regconfig",
     "regdictionary",
     "regoper",
     "regoperator",
     "tid",
-    "tsquery",
-    "tsvector",
     "txid_snapshot",
     "xid",
     "xid8",
-    "xml",
-    "int4range",
-    "int8range",
-    "numrange",
-    "tsrange",
-    "tstzrange",
-    "daterange",
-    "int4multirange",
-    "int8multirange",
-    "nummultirange",
-    "tsmultirange",
-    "tstzmultirange",
-    "datemultirange",
     "jsonpath",
     "any",
     "anyarray",
@@ -158,8 +135,13 @@ impl Binder<'_> {
         }
         let modifiers = name.modifiers.as_slice();
         let ty = match word {
-            "varchar" => Type::Varchar(self.characters(name, "varchar")?),
-            "bpchar" => Type::Char(self.characters(name, "char")?),
+            "varchar" => Type::Varchar(self.length(name, "varchar", MAX_CHARACTERS)?),
+            "bpchar" => Type::Char(self.length(name, "char", MAX_CHARACTERS)?),
+            "bit" => Type::Packed(Kind::Bit, self.length(name, word, bits::LENGTH_MAX as i64)?),
+            "varbit" => Type::Packed(
+                Kind::Varbit,
+                self.length(name, word, bits::LENGTH_MAX as i64)?,
+            ),
             "numeric" => Type::Numeric(self.numeric(name)?),
             "timetz" => Type::Timetz(self.precision(name, "TIME")?),
             "time" => Type::Time(self.precision(name, "TIME")?),
@@ -185,16 +167,15 @@ impl Binder<'_> {
         self.error(SqlState::INVALID_PARAMETER_VALUE, name.place, message)
     }
 
-    fn characters(&self, name: &TypeName, word: &str) -> Result<Option<u32>> {
+    fn length(&self, name: &TypeName, word: &str, most: i64) -> Result<Option<u32>> {
         match name.modifiers.as_slice() {
             [] => Ok(None),
             [length] if *length < 1 => {
                 Err(self.invalid(name, format!("length for type {word} must be at least 1")))
             }
-            [length] if *length > MAX_CHARACTERS => Err(self.invalid(
-                name,
-                format!("length for type {word} cannot exceed {MAX_CHARACTERS}"),
-            )),
+            [length] if *length > most => {
+                Err(self.invalid(name, format!("length for type {word} cannot exceed {most}")))
+            }
             [length] => Ok(u32::try_from(*length).ok()),
             _ => Err(self.invalid(name, "invalid type modifier".to_owned())),
         }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::{IndexKey, PrimaryKey, Table};
 use crate::error::{Error, Result, SqlState};
+use crate::types::packed::Kind;
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, ordered};
 
@@ -104,7 +105,12 @@ fn has_any_length(ty: &Type) -> bool {
     ty.is_string()
         || matches!(
             ty,
-            Type::Bytea | Type::Numeric(_) | Type::Jsonb | Type::Array(_) | Type::Defined(_)
+            Type::Bytea
+                | Type::Numeric(_)
+                | Type::Jsonb
+                | Type::Array(_)
+                | Type::Defined(_)
+                | Type::Packed(..)
         )
 }
 
@@ -125,6 +131,9 @@ fn size(value: &Value) -> usize {
         Value::Record(_) => {
             crate::types::text::to_text(value, &Type::Record, Io::stored()).len() + WORD
         }
+        // PostgreSQL has a header for each lexeme and operator.
+        Value::Packed(Kind::Tsvector | Kind::Tsquery, _) => 3 * ordered::encode([value]).len(),
+        Value::Packed(..) => ordered::encode([value]).len() + 2 * WORD,
         _ => 2 * WORD,
     }
 }

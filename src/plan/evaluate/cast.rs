@@ -10,6 +10,7 @@ use crate::plan::function::Volatility;
 use crate::plan::function::names;
 use crate::plan::function::routine_text;
 use crate::plan::function::type_names;
+use crate::types::packed::Kind;
 use crate::types::{Array, Type, Value};
 
 /// Casts a value; NULL stays NULL.
@@ -170,7 +171,9 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
         matches!(
             ty,
             Date | Time(_) | Timestamp(_) | Timestamptz(_) | Interval(_) | Bytea | Float4 | Float8
-        )
+        ) || ty
+            .kind()
+            .is_some_and(|it| it.subtype().is_some() || it == Kind::Regconfig)
     };
     let stable = match (from, to) {
         (Array(from), Array(to)) => return volatility(from, to),
@@ -183,6 +186,7 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
         (from, Type::Timetz(_)) => !from.same_base(to),
         (Date | Timestamp(_), Timestamptz(_)) => true,
         (Type::Record | Type::Row(_), _) => true,
+        (Type::Packed(Kind::Point, _), _) => to.is_string(),
         // Settings change how these are printed, but not how they are read.
         (_, Bytea | Float4 | Float8) => false,
         _ => {

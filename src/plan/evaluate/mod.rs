@@ -247,6 +247,7 @@ fn handled_units(value: &Value) -> usize {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(number) => number.heap_bytes() * (1 + number.heap_bytes() / 256),
+        Value::Packed(..) => value.heap_bytes(),
         Value::Array(array) => size_of_val(array.values.as_slice()),
         _ => 0,
     }

@@ -90,6 +90,8 @@ const EXTREMES: &[Definition] = extremes!(
     "timestamp -> timestamp",
     "timestamptz -> timestamptz",
     "interval -> interval",
+    "inet -> inet",
+    "money -> money",
     "anyenum -> anyelement",
     "anyarray -> anyarray"
 );

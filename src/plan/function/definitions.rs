@@ -201,6 +201,8 @@ fn returned(function: &Function) -> String {
         Returns::Of(ty) => format!("{set}{}", names::type_name(ty)),
         Returns::Element => format!("{set}anyelement"),
         Returns::Array => format!("{set}anyarray"),
+        Returns::Range => format!("{set}anyrange"),
+        Returns::Multirange => format!("{set}anymultirange"),
         Returns::Compatible => format!("{set}anycompatible"),
         Returns::CompatibleArray => format!("{set}anycompatiblearray"),
         Returns::Columns(columns) if columns.len() == 1 => {

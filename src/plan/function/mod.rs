@@ -116,6 +116,9 @@ pub enum Parameter {
     AnyArray,
     AnyNonArray,
     AnyEnum,
+    /// The range or multirange over AnyElement.
+    AnyRange,
+    AnyMultirange,
     /// The type citext, which has another oid in each data cluster.
     Citext,
     /// Polymorphic types whose arguments can differ, but must have a common
@@ -134,6 +137,9 @@ pub enum Returns {
     Element,
     /// The array type whose element is AnyElement.
     Array,
+    /// The range or multirange over AnyElement.
+    Range,
+    Multirange,
     /// The common type of the Compatible arguments.
     Compatible,
     CompatibleArray,
@@ -301,6 +307,8 @@ impl fmt::Display for Parameter {
             Parameter::AnyElement => f.write_str("anyelement"),
             Parameter::AnyArray => f.write_str("anyarray"),
             Parameter::AnyEnum => f.write_str("anyenum"),
+            Parameter::AnyRange => f.write_str("anyrange"),
+            Parameter::AnyMultirange => f.write_str("anymultirange"),
             Parameter::Citext => f.write_str("citext"),
             Parameter::AnyNonArray => f.write_str("anynonarray"),
             Parameter::Compatible => f.write_str("anycompatible"),

@@ -16,6 +16,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
 use crate::types::Type;
 use crate::types::id::UserId;
+use crate::types::packed::Kind;
 
 /// The role that owns the system relations.
 pub const SYSTEM_ROLE: u32 = 10;
@@ -476,15 +477,15 @@ pub fn type_named(text: &str) -> Option<Type> {
 
 /// Returns all supported types, including array types.
 fn all_types() -> impl Iterator<Item = Type> {
-    /// An upper limit for the oids of the supported types.
-    const LAST: u32 = 4100;
-    (1..LAST).filter_map(Type::from_oid)
+    let arrays = Type::built_in().filter(|it| it.array_oid() != 0);
+    Type::built_in().chain(arrays.map(|it| Type::Array(Box::new(it))))
 }
 
 /// Returns the name of a type as in PostgreSQL's messages and regtype.
 pub fn type_name(ty: &Type) -> String {
     match ty.without_modifier() {
         Type::Char(None) => "character".to_owned(),
+        Type::Packed(Kind::Bit, _) => "bit".to_owned(),
         Type::Array(element) => format!("{}[]", type_name(&element)),
         plain => plain.to_string(),
     }
@@ -531,6 +532,9 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
             let scale = ((packed & 0x7ff) as i16 ^ 1024) - 1024;
             ((packed >> 16) as u16, scale)
         })),
+        Type::Packed(kind @ (Kind::Bit | Kind::Varbit), _) => {
+            Type::Packed(kind, Some(modifier as u32))
+        }
         Type::Time(_) => Type::Time(precision),
         Type::Timetz(_) => Type::Timetz(precision),
         Type::Timestamp(_) => Type::Timestamp(precision),

@@ -10,6 +10,7 @@ use super::{conversion, unimplemented};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::types::Type;
+use crate::types::packed::{Kind, Subtype};
 
 /// A resolved function and the types to which its arguments must be converted.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +46,12 @@ pub fn operator_among(
     is_visible: IsVisible<'_>,
 ) -> Result<Resolved> {
     let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
+    // No other type becomes a packed one, so most calls need not look at their operators.
+    let is_plain = arguments
+        .iter()
+        .any(|it| *it != Type::Unknown && it.kind().is_none());
     let candidates: Vec<Candidate> = registry::operators(symbol)
+        .filter(|function| !is_plain || !function.arguments.iter().all(Parameter::is_packed))
         .filter(is_visible)
         .filter(|function| function.arguments.len() == arguments.len())
         .map(|function| Candidate {
@@ -63,7 +69,7 @@ pub fn operator_among(
     match choose(candidates, &arguments, &assumed) {
         Choice::One(candidate) => finish(&candidate, &arguments),
         Choice::None if matches!((symbol, arguments.as_slice()), ("@?" | "@@", [Type::Jsonb, Type::Unknown])) => Err(Error::unsupported("jsonpath")),
-Choice::None if symbol == "@@" && assumed.iter().all(|it| it.is_string() || *it == Type::Unknown) => Err(Error::unsupported("full-text search")), Choice::None => Err(unknown_operator(
+        Choice::None => Err(unknown_operator(
             "operator does not exist",
             SqlState::UNDEFINED_FUNCTION,
             symbol,
@@ -219,7 +225,10 @@ pub fn variadic_function(name: &str, arguments: &[Type]) -> Result<Resolved> {
         function.variadic
             && function.arguments.len() == arguments.len()
             && matches!(arguments.last(), Some(Type::Array(_)))
-            && matches!(function.arguments.last(), Some(Parameter::Any))
+            && matches!(
+                function.arguments.last(),
+                Some(Parameter::Any | Parameter::Of(Type::Packed(..)))
+            )
     });
     match fits {
         Some(_) => Err(Error::unsupported(format!("VARIADIC in a call of {name}"))),
@@ -425,6 +434,8 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
         Returns::Of(ty) => ty.clone(),
         Returns::Element => bound.known(&bound.element)?.by_itself().clone(),
         Returns::Array => array_over(bound.known(&bound.element)?),
+        Returns::Range => bound.range(Kind::Range)?,
+        Returns::Multirange => bound.range(Kind::Multirange)?,
         Returns::Compatible => bound.known(&bound.compatible)?,
         Returns::CompatibleArray => array_over(bound.known(&bound.compatible)?),
         Returns::Columns(columns) => Returns::row_type(columns),
@@ -458,6 +469,13 @@ impl Bound {
                 | Parameter::AnyEnum
                 | Parameter::Citext => argument.clone(),
                 Parameter::AnyArray => element_of(argument)?,
+                Parameter::AnyRange | Parameter::AnyMultirange => {
+                    match (parameter, argument.kind()?) {
+                        (Parameter::AnyRange, Kind::Range(subtype))
+                        | (Parameter::AnyMultirange, Kind::Multirange(subtype)) => subtype.ty(),
+                        _ => return None,
+                    }
+                }
                 Parameter::Compatible => {
                     compatible.push(argument.clone());
                     continue;
@@ -499,6 +517,12 @@ impl Bound {
         })
     }
 
+    /// The range or multirange over the element.
+    fn range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
+        let subtype = self.element.as_ref().and_then(Subtype::of);
+        self.known(&subtype.map(|it| Type::packed(kind(it))))
+    }
+
     fn target(&self, parameter: &Parameter, argument: &Type) -> Result<Type> {
         Ok(match parameter {
             Parameter::Of(ty) => ty.clone(),
@@ -514,6 +538,8 @@ impl Bound {
             // an array.
             Parameter::AnyArray if *argument != Type::Unknown => argument.clone(),
             Parameter::AnyArray => array_over(self.known(&self.element)?),
+            Parameter::AnyRange => self.range(Kind::Range)?,
+            Parameter::AnyMultirange => self.range(Kind::Multirange)?,
             Parameter::Compatible => self
                 .compatible
                 .as_ref()
@@ -542,6 +568,13 @@ impl Parameter {
     fn is(&self, argument: &Type) -> bool {
         matches!(self, Parameter::Of(ty) if ty == argument)
             || (*self == Parameter::Citext && argument.is_citext())
+    }
+
+    fn is_packed(&self) -> bool {
+        matches!(
+            self,
+            Parameter::Of(Type::Packed(..)) | Parameter::AnyRange | Parameter::AnyMultirange
+        )
     }
 
     fn category(&self) -> char {

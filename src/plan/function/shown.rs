@@ -466,7 +466,11 @@ impl Printer<'_> {
         };
         let depends = matches!(
             ty,
-            Type::Date | Type::Timestamp(_) | Type::Timestamptz(_) | Type::Interval(_)
+            Type::Date
+                | Type::Timestamp(_)
+                | Type::Timestamptz(_)
+                | Type::Interval(_)
+                | Type::Packed(..)
         );
         match text::input(stored, ty, io) {
             Ok(value) if depends => text::to_text(&value, ty, self.context.io()),
@@ -646,6 +650,7 @@ fn type_named(name: &TypeName) -> Option<Type> {
     let element = match Type::named(name.path.last()?)? {
         Type::Varchar(_) => Type::Varchar(length()),
         Type::Char(_) => Type::Char(length()),
+        Type::Packed(kind, _) => Type::Packed(kind, length()),
         Type::Time(_) => Type::Time(digits()),
         Type::Timetz(_) => Type::Timetz(digits()),
         Type::Timestamp(_) => Type::Timestamp(digits()),

@@ -40,6 +40,8 @@ fn parameter(word: &str) -> Result<Parameter, String> {
         "anyelement" => Parameter::AnyElement,
         "anyarray" => Parameter::AnyArray,
         "anyenum" => Parameter::AnyEnum,
+        "anyrange" => Parameter::AnyRange,
+        "anymultirange" => Parameter::AnyMultirange,
         "citext" => Parameter::Citext,
         "anynonarray" => Parameter::AnyNonArray,
         "anycompatible" => Parameter::Compatible,
@@ -66,6 +68,8 @@ fn returns(text: &str) -> Result<Returns, String> {
     Ok(match text {
         "anyelement" => Returns::Element,
         "anyarray" => Returns::Array,
+        "anyrange" => Returns::Range,
+        "anymultirange" => Returns::Multirange,
         "anycompatible" => Returns::Compatible,
         "anycompatiblearray" => Returns::CompatibleArray,
         _ => Returns::Of(ty(text)?),

@@ -7,6 +7,7 @@ use crate::plan::expression::Expression;
 use crate::plan::point::comparable;
 use crate::plan::query::RelationId;
 use crate::types::Type;
+use crate::types::packed::Kind;
 
 /// The maximum number of values that are looked up. If a query has more, all rows
 /// are needed.
@@ -26,6 +27,7 @@ pub(super) fn may_search(table: &Table, place: usize, ty: &Type) -> bool {
     let simple = column.is_integer()
         || column.is_enum()
         || column.is_citext()
+        || column.kind().is_some_and(Kind::has_order)
         || matches!(
             column,
             Type::Text

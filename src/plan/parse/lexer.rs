@@ -1,7 +1,5 @@
 //! The lexer: splits a statement into words, literals and operators, by
 //! PostgreSQL's rules.
-//!
-//! Not handled: bit strings (`B'101'`, `X'1F'`), which are refused.
 
 use super::keywords::{self, Class};
 use crate::error::{Error, Result, SqlState};
@@ -23,6 +21,8 @@ pub(super) enum Token {
     Integer(String),
     Decimal(String),
     String(String),
+    /// `B'101'` or `X'1F'`, with its letter and without the quotes.
+    Bits(String),
     Parameter(u32),
     /// An operator such as `+`, `<=` or `->>`, but not `::`, `:=` or `=>`.
     Operator(String),
@@ -207,9 +207,11 @@ impl Lexer<'_> {
                 let class = Some(keywords::class(&text));
                 return Ok(Token::Word { text, class });
             }
-            (b'b' | b'B' | b'x' | b'X', b'\'', _) => {
-                return Err(Error::unsupported("a bit string literal")
-                    .with_position(Some(position(self.text, Place(self.at as u32)))));
+            (letter @ (b'b' | b'B' | b'x' | b'X'), b'\'', _) => {
+                let start = self.at;
+                self.at += 1;
+                let digits = self.string(start)?;
+                return Ok(Token::Bits(format!("{}{digits}", char::from(letter))));
             }
             (b'u' | b'U', b'&', b'\'') => {
                 let start = self.at;

@@ -46,6 +46,7 @@ impl Parser<'_> {
             Token::Integer(digits) => Node::Integer(digits.clone()),
             Token::Decimal(digits) => Node::Decimal(digits.clone()),
             Token::String(text) => Node::String(text.clone()),
+            Token::Bits(digits) => super::typename::bit_string(digits, place),
             Token::Parameter(number) => Node::Parameter(*number),
             Token::Punctuation("(") => return self.parenthesis(),
             Token::Operator(symbol) if symbol == "*" => return self.unexpected(),
@@ -402,9 +403,9 @@ impl Parser<'_> {
         {
             let text = text.clone();
             let literal = expr(self.place(), Node::String(text));
-            // Elsewhere `char` without a length is `char(1)`.
+            // Elsewhere `char` and `bit` without a length have the length 1.
             let has_length = self.tokens[self.at - 1].token == Token::Punctuation(")");
-            if ty.path == ["bpchar"] && !has_length {
+            if (ty.path == ["bpchar"] || ty.path == ["bit"]) && !has_length {
                 ty.modifiers.clear();
             }
             self.advance();

@@ -96,13 +96,10 @@ fn utility_statements_are_known() {
 
 #[test]
 fn refusals_name_the_construct() {
-    let cases = [
-        (
-            "MERGE INTO a USING b ON true WHEN MATCHED THEN DELETE",
-            "MERGE is not supported",
-        ),
-        ("SELECT B'101'", "a bit string literal is not supported"),
-    ];
+    let cases = [(
+        "MERGE INTO a USING b ON true WHEN MATCHED THEN DELETE",
+        "MERGE is not supported",
+    )];
     for (sql, message) in cases {
         let error = parse(sql).unwrap_err();
         assert_eq!(error.state(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}");

@@ -4,7 +4,7 @@ use super::Parser;
 use super::keywords::Class;
 use super::lexer::Token;
 use crate::error::Result;
-use crate::plan::syntax::TypeName;
+use crate::plan::syntax::{Expr, Node, Place, TypeName};
 
 impl Parser<'_> {
     pub(super) fn type_name(&mut self) -> Result<TypeName> {
@@ -100,7 +100,8 @@ impl Parser<'_> {
                 "float8"
             }
             "float" => return self.float(ty),
-            "bit" => return self.unsupported("type bit"),
+            "bit" if self.take_keyword("varying") => "varbit",
+            "bit" => "bit",
             "time" | "timestamp" => return self.time(ty, word),
             _ => {
                 ty.path = vec!["interval".to_owned()];
@@ -110,7 +111,7 @@ impl Parser<'_> {
         };
         ty.path = vec![name.to_owned()];
         self.modifiers(ty)?;
-        if name == "bpchar" && ty.modifiers.is_empty() {
+        if matches!(name, "bpchar" | "bit") && ty.modifiers.is_empty() {
             ty.modifiers.push(1);
         }
         Ok(())
@@ -172,4 +173,19 @@ fn is_builtin(word: &str) -> bool {
             | "timestamp"
             | "interval"
     )
+}
+
+/// A literal such as `B'101'`, as a cast whose type has the same place as its operand.
+pub(super) fn bit_string(digits: &str, place: Place) -> Node {
+    let node = Node::String(digits.to_owned());
+    Node::Cast {
+        operand: Box::new(Expr { place, node }),
+        ty: TypeName {
+            path: vec!["bit".to_owned()],
+            modifiers: Vec::new(),
+            dimensions: 0,
+            fields: None,
+            place,
+        },
+    }
 }

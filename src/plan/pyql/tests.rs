@@ -553,7 +553,7 @@ fn table_descriptions() {
         r#"{"t":{"columns":[]}}"#,
         r#"{"t":{"columns":[{"name":"a","type":"int"}]}}"#,
         r#"{"t":{"columns":[{"name":"a","type":"int"}],"primary_key":"b"}}"#,
-        r#"{"t":{"columns":[{"name":"a","type":"money"}],"primary_key":"a"}}"#,
+        r#"{"t":{"columns":[{"name":"a","type":"polygon"}],"primary_key":"a"}}"#,
         r#"{"t":{"columns":[{"name":"a","type":"int"}],"primary_key":"a","foreign_keys":{"b":{}}}}"#,
     ] {
         assert!(create_table(&json(body)).is_err(), "{body}");

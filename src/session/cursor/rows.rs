@@ -350,7 +350,7 @@ fn value_bytes(value: &Value) -> usize {
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(_) => 32,
         Value::Array(array) => row_bytes(&array.values),
-        Value::Record(values) => row_bytes(values),
+        Value::Record(values) | Value::Packed(_, values) => row_bytes(values),
         _ => 0,
     }
 }

@@ -170,6 +170,7 @@ pub(super) fn type_facts(ty: &Type) -> Row {
             let bits = i64::from(ty.length()) * 8;
             [None, None, Some(bits), Some(2), Some(0), None]
         }
+        Type::Packed(_, Some(n)) => [Some((*n).into()), None, None, None, None, None],
         Type::Float4 => [None, None, Some(24), Some(2), None, None],
         Type::Float8 => [None, None, Some(53), Some(2), None, None],
         Type::Numeric(limits) => {

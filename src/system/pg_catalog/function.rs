@@ -16,6 +16,8 @@ pub(crate) const INTERNAL: u32 = names::INTERNAL_LANGUAGE;
 const ANY: u32 = 2276;
 const ANY_ELEMENT: u32 = 2283;
 const ANY_ARRAY: u32 = 2277;
+const ANY_RANGE: u32 = 3831;
+const ANY_MULTIRANGE: u32 = 4537;
 const ANY_COMPATIBLE: u32 = 5077;
 const ANY_COMPATIBLE_ARRAY: u32 = 5078;
 
@@ -208,6 +210,8 @@ fn parameter(parameter: &Parameter) -> u32 {
         Parameter::AnyElement => ANY_ELEMENT,
         Parameter::AnyArray => ANY_ARRAY,
         Parameter::AnyEnum => 3500,
+        Parameter::AnyRange => ANY_RANGE,
+        Parameter::AnyMultirange => ANY_MULTIRANGE,
         Parameter::Citext => Type::Text.oid(),
         Parameter::AnyNonArray => 2776,
         Parameter::Compatible => ANY_COMPATIBLE,
@@ -221,6 +225,8 @@ fn result(result: &Returns) -> u32 {
         Returns::Of(ty) => ty.oid(),
         Returns::Element => ANY_ELEMENT,
         Returns::Array => ANY_ARRAY,
+        Returns::Range => ANY_RANGE,
+        Returns::Multirange => ANY_MULTIRANGE,
         Returns::Compatible => ANY_COMPATIBLE,
         Returns::CompatibleArray => ANY_COMPATIBLE_ARRAY,
         Returns::Columns(columns) => Returns::row_type(columns).oid(),

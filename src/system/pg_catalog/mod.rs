@@ -14,6 +14,7 @@ mod extension;
 mod function;
 mod listing;
 mod partition;
+mod packed;
 mod routine;
 mod session;
 pub(super) mod statistics;
@@ -62,6 +63,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_prepared_statements", session::prepared_statements),
     ("pg_prepared_xacts", activity::prepared_transactions),
     ("pg_proc", function::functions),
+    ("pg_range", packed::ranges),
     ("pg_rewrite", view::rules),
     ("pg_roles", cluster::roles),
     ("pg_sequence", class::sequences),
@@ -91,6 +93,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_timezone_abbrevs", statistics::zone_abbreviations),
     ("pg_timezone_names", statistics::zone_names),
     ("pg_trigger", routine::triggers),
+    ("pg_ts_config", packed::configurations),
     ("pg_type", pg_type::types),
     ("pg_user", cluster::users),
     ("pg_views", view::views),

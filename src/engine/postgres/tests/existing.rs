@@ -37,8 +37,8 @@ const REFUSED: [(&str, &str); 15] = [
         "column m of table t: a data cluster does not have the type o.mood",
     ),
     (
-        "CREATE TABLE t (a point[])",
-        "column a of table t: a data cluster does not have the type point[]",
+        "CREATE TABLE t (a polygon[])",
+        "column a of table t: a data cluster does not have the type polygon[]",
     ),
     (
         "CREATE TABLE t (a interval year)",
@@ -78,7 +78,7 @@ const REFUSED: [(&str, &str); 15] = [
     ),
     (
         "CREATE TABLE t (a int4range, EXCLUDE USING gist (a WITH &&))",
-        "column a of table t: a data cluster does not have the type int4range",
+        "constraint t_a_excl of table t: a data cluster has no exclusion",
     ),
     (
         "CREATE TABLE t (a int); ALTER TABLE t ADD CONSTRAINT c CHECK (a > 0) NOT VALID",
@@ -138,7 +138,7 @@ async fn refusals_name_their_object() {
 async fn a_refused_table_is_reported_once() {
     let server = Server::get();
     let config = server.database().await;
-    let tables = "CREATE TABLE p (id int PRIMARY KEY, bad point[]); CREATE INDEX i ON p (id);
+    let tables = "CREATE TABLE p (id int PRIMARY KEY, bad polygon[]); CREATE INDEX i ON p (id);
         CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p);
         COMMENT ON COLUMN p.bad IS 'a list'";
     server.run(&config, tables).await;

@@ -95,7 +95,11 @@ pub(super) fn counted(function: FunctionRef, sql: String) -> String {
 fn has_one_form(ty: &Type) -> bool {
     let many_forms = matches!(
         ty,
-        Type::Numeric(None) | Type::Interval(_) | Type::Array(_) | Type::Char(None)
+        Type::Numeric(None)
+            | Type::Interval(_)
+            | Type::Array(_)
+            | Type::Char(None)
+            | Type::Packed(..)
     );
     aggregate_class(ty) && !many_forms && !ty.is_citext()
 }

@@ -572,7 +572,8 @@ fn class(ty: &Type) -> Option<Class> {
         Type::Defined(_) if ty.is_citext() => Class::Citext,
         Type::Defined(_) if ty.is_hstore() => Class::Text,
         Type::Defined(_) => Class::Array,
-        Type::Record | Type::Row(_) | Type::Void => return None,
+        Type::Packed(kind, _) if kind.has_order() => Class::Array,
+        Type::Record | Type::Row(_) | Type::Void | Type::Packed(..) => return None,
     })
 }
 

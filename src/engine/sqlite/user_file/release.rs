@@ -124,7 +124,10 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 _ => None,
             };
             column.default = default.filter(|text| is_constant(text) && column.ty != Type::Bytea);
-            if matches!(column.ty, Type::Array(_) | Type::Defined(_)) && !column.ty.is_citext()
+            if matches!(
+                column.ty,
+                Type::Array(_) | Type::Defined(_) | Type::Packed(..)
+            ) && !column.ty.is_citext()
                 || matches!(column.ty, Type::Numeric(_)) && !fits(connection, &old, column)?
             {
                 column.ty = Type::Text;

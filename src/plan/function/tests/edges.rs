@@ -14,6 +14,7 @@ use super::context;
 use crate::error::SqlState;
 use crate::plan::context::{Context, RandomState};
 use crate::plan::evaluate::cast;
+use crate::types::packed::{Kind, Subtype};
 use crate::types::{Array, Type, Value, binary, encode, text};
 
 /// Messages of errors that are internal errors in PostgreSQL, too.
@@ -195,6 +196,29 @@ const JSONS: &[&str] = &[
     "[{\"a\":1},{\"a\":null,\"b\":\"x\"}]",
 ];
 
+const PACKED: &[&str] = &[
+    "",
+    "english",
+    "a:1A,16383 b:2 c",
+    "!a:* <16384> (b:A | !c) & a",
+    "0.0.0.0/0",
+    "255.255.255.255",
+    "::/1",
+    "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff",
+    "ff:ff:ff:ff:ff:ff",
+    "empty",
+    "(,)",
+    "[-2147483648,2147483647)",
+    "[-infinity,infinity]",
+    "{}",
+    "{(,1),[2,3],(5,)}",
+    "101",
+    "-92233720368547758.08",
+    "(0,-0)",
+    "(1e308,NaN)",
+    "(-1e308,inf)",
+];
+
 /// Returns edge values of a type as texts. Those that the type does not accept
 /// are omitted.
 fn texts_of(ty: &Type) -> &'static [&'static str] {
@@ -223,6 +247,7 @@ fn texts_of(ty: &Type) -> &'static [&'static str] {
         ],
         Type::Json | Type::Jsonb => JSONS,
         Type::Int2Vector | Type::OidVector => &["", "1", "1 2 3"],
+        Type::Packed(..) => PACKED,
         _ => TEXTS,
     }
 }
@@ -297,6 +322,8 @@ fn argument_types(function: FunctionRef, element: &Type, random: &mut RandomStat
         | Parameter::AnyNonArray
         | Parameter::Compatible => element.clone(),
         Parameter::AnyArray | Parameter::CompatibleArray => array(),
+        Parameter::AnyRange => range_over(element, Kind::Range),
+        Parameter::AnyMultirange => range_over(element, Kind::Multirange),
         Parameter::Any => any[pick(random, any.len())].clone(),
     };
     let mut types: Vec<Type> = function.arguments.iter().map(&mut one).collect();
@@ -312,8 +339,14 @@ fn result_type(function: FunctionRef, element: &Type) -> Type {
         Returns::Of(ty) => ty.clone(),
         Returns::Element | Returns::Compatible => element.clone(),
         Returns::Array | Returns::CompatibleArray => Type::Array(Box::new(element.clone())),
+        Returns::Range => range_over(element, Kind::Range),
+        Returns::Multirange => range_over(element, Kind::Multirange),
         Returns::Columns(columns) => Returns::row_type(columns),
     }
+}
+
+fn range_over(element: &Type, kind: fn(Subtype) -> Kind) -> Type {
+    Type::packed(kind(Subtype::of(element).unwrap_or(Subtype::Int8)))
 }
 
 fn pick(random: &mut RandomState, count: usize) -> usize {

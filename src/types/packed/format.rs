@@ -1,0 +1,92 @@
+//! The text and binary formats of all packed types.
+
+use super::bits::Bits;
+use super::configuration::Configuration;
+use super::kind::Kind;
+use super::network::Network;
+use super::point::Point;
+use super::range_format::{self, Reading, Writing};
+use super::tsquery::Query;
+use super::tsvector::{self, Vector};
+use super::{mac, money, tsquery_text, xml};
+use crate::error::Result;
+use crate::limits::check_value;
+use crate::types::Value;
+use crate::types::reading::{take, take_text};
+use crate::types::settings::Io;
+
+/// Reads the text of a value. `bound` reads the bounds of ranges.
+pub(crate) fn input(text: &str, kind: Kind, bound: Reading<'_, str>) -> Result<Value> {
+    check_value(text.len())?;
+    match kind {
+        Kind::Tsvector => Vector::parse(text)?.pack(),
+        Kind::Tsquery => tsquery_text::input(text)?.pack(),
+        Kind::Regconfig => Configuration::parse(text).map(Configuration::pack),
+        Kind::Inet | Kind::Cidr => Network::parse(text, kind).map(|it| it.pack(kind)),
+        Kind::Macaddr | Kind::Macaddr8 => mac::parse(text, kind),
+        Kind::Range(subtype) => range_format::parse_range(text, subtype, bound),
+        Kind::Multirange(subtype) => range_format::parse_multirange(text, subtype, bound),
+        Kind::Bit | Kind::Varbit => Bits::parse(text).map(|it| it.pack(kind)),
+        Kind::Money => money::parse(text).map(money::pack),
+        Kind::Xml => xml::parse(text),
+        Kind::Point => Point::parse(text).map(Point::pack),
+    }
+}
+
+/// Appends the text of a value. `bound` prints the bounds of ranges.
+pub(crate) fn output(
+    value: &Value,
+    kind: Kind,
+    io: Io<'_>,
+    bound: Writing<'_, String>,
+    out: &mut String,
+) {
+    match kind {
+        Kind::Tsvector => tsvector::write(value, out),
+        Kind::Tsquery => tsquery_text::write(&Query::of(value), out),
+        Kind::Regconfig => out.push_str(Configuration::of(value).name()),
+        Kind::Inet | Kind::Cidr => out.push_str(&Network::of(value).text(kind == Kind::Cidr)),
+        Kind::Macaddr | Kind::Macaddr8 => mac::write(value, out),
+        Kind::Range(subtype) => range_format::write_range(value, subtype, bound, out),
+        Kind::Multirange(subtype) => range_format::write_multirange(value, subtype, bound, out),
+        Kind::Bit | Kind::Varbit => Bits::of(value).write(out),
+        Kind::Money => money::write(money::cents(value), out),
+        Kind::Xml => out.push_str(xml::text(value)),
+        Kind::Point => Point::of(value).write(io.settings.extra_float_digits, out),
+    }
+}
+
+/// Reads a value in binary format, and advances `input` past it.
+pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: Reading<'_, [u8]>) -> Result<Value> {
+    check_value(input.len())?;
+    match kind {
+        Kind::Tsvector => Vector::receive(input)?.pack(),
+        Kind::Tsquery => Query::receive(input)?.pack(),
+        Kind::Regconfig => Configuration::with_oid(u32::from_be_bytes(take(input)?).into())
+            .map(Configuration::pack),
+        Kind::Inet | Kind::Cidr => Network::receive(input, kind).map(|it| it.pack(kind)),
+        Kind::Macaddr | Kind::Macaddr8 => mac::receive(input, kind),
+        Kind::Range(subtype) => range_format::receive_range(input, subtype, bound),
+        Kind::Multirange(subtype) => range_format::receive_multirange(input, subtype, bound),
+        Kind::Bit | Kind::Varbit => Bits::receive(input).map(|it| it.pack(kind)),
+        Kind::Money => Ok(money::pack(i64::from_be_bytes(take(input)?))),
+        Kind::Xml => xml::parse(take_text(input)?),
+        Kind::Point => Point::receive(input).map(Point::pack),
+    }
+}
+
+/// Appends a value in binary format. `bound` appends the length of a bound and the bound.
+pub(crate) fn send(value: &Value, kind: Kind, bound: Writing<'_, Vec<u8>>, out: &mut Vec<u8>) {
+    match kind {
+        Kind::Tsvector => tsvector::send(value, out),
+        Kind::Tsquery => out.extend(value.bytes_at(1)),
+        Kind::Regconfig => out.extend(Configuration::of(value).oid().to_be_bytes()),
+        Kind::Inet | Kind::Cidr => Network::of(value).send(kind, out),
+        Kind::Macaddr | Kind::Macaddr8 | Kind::Point => out.extend(value.bytes_at(0)),
+        Kind::Range(subtype) => range_format::send_range(value, subtype, bound, out),
+        Kind::Multirange(subtype) => range_format::send_multirange(value, subtype, bound, out),
+        Kind::Bit | Kind::Varbit => Bits::of(value).send(out),
+        Kind::Money => out.extend(money::cents(value).to_be_bytes()),
+        Kind::Xml => out.extend(xml::text(value).as_bytes()),
+    }
+}

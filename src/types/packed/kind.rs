@@ -1,0 +1,139 @@
+//! The names and oids of the packed types.
+
+use serde::{Deserialize, Serialize};
+
+/// A packed type without its modifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Kind {
+    Tsvector,
+    Tsquery,
+    Regconfig,
+    Inet,
+    Cidr,
+    Macaddr,
+    Macaddr8,
+    Range(Subtype),
+    Multirange(Subtype),
+    Bit,
+    Varbit,
+    Money,
+    Xml,
+    Point,
+}
+
+/// The type of the bounds of a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Subtype {
+    Int4,
+    Int8,
+    Numeric,
+    Timestamp,
+    Timestamptz,
+    Date,
+}
+
+impl Subtype {
+    pub const ALL: [Subtype; 6] = [
+        Subtype::Int4,
+        Subtype::Numeric,
+        Subtype::Timestamp,
+        Subtype::Timestamptz,
+        Subtype::Date,
+        Subtype::Int8,
+    ];
+}
+
+impl Kind {
+    pub fn all() -> impl Iterator<Item = Kind> {
+        use Kind::{Bit, Cidr, Inet, Macaddr, Macaddr8, Money, Point, Varbit, Xml};
+        [Kind::Tsvector, Kind::Tsquery, Kind::Regconfig]
+            .into_iter()
+            .chain([
+                Inet, Cidr, Macaddr, Macaddr8, Bit, Varbit, Money, Xml, Point,
+            ])
+            .chain(Subtype::ALL.map(Kind::Range))
+            .chain(Subtype::ALL.map(Kind::Multirange))
+    }
+
+    pub fn named(name: &str) -> Option<Kind> {
+        Kind::all().find(|it| it.name() == name)
+    }
+
+    pub fn from_oid(oid: u32) -> Option<Kind> {
+        Kind::all().find(|it| it.oid() == oid)
+    }
+
+    /// `pg_type.typname`.
+    pub fn name(self) -> &'static str {
+        self.described().0
+    }
+
+    pub fn oid(self) -> u32 {
+        self.described().1
+    }
+
+    pub fn array_oid(self) -> u32 {
+        self.described().2
+    }
+
+    /// `pg_type.typlen`.
+    pub fn length(self) -> i16 {
+        self.described().3
+    }
+
+    /// `pg_type.typcategory`.
+    pub fn category(self) -> char {
+        self.described().4
+    }
+
+    /// Whether its values have equality and an order.
+    pub fn has_order(self) -> bool {
+        !matches!(self, Kind::Xml | Kind::Point)
+    }
+
+    /// The type of the bounds, if this is a range or multirange.
+    pub fn subtype(self) -> Option<Subtype> {
+        match self {
+            Kind::Range(subtype) | Kind::Multirange(subtype) => Some(subtype),
+            _ => None,
+        }
+    }
+
+    /// Those of a value's parts that decide its equality and order.
+    pub fn compared<T>(self, parts: &[T]) -> &[T] {
+        match self {
+            Kind::Tsquery => parts.get(..1).unwrap_or_default(),
+            _ => parts,
+        }
+    }
+
+    fn described(self) -> (&'static str, u32, u32, i16, char) {
+        use Subtype::{Date, Int4, Int8, Numeric, Timestamp, Timestamptz};
+        match self {
+            Kind::Tsvector => ("tsvector", 3614, 3643, -1, 'U'),
+            Kind::Tsquery => ("tsquery", 3615, 3645, -1, 'U'),
+            Kind::Regconfig => ("regconfig", 3734, 3735, 4, 'N'),
+            Kind::Inet => ("inet", 869, 1041, -1, 'I'),
+            Kind::Cidr => ("cidr", 650, 651, -1, 'I'),
+            Kind::Macaddr => ("macaddr", 829, 1040, 6, 'U'),
+            Kind::Macaddr8 => ("macaddr8", 774, 775, 8, 'U'),
+            Kind::Range(Int4) => ("int4range", 3904, 3905, -1, 'R'),
+            Kind::Range(Numeric) => ("numrange", 3906, 3907, -1, 'R'),
+            Kind::Range(Timestamp) => ("tsrange", 3908, 3909, -1, 'R'),
+            Kind::Range(Timestamptz) => ("tstzrange", 3910, 3911, -1, 'R'),
+            Kind::Range(Date) => ("daterange", 3912, 3913, -1, 'R'),
+            Kind::Range(Int8) => ("int8range", 3926, 3927, -1, 'R'),
+            Kind::Multirange(Int4) => ("int4multirange", 4451, 6150, -1, 'R'),
+            Kind::Multirange(Numeric) => ("nummultirange", 4532, 6151, -1, 'R'),
+            Kind::Multirange(Timestamp) => ("tsmultirange", 4533, 6152, -1, 'R'),
+            Kind::Multirange(Timestamptz) => ("tstzmultirange", 4534, 6153, -1, 'R'),
+            Kind::Multirange(Date) => ("datemultirange", 4535, 6155, -1, 'R'),
+            Kind::Multirange(Int8) => ("int8multirange", 4536, 6157, -1, 'R'),
+            Kind::Bit => ("bit", 1560, 1561, -1, 'V'),
+            Kind::Varbit => ("varbit", 1562, 1563, -1, 'V'),
+            Kind::Money => ("money", 790, 791, 8, 'N'),
+            Kind::Xml => ("xml", 142, 143, -1, 'U'),
+            Kind::Point => ("point", 600, 1017, 16, 'G'),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Access to the parts of packed values.
+
+use super::configuration::Configuration;
+use super::kind::Kind;
+use crate::types::{Type, Value};
+
+impl Type {
+    /// A packed type without a modifier.
+    pub const fn packed(kind: Kind) -> Type {
+        Type::Packed(kind, None)
+    }
+
+    pub fn kind(&self) -> Option<Kind> {
+        match self {
+            Type::Packed(kind, _) => Some(*kind),
+            _ => None,
+        }
+    }
+}
+
+impl Value {
+    /// A packed value whose only part is these bytes.
+    pub(super) fn of_bytes(kind: Kind, bytes: &[u8]) -> Value {
+        Value::Packed(kind, [Value::Bytes(bytes.into())].into())
+    }
+
+    pub fn kind(&self) -> Option<Kind> {
+        match self {
+            Value::Packed(kind, _) => Some(*kind),
+            _ => None,
+        }
+    }
+
+    /// The parts of a packed value; none for other values.
+    pub(super) fn parts(&self) -> &[Value] {
+        match self {
+            Value::Packed(_, parts) => parts,
+            _ => &[],
+        }
+    }
+
+    /// The part at a place, or nothing unless it consists of bytes.
+    pub(super) fn bytes_at(&self, place: usize) -> &[u8] {
+        match self.parts().get(place) {
+            Some(Value::Bytes(bytes)) => bytes,
+            _ => &[],
+        }
+    }
+
+    /// The part at a place, or 0 unless it is an integer.
+    pub(super) fn integer_at(&self, place: usize) -> i64 {
+        match self.parts().get(place) {
+            Some(Value::Int(number)) => *number,
+            _ => 0,
+        }
+    }
+}
+
+/// The only part of a regconfig is the oid.
+impl Configuration {
+    pub fn of(value: &Value) -> Configuration {
+        Configuration::with_oid(value.integer_at(0)).unwrap_or(Configuration::Simple)
+    }
+
+    pub fn pack(self) -> Value {
+        Value::Packed(Kind::Regconfig, [Value::Int(self.oid().into())].into())
+    }
+}

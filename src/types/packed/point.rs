@@ -1,0 +1,68 @@
+//! point. The only part is its binary format, which keeps the sign of a zero.
+
+use super::kind::Kind;
+use crate::error::{Result, SqlState};
+use crate::types::reading::{invalid_syntax, take};
+use crate::types::{Value, float};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Point {
+    pub x: f64,
+    pub y: f64,
+}
+
+impl Point {
+    pub fn of(value: &Value) -> Point {
+        Point::receive(&mut value.bytes_at(0)).unwrap_or_default()
+    }
+
+    pub fn pack(self) -> Value {
+        // The bits of a NaN depend on the platform.
+        let bits = |it: f64| {
+            if it.is_nan() {
+                0x7ff8 << 48
+            } else {
+                it.to_bits()
+            }
+        };
+        let bytes = [self.x, self.y].map(|it| bits(it).to_be_bytes());
+        Value::of_bytes(Kind::Point, bytes.as_flattened())
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Point> {
+        let wrong = || invalid_syntax("point", text);
+        let pair = match text.trim_ascii().strip_prefix('(') {
+            Some(rest) => rest.strip_suffix(')').ok_or_else(wrong)?,
+            None => text,
+        };
+        let (x, y) = pair.split_once(',').ok_or_else(wrong)?;
+        let read = |number: &str| {
+            float::parse_f64(number.trim_ascii()).map_err(|error| {
+                match error.state() == SqlState::INVALID_TEXT_REPRESENTATION {
+                    true => wrong(),
+                    false => error,
+                }
+            })
+        };
+        Ok(Point {
+            x: read(x)?,
+            y: read(y)?,
+        })
+    }
+
+    pub(super) fn write(self, extra_digits: i8, out: &mut String) {
+        for (mark, number) in [('(', self.x), (',', self.y)] {
+            out.push(mark);
+            float::write_f64(number, extra_digits, out);
+        }
+        out.push(')');
+    }
+
+    pub(super) fn receive(input: &mut &[u8]) -> Result<Point> {
+        let mut next = || take(input).map(f64::from_be_bytes);
+        Ok(Point {
+            x: next()?,
+            y: next()?,
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! tsquery: lexemes and the operators between them.
+//!
+//! The first part sorts as PostgreSQL sorts queries, which ignores weights and prefixes. The
+//! second is the binary format.
+//!
+//! `a & (b & c)` becomes `a & b & c`, and likewise with `|`. Both have the same text, which is
+//! all that some engines store.
+
+use super::kind::Kind;
+use super::word::{self, VALUE_BYTES_MAX};
+use crate::error::{Error, Result, SqlState};
+use crate::types::Value;
+use crate::types::reading::{invalid, take, take_i32, take_terminated};
+
+/// The maximum distance of a phrase operator.
+pub const DISTANCE_MAX: u16 = 1 << 14;
+
+/// The maximum nesting of different operators.
+pub(super) const DEPTH_MAX: usize = 100;
+
+/// The maximum number of lexemes and operators. PostgreSQL's stack has room for them.
+const NODES_MAX: usize = 1 << 14;
+
+/// The codes of the binary format.
+const WORD: u8 = 1;
+const OPERATOR: u8 = 2;
+const NOT: u8 = 1;
+
+/// A query, which may be empty.
+#[derive(Debug, Default)]
+pub struct Query(pub Option<Node>);
+
+#[derive(Debug)]
+pub enum Node {
+    Word(Word),
+    /// With its depth, as in the next.
+    Not(Box<Node>, usize),
+    /// Operators of the same priority, which apply from left to right.
+    Chain(Box<Node>, Vec<(Operator, Node)>, usize),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Word {
+    pub text: String,
+    /// A bit for each weight that matches; 0 if all do.
+    pub weights: u8,
+    pub is_prefix: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Operator {
+    Or,
+    And,
+    /// The right side follows at this distance.
+    Phrase(u16),
+}
+
+impl Word {
+    pub fn accepts_weight(&self, weight: u8) -> bool {
+        self.weights == 0 || self.weights >> weight & 1 == 1
+    }
+
+    pub fn accepts_text(&self, lexeme: &[u8]) -> bool {
+        match self.is_prefix {
+            true => lexeme.starts_with(self.text.as_bytes()),
+            false => lexeme == self.text.as_bytes(),
+        }
+    }
+}
+
+impl Operator {
+    /// A phrase operator; fails unless the distance is allowed.
+    pub fn phrase(distance: i64) -> Result<Operator> {
+        let allowed = u16::try_from(distance)
+            .ok()
+            .filter(|it| *it <= DISTANCE_MAX);
+        allowed.map(Operator::Phrase).ok_or_else(|| {
+            let message = format!(
+                "distance in phrase operator must be an integer value between zero and \
+                 {DISTANCE_MAX} inclusive"
+            );
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })
+    }
+
+    pub fn priority(self) -> u8 {
+        match self {
+            Operator::Or => 1,
+            Operator::And => 2,
+            Operator::Phrase(_) => 3,
+        }
+    }
+
+    fn code(self) -> u8 {
+        match self {
+            Operator::And => 2,
+            Operator::Or => 3,
+            Operator::Phrase(_) => 4,
+        }
+    }
+}
+
+impl Node {
+    /// The operator that applies last, unless that is `!`.
+    pub fn operator(&self) -> Option<Operator> {
+        match self {
+            Node::Chain(_, rest, _) => rest.last().map(|it| it.0),
+            _ => None,
+        }
+    }
+
+    pub fn negated(self) -> Result<Node> {
+        let depth = self.depth_above()?;
+        Ok(Node::Not(Box::new(self), depth))
+    }
+
+    pub fn joined(self, operator: Operator, right: Node) -> Result<Node> {
+        let continues = self.operator().map(Operator::priority) == Some(operator.priority());
+        let (first, mut rest, mut depth) = match self {
+            Node::Chain(first, rest, depth) if continues => (first, rest, depth),
+            other => {
+                let depth = other.depth_above()?;
+                (Box::new(other), Vec::new(), depth)
+            }
+        };
+        let merges = right.operator() == Some(operator) && !matches!(operator, Operator::Phrase(_));
+        match right {
+            Node::Chain(next, others, own) if merges => {
+                depth = depth.max(own);
+                rest.push((operator, *next));
+                rest.extend(others);
+            }
+            other => {
+                depth = depth.max(other.depth_above()?);
+                rest.push((operator, other));
+            }
+        }
+        match rest.len() > NODES_MAX {
+            true => Err(too_large()),
+            false => Ok(Node::Chain(first, rest, depth)),
+        }
+    }
+
+    /// Its lexemes from left to right.
+    pub fn words(&self) -> Vec<&Word> {
+        match self {
+            Node::Word(word) => vec![word],
+            Node::Not(operand, _) => operand.words(),
+            Node::Chain(first, rest, _) => {
+                let others = rest.iter().flat_map(|it| it.1.words());
+                first.words().into_iter().chain(others).collect()
+            }
+        }
+    }
+
+    /// The number of lexemes and operators.
+    pub fn size(&self) -> usize {
+        match self {
+            Node::Word(_) => 1,
+            Node::Not(operand, _) => 1 + operand.size(),
+            Node::Chain(first, rest, _) => {
+                first.size() + rest.iter().map(|it| 1 + it.1.size()).sum::<usize>()
+            }
+        }
+    }
+
+    fn depth_above(&self) -> Result<usize> {
+        match self {
+            Node::Word(_) => Ok(1),
+            Node::Not(_, depth) | Node::Chain(_, _, depth) if *depth < DEPTH_MAX => Ok(depth + 1),
+            _ => Err(too_large()),
+        }
+    }
+
+    /// Appends to both parts. An operator comes before its right operand, and that before the
+    /// left one.
+    fn put(&self, order: &mut Vec<u8>, binary: &mut Vec<u8>) {
+        match self {
+            Node::Word(word) => {
+                order.push(u8::MAX);
+                order.extend((checksum(&word.text) ^ (u32::MAX >> 1)).to_be_bytes());
+                binary.extend([WORD, word.weights, word.is_prefix.into()]);
+                for out in [order, binary] {
+                    out.extend(word.text.bytes().chain([0]));
+                }
+            }
+            Node::Not(operand, _) => {
+                order.push(!NOT);
+                binary.extend([OPERATOR, NOT]);
+                operand.put(order, binary);
+            }
+            Node::Chain(first, rest, _) => {
+                let distance = |operator: Operator| match operator {
+                    Operator::Phrase(distance) => Some(distance.to_be_bytes()),
+                    _ => None,
+                };
+                for (operator, operand) in rest.iter().rev() {
+                    order.push(!operator.code());
+                    binary.extend([OPERATOR, operator.code()]);
+                    binary.extend(distance(*operator).into_iter().flatten());
+                    operand.put(order, binary);
+                }
+                first.put(order, binary);
+                order.extend(
+                    rest.iter()
+                        .filter_map(|it| distance(it.0))
+                        .flatten()
+                        .map(|it| !it),
+                );
+            }
+        }
+    }
+}
+
+/// An entry of the binary format.
+enum Item {
+    Word(Word),
+    Not,
+    Operator(Operator),
+}
+
+impl Query {
+    pub fn of(value: &Value) -> Query {
+        Query::receive(&mut value.bytes_at(1)).unwrap_or_default()
+    }
+
+    pub fn pack(self) -> Result<Value> {
+        let (count, mut bytes) = (self.0.as_ref().map_or(0, Node::size), 0);
+        for word in self.0.iter().flat_map(Node::words) {
+            word::check(&word.text)?;
+            bytes += word.text.len() + 1;
+        }
+        if count > NODES_MAX || bytes > VALUE_BYTES_MAX {
+            return Err(too_large());
+        }
+        let mut binary = (count as u32).to_be_bytes().to_vec();
+        let mut order = [count, bytes].map(|it| (it as u32).to_be_bytes()).concat();
+        if let Some(node) = self.0 {
+            node.put(&mut order, &mut binary);
+        }
+        let parts = [order, binary].map(|it| Value::Bytes(it.into()));
+        Ok(Value::Packed(Kind::Tsquery, parts.into()))
+    }
+
+    pub(super) fn receive(input: &mut &[u8]) -> Result<Query> {
+        let count = take_i32(input)? as usize;
+        if count > NODES_MAX {
+            return Err(too_large());
+        }
+        let items: Vec<Item> = (0..count)
+            .map(|_| receive_item(input))
+            .collect::<Result<_>>()?;
+        let mut stack: Vec<Node> = Vec::new();
+        for item in items.into_iter().rev() {
+            let mut operand = || {
+                stack
+                    .pop()
+                    .ok_or_else(|| invalid("malformed tsquery: operand not found"))
+            };
+            let node = match item {
+                Item::Word(word) => Node::Word(word),
+                Item::Not => operand()?.negated()?,
+                Item::Operator(operator) => {
+                    let right = operand()?;
+                    operand()?.joined(operator, right)?
+                }
+            };
+            stack.push(node);
+        }
+        match stack.len() {
+            0 | 1 => Ok(Query(stack.pop())),
+            _ => Err(invalid("malformed tsquery: extra nodes")),
+        }
+    }
+}
+
+fn receive_item(input: &mut &[u8]) -> Result<Item> {
+    Ok(match take(input)? {
+        [WORD, weights @ 0..16] => {
+            let is_prefix = take(input)? != [0];
+            let text = take_terminated(input)?.to_owned();
+            Item::Word(Word {
+                text,
+                weights,
+                is_prefix,
+            })
+        }
+        [OPERATOR, NOT] => Item::Not,
+        [OPERATOR, 2] => Item::Operator(Operator::And),
+        [OPERATOR, 3] => Item::Operator(Operator::Or),
+        [OPERATOR, 4] => Item::Operator(Operator::phrase(i16::from_be_bytes(take(input)?).into())?),
+        _ => return Err(invalid("invalid tsquery: unrecognized node")),
+    })
+}
+
+/// The checksum by which PostgreSQL sorts lexemes: a CRC-32 that has the reflected table but
+/// shifts to the left.
+fn checksum(text: &str) -> u32 {
+    let entry = |index: u32| (0..8).fold(index, |it, _| (it >> 1) ^ ((it & 1) * 0xedb8_8320));
+    !text.bytes().fold(u32::MAX, |sum, byte| {
+        entry((sum >> 24) ^ u32::from(byte)) ^ (sum << 8)
+    })
+}
+
+pub(super) fn too_large() -> Error {
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "tsquery is too large")
+}

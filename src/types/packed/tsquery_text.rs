@@ -1,0 +1,207 @@
+//! The text of tsquery, and how queries are put together from operands that may be left out.
+
+use super::kind::Kind;
+use super::tsquery::{DEPTH_MAX, Node, Operator, Query, Word, too_large};
+use super::word::{self, Reader};
+use crate::error::Result;
+
+/// A part of a query. The words that were left out at its edges still count for the distances
+/// of the phrases around it.
+#[derive(Default)]
+pub struct Part {
+    node: Option<Node>,
+    before: i64,
+    after: i64,
+}
+
+impl Part {
+    pub fn word(word: Word) -> Part {
+        Part::from(Query(Some(Node::Word(word))))
+    }
+
+    pub fn negated(self) -> Result<Part> {
+        Ok(Part {
+            node: self.node.map(Node::negated).transpose()?,
+            ..self
+        })
+    }
+
+    pub fn joined(self, operator: Operator, right: Part) -> Result<Part> {
+        let gap = match operator {
+            Operator::Phrase(distance) => Some(self.after + i64::from(distance) + right.before),
+            _ => None,
+        };
+        let (node, before, after) = match (self.node, right.node, gap) {
+            (Some(left), Some(next), Some(gap)) => (
+                Some(left.joined(Operator::phrase(gap)?, next)?),
+                self.before,
+                right.after,
+            ),
+            (Some(left), Some(next), None) => (Some(left.joined(operator, next)?), 0, 0),
+            (None, None, _) => {
+                let width = gap.unwrap_or(self.after.max(right.before));
+                (None, width, width)
+            }
+            (None, node, _) => (node, gap.unwrap_or(right.before), right.after),
+            (node, None, _) => (node, self.before, gap.unwrap_or(self.after)),
+        };
+        Ok(Part {
+            node,
+            before,
+            after,
+        })
+    }
+
+    pub fn query(self) -> Query {
+        Query(self.node)
+    }
+}
+
+impl From<Query> for Part {
+    fn from(Query(node): Query) -> Part {
+        Part {
+            node,
+            before: 0,
+            after: 0,
+        }
+    }
+}
+
+pub(super) fn input(text: &str) -> Result<Query> {
+    parse(text, &|word| Ok(Part::word(word)))
+}
+
+/// Reads a query. `operand` says what each of its words stands for.
+pub fn parse(text: &str, operand: &dyn Fn(Word) -> Result<Part>) -> Result<Query> {
+    let reader = Reader {
+        whole: text,
+        rest: text,
+        kind: Kind::Tsquery,
+    };
+    let mut parser = Parser { reader, operand };
+    if !parser.reader.has_more() {
+        return Ok(Query(None));
+    }
+    let whole = parser.chain(Operator::Or.priority(), 0)?;
+    match parser.reader.has_more() {
+        true => Err(parser.reader.syntax_error()),
+        false => Ok(whole.query()),
+    }
+}
+
+struct Parser<'a> {
+    reader: Reader<'a>,
+    operand: &'a dyn Fn(Word) -> Result<Part>,
+}
+
+impl Parser<'_> {
+    /// Reads operands as long as the operators between them have at least this priority.
+    fn chain(&mut self, priority: u8, depth: usize) -> Result<Part> {
+        let mut left = self.operand(depth)?;
+        while let Some(operator) = self.operator(priority)? {
+            left = left.joined(operator, self.chain(operator.priority() + 1, depth)?)?;
+        }
+        Ok(left)
+    }
+
+    fn operator(&mut self, priority: u8) -> Result<Option<Operator>> {
+        let reader = &mut self.reader;
+        reader.has_more();
+        let start = reader.rest;
+        let operator = match reader.next_if(|it| "|&<".contains(it)) {
+            Some('|') => Operator::Or,
+            Some('&') => Operator::And,
+            Some(_) => {
+                let distance = if reader.take('-') {
+                    Some(1)
+                } else {
+                    reader.number()
+                };
+                let operator = distance.map(|it| Operator::phrase(it.into())).transpose()?;
+                let is_closed = reader.take('>') && !reader.rest.is_empty();
+                operator
+                    .filter(|_| is_closed)
+                    .ok_or_else(|| reader.syntax_error())?
+            }
+            None => return Ok(None),
+        };
+        if operator.priority() < priority {
+            reader.rest = start;
+            return Ok(None);
+        }
+        Ok(Some(operator))
+    }
+
+    fn operand(&mut self, depth: usize) -> Result<Part> {
+        if depth > DEPTH_MAX {
+            return Err(too_large());
+        }
+        if !self.reader.has_more() {
+            return Err(self.reader.error("no operand in tsquery"));
+        }
+        if self.reader.take('!') {
+            return self.operand(depth + 1)?.negated();
+        }
+        if self.reader.take('(') {
+            let inner = self.chain(Operator::Or.priority(), depth + 1)?;
+            return match self.reader.take(')') {
+                true => Ok(inner),
+                false => Err(self.reader.syntax_error()),
+            };
+        }
+        let mut word = Word {
+            text: self.reader.word()?,
+            ..Word::default()
+        };
+        if self.reader.take(':') {
+            while let Some(mark) = self
+                .reader
+                .next_if(|it| it == '*' || word::weight(it).is_some())
+            {
+                match word::weight(mark) {
+                    Some(weight) => word.weights |= 1 << weight,
+                    None => word.is_prefix = true,
+                }
+            }
+        }
+        (self.operand)(word)
+    }
+}
+
+pub(super) fn write(query: &Query, out: &mut String) {
+    if let Some(node) = &query.0 {
+        write_node(node, 0, out);
+    }
+}
+
+/// Adds parentheses unless the node's operator has at least this priority.
+fn write_node(node: &Node, priority: u8, out: &mut String) {
+    match node {
+        Node::Word(word) => {
+            word::write(&word.text, out);
+            out.extend((word.is_prefix || word.weights != 0).then_some(':'));
+            out.extend(word.is_prefix.then_some('*'));
+            let weights = (0..4).rev().filter(|it| word.weights >> it & 1 == 1);
+            out.extend(weights.map(word::weight_letter));
+        }
+        Node::Not(operand, _) => {
+            out.push('!');
+            write_node(operand, u8::MAX, out);
+        }
+        Node::Chain(first, rest, _) => {
+            let own = node.operator().map_or(0, Operator::priority);
+            out.push_str(if own < priority { "( " } else { "" });
+            write_node(first, own, out);
+            for (operator, operand) in rest {
+                match operator {
+                    Operator::Or => out.push_str(" | "),
+                    Operator::And => out.push_str(" & "),
+                    Operator::Phrase(1) => out.push_str(" <-> "),
+                    Operator::Phrase(distance) => out.push_str(&format!(" <{distance}> ")),
+                }
+                write_node(operand, own + 1, out);
+            }
+            out.push_str(if own < priority { " )" } else { "" });
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! tsvector: sorted lexemes, each with the positions at which a document has it.
+//!
+//! The only part has the size that the value would have in PostgreSQL, the number of lexemes,
+//! and for each one: whether it lacks positions, its text, a zero, and if it has positions,
+//! their number and each with its weight. These last numbers are inverted, because PostgreSQL
+//! sorts them downwards.
+
+use std::collections::BTreeMap;
+
+use super::kind::Kind;
+use super::word::{self, Reader, VALUE_BYTES_MAX};
+use crate::error::{Error, Result, SqlState};
+use crate::limits::{push, spend};
+use crate::types::Value;
+use crate::types::reading::{invalid, put_i32, take, take_i32, take_terminated};
+
+/// The last position. All later words of a document have it, too.
+pub const PLACE_MAX: u16 = (1 << 14) - 1;
+
+/// The maximum number of positions of a lexeme.
+pub const POSITIONS_MAX: usize = 256;
+
+/// The bytes before the first lexeme.
+const HEADER_BYTES: usize = 8;
+
+/// The work that adding a lexeme counts as.
+const LEXEME_UNITS: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// The number of the word in its document, from 1.
+    pub place: u16,
+    /// See [`word::weight`].
+    pub weight: u8,
+}
+
+/// A lexeme of a packed value.
+#[derive(Clone, Copy)]
+pub struct Lexeme<'a> {
+    pub bytes: &'a [u8],
+    positions: &'a [[u8; 2]],
+}
+
+/// A value that is being built.
+#[derive(Default)]
+pub struct Vector(BTreeMap<String, Vec<Position>>);
+
+impl Position {
+    pub fn new(place: usize, weight: u8) -> Position {
+        Position {
+            place: place.min(PLACE_MAX.into()) as u16,
+            weight,
+        }
+    }
+}
+
+impl<'a> Lexeme<'a> {
+    pub fn text(self) -> &'a str {
+        std::str::from_utf8(self.bytes).unwrap_or_default()
+    }
+
+    pub fn positions(self) -> impl ExactSizeIterator<Item = Position> + 'a {
+        self.positions.iter().map(|bytes| {
+            let bits = !u16::from_be_bytes(*bytes);
+            Position {
+                place: bits >> 2,
+                weight: bits as u8 & 3,
+            }
+        })
+    }
+
+    pub fn has_positions(self) -> bool {
+        !self.positions.is_empty()
+    }
+}
+
+/// The lexemes of a value in their order.
+pub fn lexemes(value: &Value) -> impl Iterator<Item = Lexeme<'_>> {
+    let mut rest = value.bytes_at(0).get(HEADER_BYTES..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let (lacks_positions, after) = rest.split_first()?;
+        let (bytes, after) = after.split_at(after.iter().position(|it| *it == 0)?);
+        let mut positions: &[u8] = &[];
+        rest = &after[1..];
+        if *lacks_positions == 0 {
+            let count = !u16::from_be_bytes(take(&mut rest).ok()?);
+            (positions, rest) = rest.split_at_checked(2 * usize::from(count))?;
+        }
+        Some(Lexeme {
+            bytes,
+            positions: positions.as_chunks().0,
+        })
+    })
+}
+
+impl Vector {
+    /// Adds a lexeme, or further positions to it.
+    pub fn add(&mut self, text: &str, positions: impl IntoIterator<Item = Position>) -> Result<()> {
+        word::check(text)?;
+        spend(LEXEME_UNITS + text.len())?;
+        let all = self.0.entry(text.to_owned()).or_default();
+        positions.into_iter().try_for_each(|it| push(all, it))
+    }
+
+    pub fn pack(self) -> Result<Value> {
+        self.pack_first(POSITIONS_MAX)
+    }
+
+    /// Keeps only so many positions of each lexeme.
+    pub fn pack_first(self, most: usize) -> Result<Value> {
+        let (count, mut size, mut bytes) = (self.0.len(), 0_usize, vec![0; HEADER_BYTES]);
+        for (text, mut positions) in self.0 {
+            positions.sort_unstable_by_key(|it| (it.place, !it.weight));
+            positions.dedup_by_key(|it| it.place);
+            positions.truncate(most);
+            bytes.push(positions.is_empty().into());
+            bytes.extend(text.bytes().chain([0]));
+            size += text.len();
+            if !positions.is_empty() {
+                size = size.next_multiple_of(2) + 2 + 2 * positions.len();
+                let numbers = positions
+                    .iter()
+                    .map(|it| it.place << 2 | u16::from(it.weight));
+                let numbers = [positions.len() as u16].into_iter().chain(numbers);
+                bytes.extend(numbers.flat_map(|it| (!it).to_be_bytes()));
+            }
+        }
+        if size > VALUE_BYTES_MAX {
+            let message = format!(
+                "string is too long for tsvector ({size} bytes, max {VALUE_BYTES_MAX} bytes)"
+            );
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let header = [size + 4 * count, count].map(|it| (it as u32).to_be_bytes());
+        bytes[..HEADER_BYTES].copy_from_slice(header.as_flattened());
+        Ok(Value::of_bytes(Kind::Tsvector, &bytes))
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Vector> {
+        let mut reader = Reader {
+            whole: text,
+            rest: text,
+            kind: Kind::Tsvector,
+        };
+        let mut vector = Vector::default();
+        while reader.has_more() {
+            let (word, mut positions) = (reader.word()?, Vec::new());
+            while reader.take(if positions.is_empty() { ':' } else { ',' }) {
+                push(&mut positions, read_position(&mut reader)?)?;
+            }
+            if !positions.is_empty() && reader.next_if(|it| !word::is_blank(it)).is_some() {
+                return Err(reader.syntax_error());
+            }
+            vector.add(&word, positions)?;
+        }
+        Ok(vector)
+    }
+
+    pub(super) fn receive(input: &mut &[u8]) -> Result<Vector> {
+        let mut vector = Vector::default();
+        for _ in 0..take_i32(input)? as u32 {
+            let (text, mut positions) = (take_terminated(input)?, Vec::<Position>::new());
+            for _ in 0..u16::from_be_bytes(take(input)?) {
+                let bits = u16::from_be_bytes(take(input)?);
+                let (place, weight) = (bits & PLACE_MAX, (bits >> 14) as u8);
+                if place <= positions.last().map_or(0, |it| it.place) {
+                    return Err(invalid("position information is misordered"));
+                }
+                positions.push(Position { place, weight });
+            }
+            vector.add(text, positions)?;
+        }
+        Ok(vector)
+    }
+}
+
+fn read_position(reader: &mut Reader<'_>) -> Result<Position> {
+    let place = match reader.number() {
+        Some(0) => return Err(reader.error("wrong position info in tsvector")),
+        Some(place) => place,
+        None => return Err(reader.syntax_error()),
+    };
+    let letter = reader.next_if(|it| it == '*' || word::weight(it).is_some());
+    let weight = letter.map_or(0, |it| word::weight(it).unwrap_or(3));
+    Ok(Position::new(place as usize, weight))
+}
+
+pub(super) fn write(value: &Value, out: &mut String) {
+    for (number, lexeme) in lexemes(value).enumerate() {
+        out.extend((number > 0).then_some(' '));
+        word::write(lexeme.text(), out);
+        for (number, Position { place, weight }) in lexeme.positions().enumerate() {
+            out.push(if number == 0 { ':' } else { ',' });
+            out.push_str(&place.to_string());
+            out.extend((weight > 0).then(|| word::weight_letter(weight)));
+        }
+    }
+}
+
+pub(super) fn send(value: &Value, out: &mut Vec<u8>) {
+    put_i32(lexemes(value).count(), out);
+    for lexeme in lexemes(value) {
+        out.extend(lexeme.bytes);
+        out.push(0);
+        out.extend((lexeme.positions.len() as u16).to_be_bytes());
+        for Position { place, weight } in lexeme.positions() {
+            out.extend((u16::from(weight) << 14 | place).to_be_bytes());
+        }
+    }
+}
