@@ -6,7 +6,7 @@ const TABLES: &str = r#"
 CREATE EXTENSION citext; CREATE EXTENSION hstore;
 CREATE TYPE mood AS ENUM ('sad', 'it''s ok'); ALTER TYPE mood ADD VALUE 'bad' BEFORE 'sad'; COMMIT;
 CREATE DOMAIN few AS int NOT NULL DEFAULT 2 CHECK (VALUE < 5); COMMENT ON DOMAIN few IS 'small';
-CREATE DOMAIN flag AS bool; CREATE DOMAIN code AS char(3); CREATE DOMAIN unused AS point;
+CREATE DOMAIN flag AS bool; CREATE DOMAIN code AS char(3); CREATE DOMAIN unused AS polygon;
 CREATE TYPE "A Pack" AS (m mood[], at timestamptz, raw bytea, c char(2), x numeric(4, 2), f float8);
 CREATE TABLE t (id int, twice int GENERATED ALWAYS AS (id * 2) STORED, m mood DEFAULT 'sad', n few,
     ns few[], f flag, c code, p "A Pack", ps "A Pack"[], mail citext UNIQUE CHECK (mail <> 'x'), h hstore, v text,
@@ -16,6 +16,11 @@ INSERT INTO t (id, m, ns, f, c, p, mail, h) VALUES
     (1, 'it''s ok', '{1,2}', true, 'a', ('{sad,NULL}', '2020-01-01 10:00+02', 'a', 'b', 1.5, 0.1), 'Ann@X', 'bb=>1, a=>NULL'),
     (2, 'bad', NULL, NULL, NULL, '(,,,,,)', NULL, ''), (3, NULL, '{}', false, '', NULL, '', NULL);
 UPDATE t SET ps = ARRAY[p, NULL];
+ALTER TABLE t ADD ip inet DEFAULT '10.1.2.3/8' CHECK (ip << '0/0'),
+    ADD during tstzmultirange DEFAULT '{[2020-01-01 10:00+00,)}', ADD flags bit(3)[] DEFAULT '{101}', ADD price money DEFAULT 1.5,
+    ADD page xml DEFAULT '<a/>', ADD place point DEFAULT '(1,2)', ADD saved tsquery DEFAULT 'a <-> !b',
+    ADD words tsvector GENERATED ALWAYS AS (to_tsvector('english', id::text || ' cats')) STORED;
+CREATE INDEX ON t USING gin (words);
 CREATE TABLE later (m mood PRIMARY KEY); INSERT INTO later VALUES ('bad');
 CREATE SCHEMA more; CREATE TABLE more.aside (a int)"#;
 

@@ -41,7 +41,7 @@ impl Schema {
         both.routines.extend(temporary.routines.clone());
         for (table, triggers) in &temporary.triggers {
             let mut triggers = triggers.clone();
-            triggers.retain(|it| both.routines.contains_key(&it.routine));
+            triggers.retain(|it| it.calls_built_in() || both.routines.contains_key(&it.routine));
             both.triggers.insert(*table, triggers);
         }
         both.adopt_labels();

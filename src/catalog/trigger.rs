@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::id::{ColumnId, ObjectId};
 
+/// The oid and name of the only built-in function that a trigger can call.
+pub const UPDATE_VECTOR: ObjectId = ObjectId(3752);
+pub const UPDATE_VECTOR_NAME: &str = "tsvector_update_trigger";
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trigger {
     pub id: ObjectId,
@@ -39,6 +43,15 @@ pub enum Event {
 impl Trigger {
     pub fn is_enabled(&self) -> bool {
         matches!(self.enabled, 'O' | 'A')
+    }
+
+    pub fn calls_built_in(&self) -> bool {
+        self.routine == UPDATE_VECTOR
+    }
+
+    /// Whether its function does anything for an UPDATE that sets the columns that pass a test.
+    pub fn acts_on_update(&self, is_set: impl Fn(&str) -> bool) -> bool {
+        !self.calls_built_in() || self.arguments.iter().skip(2).any(|it| is_set(it))
     }
 
     pub fn timing(&self) -> &'static str {

@@ -17,6 +17,7 @@ use crate::plan::bind::{NEW, OLD};
 use crate::plan::constraints::Rules;
 use crate::plan::constraints::triggers::Armed;
 use crate::plan::evaluate::holds;
+use crate::plan::function::search::trigger::update_vector;
 use crate::plan::invocation::{Firing, Invocation};
 use crate::types::encode::row_hash;
 use crate::types::{Row, Value, row_bytes};
@@ -217,17 +218,21 @@ impl Evaluator<'_> {
             new,
         }: Due,
     ) -> Result<Value> {
+        let firing = Firing {
+            trigger: armed.trigger.clone(),
+            table: armed.table.clone(),
+            event,
+            old,
+            new,
+        };
+        let Some(routine) = armed.routine.clone() else {
+            return self.context.limits.run(|| update_vector(&firing));
+        };
         let invocation = Invocation {
-            routine: armed.routine.clone(),
+            routine,
             arguments: Vec::new(),
             result: armed.row_type.clone(),
-            firing: Some(Firing {
-                trigger: armed.trigger.clone(),
-                table: armed.table.clone(),
-                event,
-                old,
-                new,
-            }),
+            firing: Some(firing),
         };
         match armed.needs_session {
             true => Ok(Box::pin(self.call(&invocation))

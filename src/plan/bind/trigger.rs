@@ -10,13 +10,13 @@ use super::{Binding, dotted};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::TRIGGER;
 use crate::catalog::schema::{Column, Table};
-use crate::catalog::trigger::{Event, Trigger};
+use crate::catalog::trigger::{Event, Trigger, UPDATE_VECTOR, UPDATE_VECTOR_NAME};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{
     CreateTrigger, Name, Path, RoutineKind, Signature, TriggerAction, Triggers,
 };
 use crate::plan::{parse, visit};
-use crate::types::id::TableId;
+use crate::types::id::{ObjectId, TableId};
 
 impl Definer<'_> {
     pub(super) fn create_trigger(&mut self, create: &CreateTrigger) -> Result<()> {
@@ -31,17 +31,7 @@ impl Definer<'_> {
             ));
         }
         let condition = self.condition_text(create, &table)?;
-        let routine = self.routine(&Signature {
-            path: create.routine.clone(),
-            types: Some(Vec::new()),
-            kind: RoutineKind::Function,
-        })?;
-        if routine.result != TRIGGER {
-            return Err(invalid(&format!(
-                "function {} must return type trigger",
-                dotted(&create.routine)
-            )));
-        }
+        let routine = self.trigger_routine(&create.routine)?;
         self.enter(table.namespace);
         let mut all = self.triggers(table.id);
         let old = all
@@ -63,12 +53,34 @@ impl Definer<'_> {
             is_for_rows: create.is_for_rows,
             events: create.events.clone(),
             condition,
-            routine: routine.id,
+            routine,
             arguments: create.arguments.clone(),
             enabled: 'O',
             comment: old.and_then(|it| it.comment),
         });
         self.put_triggers(table.id, all)
+    }
+
+    fn trigger_routine(&self, path: &Path) -> Result<ObjectId> {
+        let name = dotted(path);
+        match name.strip_prefix("pg_catalog.").unwrap_or(&name) {
+            UPDATE_VECTOR_NAME => return Ok(UPDATE_VECTOR),
+            "tsvector_update_trigger_column" => {
+                return Err(Error::unsupported(format!("the function {name}()")));
+            }
+            _ => {}
+        }
+        let routine = self.routine(&Signature {
+            path: path.clone(),
+            types: Some(Vec::new()),
+            kind: RoutineKind::Function,
+        })?;
+        match routine.result {
+            TRIGGER => Ok(routine.id),
+            _ => Err(invalid(&format!(
+                "function {name} must return type trigger"
+            ))),
+        }
     }
 
     fn condition_text(&self, create: &CreateTrigger, table: &Arc<Table>) -> Result<Option<String>> {

@@ -16,7 +16,8 @@ pub struct Armed {
     pub trigger: Arc<Trigger>,
     pub table: Arc<Table>,
     pub row_type: Type,
-    pub routine: Arc<Routine>,
+    /// `None` if the function is built in.
+    pub routine: Option<Arc<Routine>>,
     pub needs_session: bool,
     /// That of WHEN, over [`bind::OLD`] and [`bind::NEW`].
     pub condition: Option<Expression>,
@@ -29,16 +30,17 @@ impl Armed {
     pub(super) fn all(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Arc<Armed>>> {
         let schema = binding.schema;
         let armed = |trigger: &Arc<Trigger>| {
-            let found = schema.routines.get(&trigger.routine).zip(table.row_type());
-            let (routine, row_type) =
-                found.ok_or_else(|| Error::internal("a trigger without a function"))?;
+            let routine = schema.routines.get(&trigger.routine);
+            let row_type = (table.row_type())
+                .filter(|_| routine.is_some() || trigger.calls_built_in())
+                .ok_or_else(|| Error::internal("a trigger without a function"))?;
             let text = trigger.condition.as_deref();
             Ok(Arc::new(Armed {
                 trigger: trigger.clone(),
                 table: table.clone(),
                 row_type,
-                routine: routine.clone(),
-                needs_session: Reach::of(routine, schema).needs_session,
+                routine: routine.cloned(),
+                needs_session: routine.is_some_and(|it| Reach::of(it, schema).needs_session),
                 condition: text
                     .map(|it| bind::trigger_condition(it, table, binding))
                     .transpose()?,
@@ -59,7 +61,9 @@ impl Armed {
             events, columns, ..
         } = &*self.trigger;
         let is_named = |place: &usize| columns.contains(&self.table.columns[*place].id);
+        let is_set = |name: &str| set.iter().any(|it| self.table.columns[*it].name == name);
         events.contains(&event)
+            && (event != Event::Update || self.trigger.acts_on_update(is_set))
             && (event != Event::Update || columns.is_empty() || set.iter().any(is_named))
     }
 

@@ -50,6 +50,7 @@ pub mod resolve;
 mod routine;
 pub mod routine_text;
 pub mod rows;
+pub mod search;
 mod sequence;
 pub mod shown;
 mod signature;

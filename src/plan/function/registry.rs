@@ -46,6 +46,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     definitions::TABLES,
     datetime::TABLES,
     super::timetz::TABLES,
+    super::search::functions::TABLES,
     template::TABLES,
     conversion::TABLES,
     aggregate::TABLES,

@@ -4,6 +4,7 @@
 /// Names of functions. A `*` at the end matches any suffix.
 const NAMES: &[&str] = &[
     "armor",
+    "cash_words",
     "current_query",
     "currtid2",
     "dearmor",
@@ -13,8 +14,10 @@ const NAMES: &[&str] = &[
     "encrypt_iv",
     "is_normalized",
     "json_to_record*",
+    "json_to_tsvector",
     "jsonb_path_*",
     "jsonb_to_record*",
+    "jsonb_to_tsvector",
     "lo_*",
     "normalize",
     "pg_column_size",
@@ -28,15 +31,15 @@ const NAMES: &[&str] = &[
     "pg_timezone_*",
     "pg_xact_*",
     "pgp_*",
-    "plainto_tsquery",
+    "querytree",
     "setseed",
     "timeofday",
     "to_ascii",
-    "to_tsquery",
     "to_tsvector",
     "ts_*",
     "txid_*",
     "xml*",
+    "xpath*",
 ];
 
 /// Whether PostgreSQL has a function with this name that is not implemented

@@ -174,7 +174,9 @@ pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
     for (table, trigger) in schema.all_triggers() {
         let own = (TRIGGER, trigger.id.0);
         add(own, (CLASS, table.id.0), 'a');
-        add(own, (FUNCTION, trigger.routine.0), 'n');
+        if !trigger.calls_built_in() {
+            add(own, (FUNCTION, trigger.routine.0), 'n');
+        }
         texts.extend(trigger.condition.iter().map(|it| (own, it)));
     }
     for (own, text) in texts.into_iter().chain(other_texts(view)) {

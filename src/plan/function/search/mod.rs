@@ -1,0 +1,14 @@
+//! Full-text search: from texts to lexemes, queries over them, ranks and headlines.
+
+mod addresses;
+mod document;
+pub(super) mod functions;
+mod headline;
+mod headline_options;
+mod markup;
+mod matching;
+mod queries;
+mod rank;
+mod scan;
+mod tokens;
+pub mod trigger;
