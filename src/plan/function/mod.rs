@@ -35,6 +35,7 @@ mod like;
 mod memo;
 mod monitor;
 pub mod names;
+mod network;
 mod notation;
 pub mod oids;
 mod ordered;

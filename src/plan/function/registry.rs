@@ -47,6 +47,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     datetime::TABLES,
     super::timetz::TABLES,
     super::search::functions::TABLES,
+    super::network::TABLES,
     template::TABLES,
     conversion::TABLES,
     aggregate::TABLES,

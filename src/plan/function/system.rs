@@ -204,8 +204,8 @@ const UNKNOWN: &[Definition] = &[
     scalar("pg_relation_filenode", "regclass -> oid", null).stable(),
     scalar("pg_tablespace_size", "oid -> int8", null).volatile(),
     scalar("pg_tablespace_size", "name -> int8", null).volatile(),
-    scalar("inet_server_addr", "-> text", null).stable(),
-    scalar("inet_client_addr", "-> text", null).stable(),
+    scalar("inet_server_addr", "-> inet", null).stable(),
+    scalar("inet_client_addr", "-> inet", null).stable(),
     scalar("inet_server_port", "-> int4", null).stable(),
     scalar("inet_client_port", "-> int4", null).stable(),
 ];
