@@ -44,6 +44,7 @@ pub mod partition_hash;
 pub mod partition_text;
 pub mod parts;
 mod privilege;
+mod range;
 mod records;
 mod regex;
 pub mod registry;

@@ -48,6 +48,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::timetz::TABLES,
     super::search::functions::TABLES,
     super::network::TABLES,
+    super::range::TABLES,
     template::TABLES,
     conversion::TABLES,
     aggregate::TABLES,
