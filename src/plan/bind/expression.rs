@@ -9,6 +9,7 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve;
 use crate::plan::syntax::{Expr, Node, Place, TypeName};
 use crate::types::interval::Interval;
+use crate::types::packed::Kind;
 use crate::types::settings::IntervalStyle;
 use crate::types::{Type, Value};
 
@@ -540,6 +541,12 @@ impl Binder<'_> {
         {
             let letter = self.subscript(index)?;
             return self.builtin("pyql_letter", vec![array, letter], place);
+        }
+        if array.ty.kind() == Some(Kind::Point)
+            && let [index] = chain
+        {
+            let index = self.subscript(index)?;
+            return self.builtin("pyql_coordinate", vec![array, index], place);
         }
         if array.ty.is_hstore()
             && let [index] = chain

@@ -16,6 +16,7 @@ use crate::plan::function::registry;
 use crate::plan::memory_table;
 use crate::plan::query::{Body, Query, RelationId};
 use crate::plan::syntax::{Assignment, Expr, Insert, Name, Node, Place, Step};
+use crate::types::packed::Kind;
 use crate::types::{Type, Value};
 
 /// The maximum number of subscripts and fields on the left sides of one SET. Each may make an
@@ -157,6 +158,13 @@ impl Binder<'_> {
             ("pyql_set_field", vec![old, new, number(place as i64)])
         } else if let ([Step::Index(key)], true) = (steps, ty.is_hstore()) {
             return self.with_key(old, key, name, value);
+        } else if let ([Step::Index(index)], Some(Kind::Point)) = (steps, ty.kind()) {
+            let what = format!("subscripted assignment to \"{}\" requires", name.text);
+            let new = self.part_value(value, &Type::Float8, &what, name)?;
+            (
+                "pyql_set_coordinate",
+                vec![old, new, self.subscript(index)?],
+            )
         } else if ty == Type::Jsonb {
             return self.with_json_part(old, steps, name, value);
         } else {

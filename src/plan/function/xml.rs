@@ -1,0 +1,24 @@
+//! The functions that check XML.
+
+use super::arguments::text;
+use super::definition::{Definition, scalar};
+use crate::error::Result;
+use crate::types::Value;
+use crate::types::packed::xml;
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("xml_is_well_formed", "text -> bool", |_, a| {
+        is_well_formed(a, false)
+    })
+    .stable(),
+    scalar("xml_is_well_formed_content", "text -> bool", |_, a| {
+        is_well_formed(a, false)
+    }),
+    scalar("xml_is_well_formed_document", "text -> bool", |_, a| {
+        is_well_formed(a, true)
+    }),
+]];
+
+fn is_well_formed(arguments: &[Value], as_document: bool) -> Result<Value> {
+    xml::is_well_formed(text(&arguments[0])?, as_document).map(Value::Bool)
+}
