@@ -44,11 +44,12 @@ enum Way {
     SecondRequest,
     ScriptThatSets,
     Execute,
+    Merge,
     PrepareTransaction,
     CommitPrepared,
 }
 
-const WAYS: [Way; 17] = [
+const WAYS: [Way; 18] = [
     Way::Script,
     Way::LastOfTransaction,
     Way::LargeRequest,
@@ -64,6 +65,7 @@ const WAYS: [Way; 17] = [
     Way::SecondRequest,
     Way::ScriptThatSets,
     Way::Execute,
+    Way::Merge,
     Way::PrepareTransaction,
     Way::CommitPrepared,
 ];
@@ -289,6 +291,14 @@ async fn insert(client: &Client, node: &Sandbox, way: Way) -> String {
             error => error.to_owned(),
         },
         Way::CommitPrepared => one_if(answer(client, "COMMIT PREPARED 'p'").await, ""),
+        Way::Merge => {
+            let merge =
+                "MERGE INTO t USING (SELECT) s ON false WHEN NOT MATCHED THEN INSERT VALUES ('')";
+            client
+                .execute(merge, &[])
+                .await
+                .map_or_else(|it| state(&it), |it| it.to_string())
+        }
         Way::Execute => answer(client, "EXECUTE p").await,
         Way::LastOfTransaction => answer(client, &format!("{insert}; COMMIT")).await,
         Way::LargeRequest => answer(client, &format!("{insert}{large}")).await,

@@ -157,7 +157,14 @@ impl Dispatch {
             compound.steps.len()
         ));
         for step in &compound.steps {
+            let is_action = compound.merge.is_some();
             let (name, query) = match &step.plan.statement {
+                Statement::Compound(merge) => {
+                    Box::pin(self.explain_steps(cluster, merge, lines)).await?;
+                    continue;
+                }
+                Statement::Update(_) if is_action => ("Update", None),
+                Statement::Delete(_) if is_action => ("Delete", None),
                 Statement::Update(update) => ("Update", Some(evaluation::of_update(update)?.query)),
                 Statement::Delete(delete) => ("Delete", Some(evaluation::of_delete(delete)?.query)),
                 Statement::Query(query) => ("Query", Some(step.plan.shared_query(query))),

@@ -31,6 +31,11 @@ impl Dispatch {
         let mut statement = plan.statement.clone();
         match &mut statement {
             Statement::Explain { plan, .. } => *plan = Arc::new(self.inlined(view, plan)?),
+            Statement::Compound(compound) => {
+                for step in &mut compound.steps {
+                    step.plan = Arc::new(self.inlined(view, &step.plan)?);
+                }
+            }
             statement => self.system.inline(view, statement)?,
         }
         Ok(Plan {

@@ -383,7 +383,7 @@ impl Dispatch {
             _ => return Err(Error::internal("no writing statement").into()),
         };
         if let Statement::Compound(compound) = &call.plan.statement
-            && matches!(compound.main(), Statement::Query(_))
+            && compound.is_query()
         {
             return Ok(RunResult::Rows(RowStream::Ready(done.returning)));
         }
@@ -489,6 +489,7 @@ fn verb(statement: &Statement) -> &'static str {
         Statement::Insert(_) => "INSERT",
         Statement::Update(_) => "UPDATE",
         Statement::Delete(_) => "DELETE",
+        Statement::Compound(compound) if compound.is_merge() => "MERGE",
         Statement::Compound(compound) => match compound.main() {
             Statement::Query(_) => "SELECT",
             main => verb(main),

@@ -38,6 +38,7 @@ mod inline;
 mod insert;
 mod literal;
 mod lock;
+mod merge;
 mod named;
 mod namespace;
 mod naming;
@@ -254,6 +255,7 @@ impl<'a> Binder<'a> {
             Statement::Insert(insert) => self.insert(insert),
             Statement::Update(update) => self.update(update),
             Statement::Delete(delete) => self.delete(delete),
+            Statement::Merge(merge) => self.merge(merge),
             Statement::Truncate {
                 tables,
                 restart_identity,

@@ -4,7 +4,7 @@
 //! PostgreSQL's operator precedence and accepts nothing that PostgreSQL
 //! rejects. It limits the nesting depth, so that no text can exhaust the stack.
 //!
-//! Not handled: some constructs, such as MERGE and TABLESAMPLE, which fail with
+//! Not handled: some constructs, such as XML functions, which fail with
 //! SQLSTATE 0A000 and their name.
 
 mod aggregate;
@@ -18,6 +18,7 @@ mod from;
 mod index;
 mod keywords;
 mod lexer;
+mod merge;
 mod namespace;
 mod parameterize;
 mod partition;

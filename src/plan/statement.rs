@@ -78,13 +78,26 @@ pub struct Insert {
 
 /// A statement whose WITH contains writing statements, split into several
 /// statements that use the same snapshot. A step sees the changes of another
-/// only through its RETURNING.
+/// only through its RETURNING. A MERGE has steps, too.
 #[derive(Clone, Debug)]
 pub struct Compound {
     /// The steps in execution order.
     pub steps: Vec<Step>,
     /// The position of the main statement in `steps`.
     pub main: usize,
+    /// `None` unless the steps are those of a MERGE.
+    pub merge: Option<Merge>,
+}
+
+/// How the steps of a MERGE work together. The first is a query that joins the source and the
+/// table. Each other step is the INSERT, UPDATE or DELETE of a WHEN clause. It does not find rows
+/// itself, but gets those of the query for which its clause is the first that applies.
+#[derive(Clone, Debug)]
+pub struct Merge {
+    pub table: Arc<Table>,
+    /// The query returns the table's row, followed by the columns of this relation. The first of
+    /// these is a record that begins with the position of the step, or NULL for DO NOTHING.
+    pub results: RelationId,
 }
 
 #[derive(Clone, Debug)]
@@ -99,6 +112,15 @@ impl Compound {
     /// The statement to which the WITH belongs.
     pub fn main(&self) -> &Statement {
         &self.steps[self.main].plan.statement
+    }
+
+    /// Whether it is a MERGE, with or without a WITH that writes.
+    pub fn is_merge(&self) -> bool {
+        self.merge.is_some() || matches!(self.main(), Statement::Compound(it) if it.is_merge())
+    }
+
+    pub fn is_query(&self) -> bool {
+        self.merge.is_none() && matches!(self.main(), Statement::Query(_))
     }
 }
 
@@ -119,10 +141,25 @@ pub enum InsertSource {
     },
 }
 
+impl InsertSource {
+    /// The columns that do not come from the query.
+    pub fn computed_columns(&mut self) -> impl Iterator<Item = &mut Expression> {
+        let columns = match self {
+            InsertSource::Query { columns, .. } => columns.as_mut_slice(),
+            InsertSource::Values(_) => &mut [],
+        };
+        columns.iter_mut().filter_map(|column| match column {
+            InsertColumn::Default(value) => Some(value),
+            InsertColumn::Result(_) => None,
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum InsertColumn {
     /// A position in the query's result, which already has the column's type.
     Result(usize),
+    /// A default or, in MERGE, an expression over the result.
     Default(Expression),
 }
 

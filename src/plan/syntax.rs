@@ -35,8 +35,8 @@ pub use storage::{ColumnStorage, StorageAction, TableOptions};
 pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
 pub use write::{
-    Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, OnConflict, Overriding, Step,
-    Update,
+    Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Merge, MergeAction, MergeClause,
+    OnConflict, Overriding, Step, Update,
 };
 
 pub use clause::{
@@ -385,6 +385,7 @@ pub enum Statement {
     Insert(Box<Insert>),
     Update(Box<Update>),
     Delete(Box<Delete>),
+    Merge(Box<Merge>),
     Truncate {
         /// Each with whether it follows ONLY.
         tables: Vec<(Path, bool)>,

@@ -101,13 +101,14 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
         }
         RunResult::Wrote { rows, returning } => {
             let statement = match &plan.statement {
-                Statement::Compound(compound) => compound.main(),
+                Statement::Compound(compound) if !compound.is_merge() => compound.main(),
                 statement => statement,
             };
             let tag = Tag::Complete(match statement {
                 Statement::Insert(_) => format!("INSERT 0 {rows}"),
                 Statement::Update(_) => format!("UPDATE {rows}"),
                 Statement::Delete(_) => format!("DELETE {rows}"),
+                Statement::Compound(_) => format!("MERGE {rows}"),
                 Statement::Truncate { .. } => "TRUNCATE TABLE".to_owned(),
                 Statement::Schema(schema) => schema.tag_with(rows),
                 _ => format!("SELECT {rows}"),

@@ -88,7 +88,7 @@ impl InSession<'_> {
         };
         self.gather(rows, kept, &mut found).await?;
         if let Tag::Complete(tag) = tag {
-            found.writes_rows = ["INSERT", "UPDATE", "DELETE"]
+            found.writes_rows = ["INSERT", "UPDATE", "DELETE", "MERGE"]
                 .iter()
                 .any(|it| tag.starts_with(it));
             found.count = tag

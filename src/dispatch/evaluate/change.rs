@@ -61,7 +61,7 @@ impl Evaluator<'_> {
     /// Changes rows that were read at `index`. Each comes with further values
     /// that the query returned for it. If the new rows become large and `portions`
     /// allows it, the rest is left for another call.
-    async fn change_found(
+    pub(super) async fn change_found(
         &mut self,
         change: &Change<'_>,
         rules: &Arc<Rules>,
@@ -168,7 +168,7 @@ fn updated(
     let (mut new, relations) = (old.clone(), [(change.relation, old.as_slice())]);
     let scope = Relations {
         relations: &relations,
-        others: &[],
+        others: &others(&change.evaluation, rest),
         parameters,
     };
     for (place, expression) in set {

@@ -20,22 +20,28 @@ use crate::types::id::{Index, TableId};
 use crate::types::{Row, Value};
 
 /// The state of an INSERT while its rows are inserted one after the other.
-struct Inserting<'a> {
+pub(super) struct Inserting<'a> {
     insert: &'a Insert,
     rules: Arc<Rules>,
     /// The keys of the rows that ON CONFLICT has inserted or updated.
     touched: HashSet<(TableId, Vec<u8>)>,
-    done: Done,
+    pub(super) done: Done,
+}
+
+impl<'a> Inserting<'a> {
+    pub(super) fn new(insert: &'a Insert, rules: Arc<Rules>) -> Inserting<'a> {
+        Inserting {
+            insert,
+            rules,
+            touched: HashSet::new(),
+            done: Done::default(),
+        }
+    }
 }
 
 impl Evaluator<'_> {
     pub(super) async fn insert(&mut self, insert: &Insert) -> Attempt<Done> {
-        let mut inserting = Inserting {
-            insert,
-            rules: self.named_rules(&insert.table)?,
-            touched: HashSet::new(),
-            done: Done::default(),
-        };
+        let mut inserting = Inserting::new(insert, self.named_rules(&insert.table)?);
         let update = insert
             .on_conflict
             .as_ref()
@@ -79,12 +85,7 @@ impl Evaluator<'_> {
                         break;
                     }
                     for result in results {
-                        let row = self
-                            .computed(|context, parameters| {
-                                row_of_result(&insert.source, &result, parameters, context)
-                            })
-                            .await?;
-                        self.insert_one(&mut inserting, row).await?;
+                        self.insert_result(&mut inserting, &result).await?;
                     }
                 }
             }
@@ -93,6 +94,19 @@ impl Evaluator<'_> {
         self.finish_returning(insert.returning.as_ref(), &mut done)
             .await?;
         Ok(done)
+    }
+
+    /// Inserts the row for a result of the statement's query.
+    pub(super) async fn insert_result(
+        &mut self,
+        inserting: &mut Inserting<'_>,
+        result: &[Value],
+    ) -> Attempt<()> {
+        let source = &inserting.insert.source;
+        let row = self
+            .computed(|context, parameters| row_of_result(source, result, parameters, context))
+            .await?;
+        self.insert_one(inserting, row).await
     }
 
     /// Inserts a complete row.
@@ -191,9 +205,14 @@ fn row_of_result(
         };
         result.to_mut()[*place] = evaluate(expression, &scope, context)?;
     }
+    let scope = RowScope {
+        relation: *results,
+        row: &result,
+        parameters,
+    };
     let row = columns.iter().map(|column| match column {
         InsertColumn::Result(place) => Ok(result[*place].clone()),
-        InsertColumn::Default(expression) => evaluate(expression, parameters, context),
+        InsertColumn::Default(expression) => evaluate(expression, &scope, context),
     });
     row.collect()
 }

@@ -5,7 +5,7 @@
 //! statements and the operations that these share:
 //! - `statement` runs a writing statement, and repeats it if data that it read
 //!   has changed. It uses `insert`, `change` or, for a data-modifying WITH,
-//!   `compound`;
+//!   `compound`, or `merge`;
 //! - `schema` and `step` change the schema, after `existing` has checked the
 //!   existing rows; `copy` inserts rows in bulk;
 //! - `locking` claims the rows of a query; `portions` and `memory` limit the use
@@ -38,6 +38,7 @@ mod locking;
 mod lookup;
 mod memory;
 mod packed_types;
+mod merge;
 mod portions;
 mod queries;
 mod reference;

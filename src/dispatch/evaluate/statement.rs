@@ -81,7 +81,10 @@ impl Evaluator<'_> {
         match writing {
             Writing::Insert(insert) => self.insert(insert).await,
             Writing::Change(change) => self.change(change).await,
-            Writing::Compound(compound) => self.compound(compound).await,
+            Writing::Compound(compound) => match &compound.merge {
+                Some(merge) => Box::pin(self.merge(merge, &compound.steps)).await,
+                None => self.compound(compound).await,
+            },
             Writing::Query(query) => {
                 let returning = self.rows_locked(query.clone()).await?;
                 Ok(Done::new(0, returning))

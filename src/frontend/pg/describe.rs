@@ -14,7 +14,7 @@ pub(super) fn returns_rows(plan: &Plan) -> bool {
     match plan.statement {
         Statement::Query(_) => true,
         Statement::Copy(_) => false,
-        Statement::Compound(ref compound) if matches!(compound.main(), Statement::Query(_)) => true,
+        Statement::Compound(ref compound) if compound.is_query() => true,
         _ => !plan.columns.is_empty(),
     }
 }

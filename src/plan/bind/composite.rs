@@ -95,7 +95,7 @@ impl Binder<'_> {
                 ),
             ));
         };
-        self.field_at(record, place, fields[place].1.clone(), operand)
+        self.field_at(record, place, fields[place].1.clone(), operand.place)
     }
 
     /// Binds `(operand).*` in a select list.
@@ -110,7 +110,7 @@ impl Binder<'_> {
         let mut all = Vec::with_capacity(fields.len());
         for (place, (name, ty)) in fields.iter().cloned().enumerate() {
             let record = self.copy_of(&record)?;
-            all.push((name, self.field_at(record, place, ty, operand)?));
+            all.push((name, self.field_at(record, place, ty, operand.place)?));
         }
         self.note_star(
             super::output::start(operand),
@@ -162,7 +162,7 @@ impl Binder<'_> {
         record: Expression,
         place: usize,
         ty: Type,
-        operand: &Expr,
+        written_at: Place,
     ) -> Result<Expression> {
         if let (Some(notes), Type::Defined(of)) = (&mut self.notes, &record.ty) {
             notes
@@ -173,7 +173,7 @@ impl Binder<'_> {
             return Ok(items.swap_remove(place));
         }
         let number = Expression::constant(Value::Int(place as i64), Type::Int4);
-        let mut field = self.builtin("pyql_field", vec![record, number], operand.place)?;
+        let mut field = self.builtin("pyql_field", vec![record, number], written_at)?;
         field.ty = ty;
         Ok(field)
     }

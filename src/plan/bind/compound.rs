@@ -92,6 +92,7 @@ impl Binder<'_> {
         let compound = Compound {
             steps,
             main: main.ok_or_else(|| Error::internal("a compound statement without a main one"))?,
+            merge: None,
         };
         Ok((Planned::Compound(Box::new(compound)), columns))
     }
@@ -215,6 +216,15 @@ impl Binder<'_> {
             .clone()
             .unwrap_or((Planned::Empty, Vec::new()));
         add_with(&mut statement, with);
+        self.step_of(statement, columns, part.gives)
+    }
+
+    pub(super) fn step_of(
+        &self,
+        statement: Planned,
+        columns: Vec<OutputColumn>,
+        gives: Option<TableId>,
+    ) -> Step {
         Step {
             plan: Arc::new(Plan {
                 statement,
@@ -225,7 +235,7 @@ impl Binder<'_> {
                 search_path: self.binding.context.settings.search_path.clone(),
                 ..Plan::empty()
             }),
-            gives: part.gives,
+            gives,
         }
     }
 
@@ -252,6 +262,7 @@ pub(super) fn writing_with(statement: &Statement) -> Option<(&With, Statement)> 
         Statement::Insert(insert) => insert.with.as_ref(),
         Statement::Update(update) => update.with.as_ref(),
         Statement::Delete(delete) => delete.with.as_ref(),
+        Statement::Merge(merge) => merge.with.as_ref().filter(|it| !it.recursive),
         _ => None,
     };
     let with = with.filter(|with| writes(with))?;
@@ -261,6 +272,7 @@ pub(super) fn writing_with(statement: &Statement) -> Option<(&With, Statement)> 
         Statement::Insert(insert) => insert.with = None,
         Statement::Update(update) => update.with = None,
         Statement::Delete(delete) => delete.with = None,
+        Statement::Merge(merge) => merge.with = None,
         _ => {}
     }
     Some((with, rest))
@@ -321,6 +333,10 @@ fn add_with(statement: &mut Planned, tables: Vec<CommonTable>) {
         Planned::Query(query) => {
             query.with.splice(0..0, tables);
             return;
+        }
+        Planned::Compound(merge) => {
+            let join = Arc::make_mut(&mut merge.steps[merge.main].plan);
+            return add_with(&mut join.statement, tables);
         }
         Planned::Insert(insert) => {
             insert.with.splice(0..0, tables.iter().cloned());

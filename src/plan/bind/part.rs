@@ -151,7 +151,7 @@ impl Binder<'_> {
                 )?,
                 _ => {
                     let copy = self.copy_of(&old)?;
-                    let inner = self.field_at(copy, place, ty, value)?;
+                    let inner = self.field_at(copy, place, ty, value.place)?;
                     self.with_part(inner, rest, field, value)?
                 }
             };

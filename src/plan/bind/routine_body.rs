@@ -51,9 +51,9 @@ impl Definer<'_> {
             Vec::new(),
         );
         for parsed in parse::parse(&routine.body)? {
-            use Statement::{Delete, Insert, Query, Update};
+            use Statement::{Delete, Insert, Merge, Query, Update};
             columns = match parsed.statement {
-                Query(_) | Insert(_) | Update(_) | Delete(_) => {
+                Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) => {
                     plan_in_script(&parsed, &binding, &names)
                         .map_err(Error::without_position)?
                         .columns

@@ -64,7 +64,11 @@ pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usiz
 }
 
 /// Replaces columns of the query's relations with columns of its result.
-fn over_results(part: &mut Expression, results: RelationId, projection: &mut Vec<Expression>) {
+pub(super) fn over_results(
+    part: &mut Expression,
+    results: RelationId,
+    projection: &mut Vec<Expression>,
+) {
     if let ExpressionKind::Column { .. } = part.kind {
         let known = projection.iter().position(|column| column == part);
         let place = known.unwrap_or(projection.len());

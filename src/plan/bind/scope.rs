@@ -44,6 +44,8 @@ pub(super) struct Scope {
     /// aggregates.
     pub(super) uses: HashMap<(RelationId, usize), (Place, String)>,
     pub(super) windows: Vec<(String, WindowSpec)>,
+    /// The table's relation, if it is the scope of a MERGE.
+    pub(super) merged: Option<RelationId>,
 }
 
 /// The clause that is being bound. It determines whether aggregates, window
@@ -56,6 +58,7 @@ pub(super) enum Clause {
     On,
     Where,
     CopyWhere,
+    MergeWhen,
     GroupBy,
     Having,
     OrderBy,
@@ -86,6 +89,7 @@ impl Clause {
             Clause::On => "JOIN conditions",
             Clause::Where => "WHERE",
             Clause::CopyWhere => "COPY FROM WHERE conditions",
+            Clause::MergeWhen => "MERGE WHEN conditions",
             Clause::GroupBy => "GROUP BY",
             Clause::Limit => "LIMIT",
             Clause::Values => "VALUES",

@@ -83,13 +83,20 @@ impl Binder<'_> {
         alias: Option<&Name>,
         verb: &'static str,
     ) -> Result<Written> {
-        let relation = self.relation();
+        // An action of MERGE sees the same row of the table, and the source beside it.
+        let merged = self.scopes.last().and_then(|it| it.merged);
+        let relation = merged.unwrap_or_else(|| self.relation());
         let written = self.written(path, alias, relation, verb)?;
-        self.scopes.push(Scope {
+        let mut scope = Scope {
             items: vec![written.item.clone()],
             relations: vec![relation],
             ..Scope::default()
-        });
+        };
+        if let Some(merge) = self.scopes.last().filter(|_| merged.is_some()) {
+            scope.items.extend(merge.items.iter().skip(1).cloned());
+            scope.nullable.clone_from(&merge.nullable);
+        }
+        self.scopes.push(scope);
         Ok(written)
     }
 
@@ -169,7 +176,7 @@ impl Binder<'_> {
                     let value = match &row {
                         Some(row) => {
                             let ty = query.columns[at].ty.clone();
-                            self.field_at(row.clone(), at, ty, &assignment.value)?
+                            self.field_at(row.clone(), at, ty, assignment.value.place)?
                         }
                         None => self.column_of_query(&query, at),
                     };

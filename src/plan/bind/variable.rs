@@ -19,10 +19,10 @@ pub fn plan_in_script(
     binding: &Binding<'_>,
     variables: &Arc<[Named]>,
 ) -> Result<Plan> {
-    use Statement::{CreateTableAs, Delete, Explain, Insert, Query, Update};
+    use Statement::{CreateTableAs, Delete, Explain, Insert, Merge, Query, Update};
     if !matches!(
         parsed.statement,
-        Query(_) | Insert(_) | Update(_) | Delete(_) | CreateTableAs(_) | Explain { .. }
+        Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | CreateTableAs(_) | Explain { .. }
     ) {
         return plan(parsed, binding, &[]);
     }

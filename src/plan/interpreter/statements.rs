@@ -251,6 +251,7 @@ fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> 
         Statement::Insert(_) => "INSERT",
         Statement::Update(_) => "UPDATE",
         Statement::Delete(_) => "DELETE",
+        Statement::Compound(it) if it.is_merge() => "MERGE",
         Statement::Compound(_) => "SELECT",
         Statement::Truncate { .. } => "TRUNCATE TABLE",
         Statement::Schema(statement) => statement.tag,

@@ -107,15 +107,7 @@ impl Parser<'_> {
         // A query in parentheses has its own clauses. Those that follow apply
         // to its result.
         let start = self.at;
-        let mut outer = Query {
-            place,
-            with: None,
-            body: QueryBody::Values(Vec::new()),
-            order_by: Vec::new(),
-            limit: None,
-            offset: None,
-            locks: Vec::new(),
-        };
+        let mut outer = Query::of(place, QueryBody::Values(Vec::new()));
         self.query_tail(&mut outer)?;
         let clash = |name: &str| {
             Err(Error::new(
@@ -203,6 +195,10 @@ impl Parser<'_> {
             Some("insert") => self.insert(with)?,
             Some("update") => self.update(with)?,
             Some("delete") => self.delete(with)?,
+            Some("merge") => {
+                let message = "MERGE not supported in WITH query";
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             _ => return Ok(CommonBody::Query(Box::new(self.query_after(with)?))),
         };
         Ok(CommonBody::Writes(Box::new(statement)))
@@ -230,20 +226,15 @@ impl Parser<'_> {
                 self.take_keyword("distinct");
             }
             let right = self.nested(|parser| parser.set_operation(level + 1))?;
-            left = Query {
+            left = Query::of(
                 place,
-                with: None,
-                body: QueryBody::SetOperation {
+                QueryBody::SetOperation {
                     operator,
                     all,
                     left: Box::new(left),
                     right: Box::new(right),
                 },
-                order_by: Vec::new(),
-                limit: None,
-                offset: None,
-                locks: Vec::new(),
-            };
+            );
         }
     }
 
@@ -266,15 +257,7 @@ impl Parser<'_> {
             }
             _ => return self.unexpected(),
         };
-        Ok(Query {
-            place,
-            with: None,
-            body,
-            order_by: Vec::new(),
-            limit: None,
-            offset: None,
-            locks: Vec::new(),
-        })
+        Ok(Query::of(place, body))
     }
 
     /// Parses TABLE name, which means SELECT * FROM name.

@@ -96,10 +96,7 @@ fn utility_statements_are_known() {
 
 #[test]
 fn refusals_name_the_construct() {
-    let cases = [(
-        "MERGE INTO a USING b ON true WHEN MATCHED THEN DELETE",
-        "MERGE is not supported",
-    )];
+    let cases = [("LOAD 'a'", "LOAD is not supported")];
     for (sql, message) in cases {
         let error = parse(sql).unwrap_err();
         assert_eq!(error.state(), SqlState::FEATURE_NOT_SUPPORTED, "{sql}");

@@ -293,11 +293,7 @@ impl Parser<'_> {
     /// prepared.
     fn preparable(&mut self) -> Result<String> {
         let text = self.rest_of_text().to_owned();
-        let preparable = matches!(
-            self.word(0),
-            Some("select" | "values" | "with" | "table" | "insert" | "update" | "delete")
-        ) || self.is_mark("(");
-        if !preparable {
+        if !self.starts_preparable() {
             return self.unexpected();
         }
         self.nested(Self::statement)?;

@@ -30,6 +30,7 @@ impl Parser<'_> {
             "insert" => self.insert(None),
             "update" => self.update(None),
             "delete" => self.delete(None),
+            "merge" => self.merge(None),
             "truncate" => self.truncate(),
             "copy" => self.copy(),
             "create" => self.create(),
@@ -69,7 +70,6 @@ impl Parser<'_> {
     /// names.
     fn refused(&mut self, word: &str) -> Result<Statement> {
         let name = match word {
-            "merge" => "MERGE",
             "import" => "IMPORT FOREIGN SCHEMA",
             "load" => "LOAD",
             "security" => "SECURITY LABEL",
@@ -78,13 +78,21 @@ impl Parser<'_> {
         self.unsupported(name)
     }
 
+    /// Whether a query or a statement that writes rows starts here.
+    pub(super) fn starts_preparable(&self) -> bool {
+        let writes = matches!(self.word(0), Some("insert" | "update" | "delete" | "merge"));
+        writes
+            || matches!(self.word(0), Some("select" | "values" | "with" | "table"))
+            || self.is_mark("(")
+    }
+
     fn with_statement(&mut self) -> Result<Statement> {
         let with = self.with()?;
         match self.word(0) {
             Some("insert") => self.insert(with),
             Some("update") => self.update(with),
             Some("delete") => self.delete(with),
-            Some("merge") => self.unsupported("MERGE"),
+            Some("merge") => self.merge(with),
             _ => Ok(Statement::Query(Box::new(
                 self.nested(|parser| parser.query_after(with))?,
             ))),
@@ -153,13 +161,7 @@ impl Parser<'_> {
             analyze = self.take_one_of(&["analyze", "analyse"]).is_some();
             self.take_keyword("verbose");
         }
-        let explainable = matches!(
-            self.word(0),
-            Some(
-                "select" | "values" | "with" | "table" | "insert" | "update" | "delete" | "create"
-            )
-        ) || self.is_mark("(");
-        if !explainable {
+        if !self.starts_preparable() && !self.is_keyword("create") {
             if matches!(self.word(0), Some("execute" | "declare")) {
                 return self.unsupported("EXPLAIN of EXECUTE or DECLARE");
             }

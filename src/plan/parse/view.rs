@@ -161,15 +161,10 @@ fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
         windows: Vec::new(),
     };
     Query {
-        place: name.place,
         with: Some(With {
             recursive: true,
             tables: vec![common],
         }),
-        body: QueryBody::Select(Box::new(select)),
-        order_by: Vec::new(),
-        limit: None,
-        offset: None,
-        locks: Vec::new(),
+        ..Query::of(name.place, QueryBody::Select(Box::new(select)))
     }
 }

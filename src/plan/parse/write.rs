@@ -20,6 +20,18 @@ impl Parser<'_> {
         } else {
             None
         };
+        let mut insert = self.insert_into(table, alias)?;
+        insert.with = with;
+        if !self.take_keywords(&["default", "values"]) {
+            insert.source = Some(self.query()?);
+        }
+        insert.on_conflict = self.on_conflict()?;
+        insert.returning = self.returning()?;
+        Ok(Statement::Insert(Box::new(insert)))
+    }
+
+    /// Parses the columns of an INSERT and OVERRIDING.
+    pub(super) fn insert_into(&mut self, table: Path, alias: Option<Name>) -> Result<Insert> {
         let (columns, parts) = if self.is_mark("(") && !self.starts_parenthesized_query() {
             let (names, parts) = self.parenthesized(Self::target_column)?.into_iter().unzip();
             (Some(names), parts)
@@ -37,24 +49,17 @@ impl Parser<'_> {
         } else {
             None
         };
-        let source = if self.take_keywords(&["default", "values"]) {
-            None
-        } else {
-            Some(self.query()?)
-        };
-        let on_conflict = self.on_conflict()?;
-        let returning = self.returning()?;
-        Ok(Statement::Insert(Box::new(Insert {
-            with,
+        Ok(Insert {
+            with: None,
             table,
             alias,
             columns,
             parts,
             overriding,
-            source,
-            on_conflict,
-            returning,
-        })))
+            source: None,
+            on_conflict: None,
+            returning: Vec::new(),
+        })
     }
 
     /// Parses the name of a column to be written, and the steps to a part of it.
@@ -127,7 +132,7 @@ impl Parser<'_> {
         }))
     }
 
-    fn assignments(&mut self) -> Result<Vec<Assignment>> {
+    pub(super) fn assignments(&mut self) -> Result<Vec<Assignment>> {
         Ok(self.list(Self::assignment)?.into_iter().flatten().collect())
     }
 
@@ -169,8 +174,8 @@ impl Parser<'_> {
         Ok(targets.into_iter().zip(values).map(single).collect())
     }
 
-    /// Parses the table of UPDATE or DELETE and its alias.
-    fn written_table(&mut self, next: &str) -> Result<(Path, Option<Name>)> {
+    /// Parses the table of UPDATE, DELETE or MERGE and its alias.
+    pub(super) fn written_table(&mut self, next: &str) -> Result<(Path, Option<Name>)> {
         let table = self.path()?;
         self.take_operator("*");
         let alias = if self.take_keyword("as") || (self.is_name() && !self.is_keyword(next)) {
@@ -264,7 +269,7 @@ impl Parser<'_> {
         let old_binary = self.take_keyword("binary");
         let source = if self.is_mark("(") {
             self.expect_mark("(")?;
-            if matches!(self.word(0), Some("insert" | "update" | "delete")) {
+            if matches!(self.word(0), Some("insert" | "update" | "delete" | "merge")) {
                 return self.unsupported("COPY from a data-modifying statement");
             }
             let query = self.query()?;

@@ -1,7 +1,22 @@
 //! Syntax of smaller clauses: GROUP BY, windows and COMMENT ON.
 
-use super::{Expr, Name, Path, SortItem};
+use super::{Expr, Name, Path, Place, Query, QueryBody, SortItem};
 use crate::plan::expression::{Exclusion, FrameUnits};
+
+impl Query {
+    /// Returns a query without further clauses.
+    pub fn of(place: Place, body: QueryBody) -> Query {
+        Query {
+            place,
+            with: None,
+            body,
+            order_by: Vec::new(),
+            limit: None,
+            offset: None,
+            locks: Vec::new(),
+        }
+    }
+}
 
 /// GROUP BY. The grouping sets of its items are combined as a cross product.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,4 +1,4 @@
-//! INSERT, UPDATE, DELETE and COPY.
+//! INSERT, UPDATE, DELETE, MERGE and COPY.
 
 use super::{Expr, FromItem, Name, Path, Place, Query, Target, With};
 use crate::plan::statement::{CopyForce, CopyFormat, CopyHeader};
@@ -71,6 +71,33 @@ pub struct Delete {
     pub using: Vec<FromItem>,
     pub filter: Option<Expr>,
     pub returning: Vec<Target>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Merge {
+    pub with: Option<With>,
+    pub table: Path,
+    pub alias: Option<Name>,
+    pub source: FromItem,
+    pub on: Expr,
+    pub clauses: Vec<MergeClause>,
+}
+
+/// WHEN \[NOT\] MATCHED \[AND …\] THEN ….
+#[derive(Clone, Debug, PartialEq)]
+pub struct MergeClause {
+    pub is_matched: bool,
+    pub condition: Option<Expr>,
+    pub action: MergeAction,
+}
+
+/// The action of a WHEN clause, as a statement on the table of its MERGE.
+#[derive(Clone, Debug, PartialEq)]
+pub enum MergeAction {
+    Insert(Box<Insert>),
+    Update(Box<Update>),
+    Delete(Box<Delete>),
+    Nothing,
 }
 
 /// A step from a value to a part of it.

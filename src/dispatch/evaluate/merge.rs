@@ -1,0 +1,123 @@
+//! MERGE: a query chooses an action for each row of the source. The rows are then written in the
+//! query's order, each as INSERT, UPDATE or DELETE write theirs.
+
+use std::sync::Arc;
+
+use super::evaluator::{Attempt, Done, Evaluator};
+use super::insert::Inserting;
+use super::writing::{Change, places};
+use crate::catalog::trigger::Event;
+use crate::error::{Error, Result, SqlState};
+use crate::plan::constraints::Rules;
+use crate::plan::evaluation::Evaluation;
+use crate::plan::statement::{Merge, Statement, Step};
+use crate::types::{Row, Value};
+
+enum Action<'a> {
+    Insert(Inserting<'a>),
+    Change(Change<'a>),
+}
+
+impl Evaluator<'_> {
+    pub(super) async fn merge(&mut self, merge: &Merge, steps: &[Step]) -> Attempt<Done> {
+        let rules = self.rules(&merge.table)?;
+        let (evaluation, mut actions) = actions_of(merge, steps, &rules)?;
+        self.begin_merge(&rules, &actions).await?;
+        let portions = actions.iter().all(|action| match action {
+            Action::Insert(_) => true,
+            Action::Change(change) => self.may_take_portions(change, &rules),
+        });
+        let query = self.settled(evaluation.query.clone()).await?;
+        let mut found = self.found(merge.table.id, &query, portions).await?;
+        let mut done = Done::default();
+        loop {
+            let rows = found.next().await?;
+            if rows.is_empty() {
+                break;
+            }
+            for mut row in rows {
+                let result = row.split_off(merge.table.columns.len());
+                match chosen(&result).and_then(|at| actions.get_mut(at)) {
+                    None => {}
+                    Some(Action::Insert(inserting)) => {
+                        self.insert_result(inserting, &result).await?;
+                        done.rows += std::mem::take(&mut inserting.done.rows);
+                    }
+                    Some(Action::Change(change)) => {
+                        self.check_unchanged(&rules, &row)?;
+                        let one = (found.index, &mut std::iter::once((row, result)));
+                        self.change_found(change, &rules, one, false, &mut done)
+                            .await?;
+                    }
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
+        Ok(done)
+    }
+
+    /// Begins the statement for each kind of action, whether or not a row will need it.
+    async fn begin_merge(&mut self, rules: &Rules, actions: &[Action<'_>]) -> Result<()> {
+        let mut set = Vec::new();
+        let mut event_of = |action: &Action<'_>| match action {
+            Action::Insert(_) => Event::Insert,
+            Action::Change(Change { set: None, .. }) => Event::Delete,
+            Action::Change(Change { set: Some(own), .. }) => {
+                set.extend(places(own));
+                Event::Update
+            }
+        };
+        let used: Vec<Event> = actions.iter().map(&mut event_of).collect();
+        let mut events = vec![Event::Insert, Event::Update, Event::Delete];
+        events.retain(|event| used.contains(event));
+        self.begin_statement(rules, &events, &set).await
+    }
+
+    fn check_unchanged(&self, rules: &Rules, row: &Row) -> Result<()> {
+        let snapshot = self.snapshot.as_ref();
+        if !snapshot.is_some_and(|it| it.has_changed(rules, row)) {
+            return Ok(());
+        }
+        let message = "MERGE command cannot affect row a second time";
+        Err(Error::new(SqlState::CARDINALITY_VIOLATION, message)
+            .hint("Ensure that not more than one source row matches any one target row."))
+    }
+}
+
+/// Returns the query, which takes the place of those of the actions, and the actions.
+fn actions_of<'a>(
+    merge: &Merge,
+    steps: &'a [Step],
+    rules: &Arc<Rules>,
+) -> Result<(Arc<Evaluation>, Vec<Action<'a>>)> {
+    let unexpected = || Error::internal("an unexpected step of MERGE");
+    let (join, steps) = steps.split_first().ok_or_else(unexpected)?;
+    let Statement::Query(query) = &join.plan.statement else {
+        return Err(unexpected());
+    };
+    let results = 0..query.columns.len() - merge.table.columns.len();
+    let evaluation = Arc::new(Evaluation {
+        query: join.plan.shared_query(query),
+        computed: Vec::new(),
+        others: results.map(|place| (merge.results, place)).collect(),
+    });
+    let action = |step: &'a Step| match &step.plan.statement {
+        Statement::Insert(it) => Ok(Action::Insert(Inserting::new(it, rules.clone()))),
+        Statement::Update(it) => Ok(Action::Change(Change::of_update(it, evaluation.clone()))),
+        Statement::Delete(it) => Ok(Action::Change(Change::of_delete(it, evaluation.clone()))),
+        _ => Err(unexpected()),
+    };
+    let actions = steps.iter().map(action).collect::<Result<_>>()?;
+    Ok((evaluation, actions))
+}
+
+/// The position of the action that the query has chosen for a row.
+fn chosen(result: &[Value]) -> Option<usize> {
+    let Value::Record(fields) = result.first()? else {
+        return None;
+    };
+    match fields.first()? {
+        Value::Int(step) => usize::try_from(step - 1).ok(),
+        _ => None,
+    }
+}
