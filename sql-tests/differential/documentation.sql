@@ -158,6 +158,9 @@ INSERT INTO distributors (did, dname) VALUES (9, 'a') ON CONFLICT ON CONSTRAINT 
 WITH upd AS (UPDATE distributors SET is_active = false WHERE did = 5 RETURNING *) SELECT did, dname FROM upd;
 WITH moved AS (DELETE FROM distributors WHERE did > 5 RETURNING *) INSERT INTO films (code, title, did) SELECT 'M' || did, dname, did FROM moved;
 SELECT code, title, did FROM films ORDER BY code;
+MERGE INTO films f USING (VALUES ('UA502', 1), ('T_601', 0), ('N_001', 7)) v (code, did) ON f.code = v.code::char(5) WHEN MATCHED AND v.did = 0 THEN DELETE WHEN MATCHED THEN UPDATE SET did = f.did + v.did WHEN NOT MATCHED THEN INSERT (code, title, did) VALUES (code, 'New', did);
+MERGE INTO films USING generate_series(1, 2) ON code = 'N_001' WHEN MATCHED THEN DELETE;
+SELECT code, title, did FROM films ORDER BY code;
 TRUNCATE films;
 SELECT count(*) FROM films;
 TRUNCATE nobody;
@@ -235,6 +238,9 @@ SELECT * FROM nobody;
 SELECT nothing FROM pairs;
 SELECT pairs.nothing FROM pairs;
 SELECT other.id FROM pairs;
+SELECT s FROM pairs ORDER BY s DESC NULLS LAST OFFSET 1 FETCH FIRST ROW WITH TIES;
+SELECT id FROM pairs TABLESAMPLE BERNOULLI (100) REPEATABLE (3) ORDER BY id;
+WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i * 2 % 7 FROM n) SEARCH DEPTH FIRST BY i SET place CYCLE i SET closed USING path SELECT i, closed, place::text, path::text FROM n ORDER BY n.place;
 
 -- # functions: logic, comparison, mathematics
 SELECT NULL AND false, NULL OR true, NOT NULL, true AND NULL IS NULL;

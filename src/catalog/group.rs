@@ -28,6 +28,9 @@ pub const FORMAT_AGGREGATES: u32 = 5;
 /// The format from which on schemas can use the types of [`crate::types::packed`].
 pub const FORMAT_PACKED_TYPES: u32 = 5;
 
+/// The format from which on views can have WITH TIES, TABLESAMPLE, SEARCH and CYCLE.
+pub const FORMAT_CLAUSES: u32 = 5;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = FORMAT_TWO_PHASE;
 

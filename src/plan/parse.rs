@@ -23,6 +23,7 @@ mod namespace;
 mod parameterize;
 mod partition;
 mod query;
+mod recursion;
 mod rights;
 mod routine;
 mod script;

@@ -40,7 +40,8 @@ pub use write::{
 };
 
 pub use clause::{
-    Comment, CommentObject, GroupBy, GroupItem, Over, WindowBound, WindowFrame, WindowSpec,
+    Comment, CommentObject, Cycle, GroupBy, GroupItem, Over, Sample, Search, WindowBound,
+    WindowFrame, WindowSpec,
 };
 
 /// A byte offset into the statement's text.
@@ -259,6 +260,7 @@ pub struct Query {
     pub body: QueryBody,
     pub order_by: Vec<SortItem>,
     pub limit: Option<Expr>,
+    pub with_ties: bool,
     pub offset: Option<Expr>,
     pub locks: Vec<Lock>,
 }
@@ -275,6 +277,8 @@ pub struct CommonTable {
     pub columns: Vec<Name>,
     pub materialized: Option<bool>,
     pub body: CommonBody,
+    pub search: Option<Search>,
+    pub cycle: Option<Box<Cycle>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -335,6 +339,7 @@ pub enum FromItem {
         /// ONLY, which leaves out its partitions.
         only: bool,
         alias: Option<Alias>,
+        sample: Option<Box<Sample>>,
     },
     Subquery {
         query: Box<Query>,

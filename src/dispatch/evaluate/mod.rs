@@ -23,6 +23,7 @@ mod caller;
 mod calls;
 mod change;
 mod change_partitions;
+mod clauses;
 mod collecting;
 mod compound;
 mod constraint;

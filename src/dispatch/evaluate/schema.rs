@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::clauses::check_clauses;
 use super::evaluator::{Evaluator, Interrupted};
 use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
@@ -132,6 +133,7 @@ impl Evaluator<'_> {
 
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
+        check_clauses(changes, &self.context.catalog)?;
         super::packed_types::check(changes, &self.context.catalog)?;
         for change in changes.iter().filter(|it| !it.is_temporary()) {
             let (format, objects) = match change {

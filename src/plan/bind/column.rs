@@ -308,7 +308,7 @@ impl Binder<'_> {
         };
         let mut columns = Vec::new();
         for item in items {
-            for column in item.visible() {
+            for column in item.listed() {
                 self.note_use(column, level, place, Some(item.alias.clone()))?;
                 columns.push(column.clone());
             }

@@ -185,7 +185,7 @@ impl Binder<'_> {
         if let (Some(notes), Some(relation)) = (&mut self.notes, item.relation) {
             notes.whole_rows.insert(place, relation);
         }
-        let columns: Vec<ItemColumn> = item.visible().cloned().collect();
+        let columns: Vec<ItemColumn> = item.listed().cloned().collect();
         for column in &columns {
             self.note_use(column, level, place, Some(item.alias.clone()))?;
         }

@@ -103,12 +103,14 @@ impl Binder<'_> {
         statement: &Statement,
         recursive: bool,
     ) -> Result<Part> {
+        self.refuse_tracking(common)?;
         let name = &common.name;
         let id = self.common();
         let mut entry = CommonEntry {
             name: name.text.clone(),
             id,
             columns: Vec::new(),
+            tracked: Vec::new(),
             references: 0,
             gives: ReferenceResult::Itself(name.place),
         };

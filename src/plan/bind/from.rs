@@ -69,8 +69,8 @@ impl Binder<'_> {
     }
 
     fn bind_item(&mut self, item: &FromItem) -> Result<Bound> {
-        let bound = self.nested(|binder| match item {
-            FromItem::Table { path, only, alias } => binder.bind_table(path, *only, alias.as_ref()),
+        let mut bound = self.nested(|binder| match item {
+            FromItem::Table { path, only, alias, .. } => binder.bind_table(path, *only, alias.as_ref()),
             FromItem::Subquery {
                 query,
                 alias,
@@ -94,6 +94,14 @@ impl Binder<'_> {
             } => binder.bind_join(*kind, (left, right), condition, alias.as_ref(), *place),
         })?;
         self.note_item(item, &bound.from, &bound.items)?;
+        if let FromItem::Table {
+            path,
+            sample: Some(sample),
+            ..
+        } = item
+        {
+            bound.from = self.sampled(bound.from, path, sample)?;
+        }
         Ok(bound)
     }
 
@@ -120,9 +128,10 @@ impl Binder<'_> {
                     return Err(self.error(SqlState::INVALID_RECURSION, place, message));
                 }
             }
-            let (id, columns) = (entry.id, entry.columns.clone());
+            let (id, columns) = (entry.id, [&entry.columns[..], &entry.tracked].concat());
             let shown = alias.map_or(name.text.as_str(), |alias| &alias.name.text);
             let mut item = Item::derived(shown, relation, &columns);
+            item.unlisted = entry.tracked.len();
             self.rename_columns(&mut item, alias)?;
             self.note_relation(relation);
             return Ok(Bound {
@@ -137,10 +146,7 @@ impl Binder<'_> {
         let shown = alias.map(|alias| alias.name.text.as_str());
         let Some((from, mut item)) = self.table_or_view(path, only, relation, shown)? else {
             let (query, own) = self.sequence_row(path)?;
-            let notes = self.notes.take();
-            let bound = self.bind_subquery(&query, alias.or(Some(&own)), false);
-            self.notes = notes;
-            return bound;
+            return self.unnoted(|it| it.bind_subquery(&query, alias.or(Some(&own)), false));
         };
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
@@ -527,7 +533,7 @@ impl Binder<'_> {
             .iter()
             .chain(&right)
             .filter(|item| item.bare)
-            .flat_map(Item::visible)
+            .flat_map(Item::listed)
             .filter(|column| !used(column))
             .cloned();
         let mut join = Item {
@@ -542,6 +548,7 @@ impl Binder<'_> {
             lateral_only: false,
             lateral_allowed: true,
             scalar: false,
+            unlisted: 0,
         };
         self.rename_columns(&mut join, alias)?;
         let hidden = left.into_iter().chain(right).map(|mut item| {

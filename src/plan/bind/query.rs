@@ -24,6 +24,9 @@ impl Binder<'_> {
             let with = binder.with(query.with.as_ref());
             let bound = with.and_then(|with| {
                 let mut bound = binder.query_body(query, resolve_unknowns)?;
+                if query.with_ties {
+                    bound = binder.with_ties(bound, query)?;
+                }
                 // Common tables that nothing refers to are removed, since
                 // PostgreSQL does not run them either.
                 let entries = &binder.commons[outside..];
@@ -95,14 +98,18 @@ impl Binder<'_> {
             QueryBody::SetOperation {
                 operator: SetOperator::Union,
                 ..
-            } if recursive => self.recursive_query(query, &common.name, &common.columns, id)?,
+            } if recursive => self.recursive_query(query, common, id)?,
             _ => (self.query(query, true)?, false),
         };
+        if !recursive {
+            self.refuse_tracking(common)?;
+        }
         self.rename(&mut query.columns, &common.columns, &common.name)?;
         self.commons.push(CommonEntry {
             name: common.name.text.clone(),
             id,
             columns: query.columns.to_vec(),
+            tracked: Vec::new(),
             references: 0,
             gives: ReferenceResult::Rows,
         });
@@ -144,8 +151,7 @@ impl Binder<'_> {
     fn recursive_query(
         &mut self,
         query: &Query,
-        name: &Name,
-        columns: &[Name],
+        common: &crate::plan::syntax::CommonTable,
         id: crate::plan::query::CommonTableId,
     ) -> Result<(Bound, bool)> {
         let QueryBody::SetOperation {
@@ -161,13 +167,15 @@ impl Binder<'_> {
         let with = self.with(query.with.as_ref())?;
         let syntax = (left.as_ref(), right.as_ref());
         let left = self.query(left, true)?;
-        let mut seen: Vec<OutputColumn> = left.columns.to_vec();
-        self.rename(&mut seen, columns, name)?;
+        let (name, mut seen) = (&common.name, left.columns.to_vec());
+        self.rename(&mut seen, &common.columns, name)?;
+        let tracking = self.tracking(common, &seen)?;
         let entry = self.commons.len();
         self.commons.push(CommonEntry {
             name: name.text.clone(),
             id,
             columns: seen,
+            tracked: tracking.columns(),
             references: 0,
             gives: ReferenceResult::Rows,
         });
@@ -202,6 +210,11 @@ impl Binder<'_> {
             }
         }
         let mut bound = self.combine(*operator, *all, (left, right), syntax, query)?;
+        if references > 0 {
+            self.track(&mut bound, &tracking, id)?;
+        } else if query.with_ties {
+            bound = self.with_ties(bound, query)?;
+        }
         bound.with.splice(0..0, with);
         Ok((bound, references > 0))
     }

@@ -159,6 +159,8 @@ pub(super) struct Item {
     /// Whether it is a function that returns single values. Its name used as an
     /// expression is then that value, not a row of one column.
     pub(super) scalar: bool,
+    /// The number of columns at its end that `*` omits.
+    pub(super) unlisted: usize,
 }
 
 #[derive(Clone)]
@@ -177,6 +179,8 @@ pub(super) struct CommonEntry {
     pub(super) name: String,
     pub(super) id: CommonTableId,
     pub(super) columns: Vec<OutputColumn>,
+    /// The columns of SEARCH and CYCLE, while the recursive term is bound. `*` omits them.
+    pub(super) tracked: Vec<OutputColumn>,
     /// The number of references to it. This shows whether a query is recursive.
     pub(super) references: usize,
     pub(super) gives: ReferenceResult,
@@ -216,6 +220,7 @@ impl Item {
             lateral_only: false,
             lateral_allowed: true,
             scalar: false,
+            unlisted: 0,
         }
     }
 
@@ -240,7 +245,13 @@ impl Item {
             lateral_only: false,
             lateral_allowed: true,
             scalar: false,
+            unlisted: 0,
         }
+    }
+
+    /// The columns that `*` stands for.
+    pub(super) fn listed(&self) -> impl Iterator<Item = &ItemColumn> {
+        self.visible().take(self.columns.len() - self.unlisted)
     }
 
     pub(super) fn visible(&self) -> impl Iterator<Item = &ItemColumn> {

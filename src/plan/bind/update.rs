@@ -260,7 +260,7 @@ impl Binder<'_> {
     }
 }
 
-fn source(relation: RelationId, query: Bound, lateral: bool) -> From {
+pub(super) fn source(relation: RelationId, query: Bound, lateral: bool) -> From {
     From::Subquery {
         relation,
         query: Box::new(query),

@@ -142,6 +142,14 @@ impl<'a> Binder<'a> {
             .is_some())
     }
 
+    /// Builds parts of a plan that the text does not have, so that no notes are taken of them.
+    pub(super) fn unnoted<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
+        let notes = self.notes.take();
+        let built = build(self);
+        self.notes = notes;
+        built
+    }
+
     /// Converts an expression while notes are taken.
     pub(super) fn coerce_noted(
         &mut self,

@@ -57,6 +57,7 @@ mod routine;
 pub mod routine_text;
 pub mod rows;
 pub mod search;
+mod sample;
 mod sequence;
 pub mod shown;
 mod signature;

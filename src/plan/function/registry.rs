@@ -62,6 +62,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::routine::TABLES,
     super::routine_text::TABLES,
     super::user_aggregate::TABLES,
+    super::sample::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

@@ -5,7 +5,7 @@ use super::keywords::Class;
 use super::lexer::Token;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::query::JoinKind;
-use crate::plan::syntax::{Alias, FromItem, JoinCondition, Name};
+use crate::plan::syntax::{Alias, FromItem, JoinCondition, Name, Sample};
 
 impl Parser<'_> {
     pub(super) fn relation_item(&mut self) -> Result<FromItem> {
@@ -180,10 +180,28 @@ impl Parser<'_> {
         }
         self.take_operator("*");
         let alias = self.alias()?;
-        if self.is_keyword("tablesample") {
-            return self.unsupported("TABLESAMPLE");
+        Ok(FromItem::Table {
+            path, only,
+            alias,
+            sample: self.sample()?,
+        })
+    }
+
+    fn sample(&mut self) -> Result<Option<Box<Sample>>> {
+        if !self.take_keyword("tablesample") {
+            return Ok(None);
         }
-        Ok(FromItem::Table { path, only, alias })
+        let mut sample = Sample {
+            method: self.path()?,
+            arguments: self.parenthesized(Self::expression)?,
+            seed: None,
+        };
+        if self.take_keyword("repeatable") {
+            self.expect_mark("(")?;
+            sample.seed = Some(self.expression()?);
+            self.expect_mark(")")?;
+        }
+        Ok(Some(Box::new(sample)))
     }
 
     /// Parses one function call in ROWS FROM.

@@ -134,7 +134,7 @@ impl Parser<'_> {
             if query.limit.is_some() {
                 return clash("LIMIT");
             }
-            query.limit = outer.limit;
+            (query.limit, query.with_ties) = (outer.limit, outer.with_ties);
         }
         if outer.offset.is_some() {
             if query.offset.is_some() {
@@ -176,14 +176,13 @@ impl Parser<'_> {
         self.expect_mark("(")?;
         let body = self.nested(Self::common_body)?;
         self.expect_mark(")")?;
-        if matches!(self.word(0), Some("search" | "cycle")) {
-            return self.unsupported("SEARCH or CYCLE");
-        }
         Ok(CommonTable {
             name,
             columns,
             materialized,
             body,
+            search: self.search()?,
+            cycle: self.cycle()?,
         })
     }
 
@@ -275,6 +274,7 @@ impl Parser<'_> {
                 path,
                 only,
                 alias: None,
+                sample: None,
             }],
             filter: None,
             group_by: GroupBy::default(),
@@ -512,7 +512,7 @@ impl Parser<'_> {
                 self.take_one_of(&["row", "rows"]);
             } else if self.is_keyword("fetch") && !limited {
                 limited = true;
-                query.limit = Some(self.fetch_first()?);
+                self.fetch_first(query)?;
             } else if self.is_keyword("for") {
                 if !self.lock(query)? {
                     return Ok(());
@@ -523,8 +523,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Parses FETCH { FIRST | NEXT } \[n\] { ROW | ROWS } ONLY.
-    fn fetch_first(&mut self) -> Result<Expr> {
+    /// Parses FETCH { FIRST | NEXT } \[n\] { ROW | ROWS } { ONLY | WITH TIES }.
+    fn fetch_first(&mut self, query: &mut Query) -> Result<()> {
         self.expect_keyword("fetch")?;
         if self.take_one_of(&["first", "next"]).is_none() {
             return self.unexpected();
@@ -538,11 +538,12 @@ impl Parser<'_> {
         if self.take_one_of(&["row", "rows"]).is_none() {
             return self.unexpected();
         }
-        if self.take_keywords(&["with", "ties"]) {
-            return self.unsupported("WITH TIES");
+        query.limit = Some(count);
+        query.with_ties = self.take_keywords(&["with", "ties"]);
+        if query.with_ties {
+            return Ok(());
         }
-        self.expect_keyword("only")?;
-        Ok(count)
+        self.expect_keyword("only")
     }
 
     /// Parses FOR UPDATE and its weaker forms, or FOR READ ONLY, which locks

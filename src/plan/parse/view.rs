@@ -146,6 +146,8 @@ fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
         columns: columns.to_vec(),
         materialized: None,
         body: CommonBody::Query(Box::new(query)),
+        search: None,
+        cycle: None,
     };
     let select = Select {
         distinct: Distinct::No,
@@ -154,6 +156,7 @@ fn recursive(name: &Name, columns: &[Name], query: Query) -> Query {
             path: vec![name.clone()],
             only: false,
             alias: None,
+            sample: None,
         }],
         filter: None,
         group_by: GroupBy::default(),

@@ -1,4 +1,4 @@
-//! Syntax of smaller clauses: GROUP BY, windows and COMMENT ON.
+//! Syntax of smaller clauses: GROUP BY, windows, TABLESAMPLE, SEARCH, CYCLE and COMMENT ON.
 
 use super::{Expr, Name, Path, Place, Query, QueryBody, SortItem};
 use crate::plan::expression::{Exclusion, FrameUnits};
@@ -12,6 +12,7 @@ impl Query {
             body,
             order_by: Vec::new(),
             limit: None,
+            with_ties: false,
             offset: None,
             locks: Vec::new(),
         }
@@ -64,6 +65,34 @@ pub enum WindowBound {
     CurrentRow,
     Following(Expr),
     UnboundedFollowing,
+}
+
+/// TABLESAMPLE method (arguments) REPEATABLE (seed).
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample {
+    pub method: Path,
+    pub arguments: Vec<Expr>,
+    pub seed: Option<Expr>,
+}
+
+/// SEARCH DEPTH FIRST or BREADTH FIRST BY columns SET sequence.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Search {
+    pub place: Place,
+    pub is_depth_first: bool,
+    pub columns: Vec<Name>,
+    pub sequence: Name,
+}
+
+/// CYCLE columns SET mark \[TO … DEFAULT …\] USING path.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Cycle {
+    pub place: Place,
+    pub columns: Vec<Name>,
+    pub mark: Name,
+    /// The marks of a row that closes a cycle, and of the others.
+    pub values: [Expr; 2],
+    pub path: Name,
 }
 
 /// COMMENT ON. `None` removes the comment.

@@ -100,7 +100,10 @@ impl Rewriter<'_> {
 
     pub(super) fn item(&mut self, item: &mut FromItem) -> Result<()> {
         match item {
-            FromItem::Table { .. } => Ok(()),
+            FromItem::Table { sample, .. } => sample
+                .iter_mut()
+                .flat_map(|it| it.arguments.iter_mut().chain(&mut it.seed))
+                .try_for_each(|it| self.expression(it)),
             FromItem::Subquery { query, .. } => self.query(query, &[], true).map(drop),
             FromItem::Function { call, more, .. } => more
                 .iter_mut()

@@ -32,6 +32,8 @@ impl Rewriter<'_> {
             if let CommonBody::Query(query) = &mut common.body {
                 self.query(query, &[], true)?;
             }
+            let mut marks = common.cycle.iter_mut().flat_map(|it| &mut it.values);
+            marks.try_for_each(|it| self.expression(it))?;
         }
         let outputs: Outputs = match &mut query.body {
             QueryBody::Select(select) => self.select(select, names, is_named)?,

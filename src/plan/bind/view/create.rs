@@ -14,7 +14,7 @@ use crate::plan::bind::{Binder, compound};
 use crate::plan::expression::ExpressionKind;
 use crate::plan::memory_table;
 use crate::plan::query::{Body, From};
-use crate::plan::syntax::{CreateView, Distinct, Query, QueryBody, ViewStatement};
+use crate::plan::syntax::{CreateView, Distinct, FromItem, Query, QueryBody, ViewStatement};
 use crate::types::id::{ColumnId, TableId};
 use crate::types::{Type, text};
 
@@ -187,6 +187,14 @@ impl Definer<'_> {
         ];
         if let Some((_, which)) = obstacles.iter().find(|(applies, _)| *applies) {
             return Err(which);
+        }
+        if let [
+            FromItem::Table {
+                sample: Some(_), ..
+            },
+        ] = written.from.as_slice()
+        {
+            return Err("containing TABLESAMPLE");
         }
         let is_materialized = |id| {
             self.schema

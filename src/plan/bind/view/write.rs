@@ -83,6 +83,7 @@ impl Binder<'_> {
                     path,
                     only,
                     alias: inner,
+                    ..
                 },
             ] = select.from.as_slice()
         {

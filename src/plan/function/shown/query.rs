@@ -8,8 +8,8 @@ use crate::plan::function::names;
 use crate::plan::parse;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 use crate::plan::syntax::{
-    Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node, Query,
-    QueryBody, Select, TypeName, With,
+    Alias, CommonBody, Cycle, Distinct, Expr, FromItem, GroupItem, JoinCondition, Name, Node,
+    Query, QueryBody, Sample, Search, Select, TypeName, With,
 };
 use crate::types::id::TableId;
 
@@ -107,7 +107,12 @@ impl<'a> Printer<'a> {
             self.sorted("", &query.order_by);
         }
         self.optional(" OFFSET ", query.offset.as_ref());
-        self.optional(" LIMIT ", query.limit.as_ref());
+        if query.with_ties {
+            self.optional(" FETCH FIRST (", query.limit.as_ref());
+            self.push(") ROWS WITH TIES");
+        } else {
+            self.optional(" LIMIT ", query.limit.as_ref());
+        }
         for lock in &query.locks {
             self.clause(match lock.strength {
                 LockStrength::Update => " FOR UPDATE",
@@ -177,9 +182,52 @@ impl<'a> Printer<'a> {
                 CommonBody::Writes(_) => it.failed = true,
             }
             it.line(")");
+            common.search.iter().for_each(|search| it.search(search));
+            common.cycle.iter().for_each(|cycle| it.cycle(cycle));
         });
         self.indent -= LEVEL;
         self.line("");
+    }
+
+    fn search(&mut self, search: &Search) {
+        self.push(match search.is_depth_first {
+            true => " SEARCH DEPTH FIRST BY ",
+            false => " SEARCH BREADTH FIRST BY ",
+        });
+        self.separated(&search.columns, ", ", Self::name);
+        self.push(" SET ");
+        self.name(&search.sequence);
+    }
+
+    fn cycle(&mut self, cycle: &Cycle) {
+        self.push(" CYCLE ");
+        self.separated(&cycle.columns, ", ", Self::name);
+        self.push(" SET ");
+        self.name(&cycle.mark);
+        let [closing, other] = &cycle.values;
+        if (&closing.node, &other.node) != (&Node::Bool(true), &Node::Bool(false)) {
+            self.prefixed(" TO ", [closing]);
+            self.prefixed(" DEFAULT ", [other]);
+        }
+        self.push(" USING ");
+        self.name(&cycle.path);
+    }
+
+    fn sample(&mut self, sample: &Sample) {
+        self.push(" TABLESAMPLE ");
+        sample
+            .method
+            .last()
+            .into_iter()
+            .for_each(|it| self.name(it));
+        self.push(" ");
+        self.enclosed(true, |it| {
+            it.separated(&sample.arguments, ", ", Self::expression)
+        });
+        if let Some(seed) = &sample.seed {
+            self.push(" REPEATABLE ");
+            self.enclosed(true, |it| it.expression(seed));
+        }
     }
 
     fn set_operation(&mut self, operation: (SetOperator, bool), left: &Query, right: &Query) {
@@ -300,7 +348,7 @@ impl<'a> Printer<'a> {
 
     fn item(&mut self, item: &FromItem) {
         let alias = match item {
-            FromItem::Table { path, only, alias } => {
+            FromItem::Table { path, only, alias, .. } => {
                 self.push(if *only { "ONLY " } else { "" });
                 match path.as_slice() {
                     [schema, name] if self.finds(schema, name) => self.name(name),
@@ -350,6 +398,13 @@ impl<'a> Printer<'a> {
             self.push(" ");
             self.name(name);
             self.columns(columns, types);
+        }
+        if let FromItem::Table {
+            sample: Some(sample),
+            ..
+        } = item
+        {
+            self.sample(sample);
         }
     }
 
