@@ -20,6 +20,7 @@ mod composite;
 mod compound;
 mod constraint;
 mod copy;
+mod current_of;
 mod define;
 mod defined_columns;
 mod domain;
@@ -172,6 +173,8 @@ struct Binder<'a> {
     system: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
+    /// Whether the statement has WHERE CURRENT OF.
+    uses_cursor: bool,
     /// One scope for each query around the current position, outermost first.
     scopes: Vec<Scope>,
     /// The common tables that are visible at the current position, innermost
@@ -225,6 +228,7 @@ impl<'a> Binder<'a> {
             partitions: BTreeMap::new(),
             system: false,
             locking: false,
+            uses_cursor: false,
             scopes: Vec::new(),
             commons: Vec::new(),
             notes: None,
@@ -319,6 +323,7 @@ impl<'a> Binder<'a> {
             partitions: self.partitions,
             system: self.system,
             locking: self.locking,
+            uses_cursor: self.uses_cursor,
             schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),
             text: Arc::from(""),

@@ -9,6 +9,7 @@ pub mod bind;
 pub mod coerce;
 pub mod constraints;
 pub mod context;
+pub mod cursor;
 pub mod deparse;
 pub mod effects;
 pub mod evaluate;
@@ -67,6 +68,8 @@ pub struct Plan {
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
+    /// Whether it has WHERE CURRENT OF, so that [`cursor::positioned`] must complete it.
+    pub uses_cursor: bool,
     /// Whether it may call routines that need the session, also by triggers.
     pub needs_session: bool,
     /// Whether one of those in its own expressions may change something.
@@ -120,6 +123,7 @@ impl Plan {
             partitions: BTreeMap::new(),
             system: false,
             locking: false,
+            uses_cursor: false,
             needs_session: false,
             calls_writer: false,
             schema_version: SchemaVersion::default(),

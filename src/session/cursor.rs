@@ -7,8 +7,6 @@
 //! cursor that was declared without SCROLL or NO SCROLL can move backward while
 //! its fetched rows fit into [`rows::RECENT_BYTES_MAX`], and after that only
 //! forward. In PostgreSQL this depends on the query's plan.
-//!
-//! Not handled: WHERE CURRENT OF.
 
 mod rows;
 
@@ -16,8 +14,12 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Result;
+use crate::catalog::schema::Table;
+use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
+use crate::plan::evaluation::LockedKey;
+use crate::plan::statement::Statement;
+use crate::types::Row;
 pub(super) use rows::{Budget, CursorRows, Keep};
 
 /// An open cursor.
@@ -26,6 +28,8 @@ pub(super) struct Cursor {
     /// The text of its query.
     pub(super) text: String,
     pub(super) rows: CursorRows,
+    /// Where the rows have the keys of their tables, after the columns of `plan`.
+    pub(super) keys: Vec<LockedKey>,
     pub(super) binary: bool,
     /// Whether it was declared with SCROLL or NO SCROLL.
     pub(super) scroll: Option<bool>,
@@ -44,5 +48,29 @@ impl Cursor {
         self.rows.take_in(token).await?;
         self.held = true;
         Ok(())
+    }
+
+    /// The key of the table's row on which the cursor with this name is.
+    pub(super) fn current_key(&self, name: &str, table: &Table) -> Result<Row> {
+        let refused = |why: &str| {
+            let message = format!("cursor \"{name}\" {why}");
+            Error::new(SqlState::INVALID_CURSOR_STATE, message)
+        };
+        if self.held {
+            return Err(refused("is held from a previous transaction"));
+        }
+        let locks = matches!(&self.plan.statement, Statement::Query(it) if !it.locks.is_empty());
+        let mut keys = self.keys.iter().filter(|it| it.table.id == table.id);
+        let key = match (keys.next(), keys.next()) {
+            (Some(key), None) if key.table.key == table.key => Ok(key),
+            (Some(_), Some(_)) => Err("has multiple FOR UPDATE/SHARE references to"),
+            (None, _) if locks => Err("does not have a FOR UPDATE/SHARE reference to"),
+            _ => Err("is not a simply updatable scan of"),
+        };
+        let key = key.map_err(|why| refused(&format!("{why} table \"{}\"", table.name)))?;
+        let (hidden, width) = (self.rows.hidden(), self.plan.columns.len());
+        let values = key.places.iter().map(|at| hidden?.get(at - width).cloned());
+        let values: Option<Row> = values.collect();
+        values.ok_or_else(|| refused("is not positioned on a row"))
     }
 }

@@ -9,9 +9,9 @@ use super::cursor::{Cursor, CursorRows, Keep};
 use super::reply::{Reply, Tag, done};
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
-use crate::plan::Plan;
 use crate::plan::query::LockStrength;
 use crate::plan::statement::{FetchCount, SessionStatement, Statement};
+use crate::plan::{Plan, cursor};
 use crate::types::{Row, Type, Value};
 
 /// The maximum number of open cursors in a session.
@@ -55,7 +55,11 @@ impl Session {
         let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
         let plan = self.plan(declared.text, &types)?;
         refuse_locks(&plan, &declared)?;
-        let reply = self.run(&plan, parameters).await?;
+        let (extended, keys) = match cursor::with_keys(&plan).filter(|_| self.in_block()) {
+            Some((extended, keys)) => (Arc::new(extended), keys),
+            None => (plan.clone(), Vec::new()),
+        };
+        let reply = self.run(&extended, parameters).await?;
         let Reply::Rows { rows, .. } = reply else {
             return Err(Error::internal("a query gave no rows"));
         };
@@ -66,11 +70,12 @@ impl Session {
             None => Keep::Recent,
         };
         let mut cursor = Cursor {
+            rows: CursorRows::new(rows, plan.columns.len(), keep, self.cursor_budget.clone()),
+            keys,
             plan,
             text: declared.text.to_owned(),
             scroll: declared.scroll,
             declared_at: self.now(),
-            rows: CursorRows::new(rows, keep, self.cursor_budget.clone()),
             binary: declared.binary,
             hold,
             held: false,
@@ -91,12 +96,12 @@ impl Session {
     ) -> Result<Reply> {
         let token = self.token();
         let cursor = self.cursors.get_mut(name).ok_or_else(|| no_cursor(name))?;
-        let rows = &mut cursor.rows;
+        let (rows, width) = (&mut cursor.rows, cursor.plan.columns.len());
         let (passed, taken) = match count {
             FetchCount::ALL if !move_only => {
                 let (taken, rest) = rows.take_all(&token).await?;
                 if let Some(rest) = rest {
-                    let rows = self.flow(taken, rest);
+                    let rows = self.flow(taken, rest, width);
                     let tag = Tag::Counted("FETCH");
                     return Ok(Reply::Rows { rows, tag });
                 }
@@ -109,25 +114,38 @@ impl Session {
         Ok(match move_only {
             true => done(format!("MOVE {passed}")),
             false => Reply::Rows {
-                rows: RowStream::Ready(taken),
+                rows: RowStream::Ready(shown(taken, width)),
                 tag: Tag::Counted("FETCH"),
             },
         })
     }
 
     /// Returns a stream of the first rows and the remaining batches.
-    fn flow(&self, first: Vec<Row>, mut rest: mpsc::Receiver<Result<Vec<Row>>>) -> RowStream {
+    fn flow(
+        &self,
+        first: Vec<Row>,
+        mut rest: mpsc::Receiver<Result<Vec<Row>>>,
+        width: usize,
+    ) -> RowStream {
         let (sender, receiver) = mpsc::channel(BATCHES);
         self.cluster.tasks.spawn("cursor", async move {
             let mut next = Some(Ok(first));
             while let Some(batch) = next {
-                if sender.send(batch).await.is_err() {
+                if sender.send(batch.map(|it| shown(it, width))).await.is_err() {
                     return;
                 }
                 next = rest.recv().await;
             }
         });
         RowStream::Flowing(receiver)
+    }
+
+    /// Completes a plan that has WHERE CURRENT OF.
+    pub(super) fn positioned(&self, plan: &Plan) -> Result<Arc<Plan>> {
+        cursor::positioned(plan, &|name, table| {
+            let cursor = self.cursors.get(name).ok_or_else(|| no_cursor(name))?;
+            cursor.current_key(name, table)
+        })
     }
 
     pub(super) fn close_cursor(&mut self, name: Option<&str>) -> Result<Reply> {
@@ -243,6 +261,12 @@ fn refuse_locks(plan: &Plan, declared: &Declared<'_>) -> Result<()> {
         return Ok(());
     };
     Err(Error::unsupported(format!("DECLARE {what} ... {strength}")).detail(detail))
+}
+
+/// Removes the hidden columns.
+fn shown(mut rows: Vec<Row>, width: usize) -> Vec<Row> {
+    rows.iter_mut().for_each(|row| row.truncate(width));
+    rows
 }
 
 fn no_cursor(name: &str) -> Error {

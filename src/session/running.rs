@@ -99,8 +99,12 @@ impl Session {
         let context = self.context_with(&schema, sequences.clone());
         let temporary = self.temporary.clone();
         let uncommitted = Mutex::new(None);
+        let positioned = plan
+            .uses_cursor
+            .then(|| self.positioned(plan))
+            .transpose()?;
         let call = Call {
-            plan,
+            plan: positioned.as_ref().unwrap_or(plan),
             parameters,
             context,
             schema,

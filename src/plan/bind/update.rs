@@ -28,7 +28,11 @@ impl Binder<'_> {
         let mut from = self.other_relations(&update.from)?;
         let set = self.assignments(&written.named, &update.set)?;
         from.append(&mut self.set_rows);
-        let filter = written.restricted(self.filter(update.filter.as_ref())?);
+        let filter = match &update.cursor {
+            Some(cursor) => Some(self.current_of(cursor, &update.table, &written)?),
+            None => self.filter(update.filter.as_ref())?,
+        };
+        let filter = written.restricted(filter);
         let mut returning = self.returning(&update.returning)?;
         self.query_returning(&mut returning, (relation, &table), &from, &with)?;
         self.scopes.pop();
@@ -57,7 +61,11 @@ impl Binder<'_> {
         written.leave_out_partitions(delete.only);
         let (table, relation) = (written.table.clone(), written.relation);
         let using = self.other_relations(&delete.using)?;
-        let filter = written.restricted(self.filter(delete.filter.as_ref())?);
+        let filter = match &delete.cursor {
+            Some(cursor) => Some(self.current_of(cursor, &delete.table, &written)?),
+            None => self.filter(delete.filter.as_ref())?,
+        };
+        let filter = written.restricted(filter);
         let mut returning = self.returning(&delete.returning)?;
         self.query_returning(&mut returning, (relation, &table), &using, &with)?;
         self.scopes.pop();

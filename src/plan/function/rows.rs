@@ -50,6 +50,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         let place = usize::try_from(int(&a[1])?).unwrap_or(usize::MAX);
         Ok(fields.get(place).cloned().unwrap_or(Value::Null))
     }),
+    // Stands for a column of the key of a cursor's row, until the session puts in the value.
+    scalar("pyql_cursor_key", "text int4 -> text", |_, _| {
+        Err(Error::unsupported("WHERE CURRENT OF at this place"))
+    })
+    .stable(),
     // Drivers call this function to find the columns of a key.
     rows(
         "_pg_expandarray",

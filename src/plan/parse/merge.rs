@@ -47,6 +47,7 @@ impl Parser<'_> {
                 set: self.assignments()?,
                 from: Vec::new(),
                 filter: None,
+                cursor: None,
                 returning: Vec::new(),
             }))
         } else if is_matched && self.take_keyword("delete") {
@@ -56,6 +57,7 @@ impl Parser<'_> {
                 alias,
                 using: Vec::new(),
                 filter: None,
+                cursor: None,
                 returning: Vec::new(),
             }))
         } else if !is_matched && self.take_keyword("insert") {

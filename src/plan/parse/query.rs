@@ -365,9 +365,6 @@ impl Parser<'_> {
         if !self.take_keyword("where") {
             return Ok(None);
         }
-        if self.are_keywords(&["current", "of"]) {
-            return self.unsupported("WHERE CURRENT OF");
-        }
         self.expression().map(Some)
     }
 

@@ -7,7 +7,7 @@ use crate::plan::statement::CopyForce;
 use crate::plan::statement::{CopyFormat, CopyHeader};
 use crate::plan::syntax::Place;
 use crate::plan::syntax::{
-    Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Name, Node, OnConflict,
+    Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Name, Node, OnConflict,
     Overriding, Path, Statement, Step, Target, Update, With,
 };
 
@@ -186,6 +186,14 @@ impl Parser<'_> {
         Ok((table, alias))
     }
 
+    /// Parses WHERE with a condition, or with CURRENT OF and a cursor.
+    fn where_or_cursor(&mut self) -> Result<(Option<Expr>, Option<Name>)> {
+        Ok(match self.take_keywords(&["where", "current", "of"]) {
+            true => (None, Some(self.name()?)),
+            false => (self.where_clause()?, None),
+        })
+    }
+
     pub(super) fn update(&mut self, with: Option<With>) -> Result<Statement> {
         self.expect_keyword("update")?;
         let only = self.take_keyword("only");
@@ -197,7 +205,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        let filter = self.where_clause()?;
+        let (filter, cursor) = self.where_or_cursor()?;
         let returning = self.returning()?;
         Ok(Statement::Update(Box::new(Update {
             with,
@@ -207,6 +215,7 @@ impl Parser<'_> {
             set,
             from,
             filter,
+            cursor,
             returning,
         })))
     }
@@ -220,7 +229,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        let filter = self.where_clause()?;
+        let (filter, cursor) = self.where_or_cursor()?;
         let returning = self.returning()?;
         Ok(Statement::Delete(Box::new(Delete {
             with,
@@ -229,6 +238,7 @@ impl Parser<'_> {
             alias,
             using,
             filter,
+            cursor,
             returning,
         })))
     }

@@ -59,6 +59,8 @@ pub struct Update {
     pub set: Vec<Assignment>,
     pub from: Vec<FromItem>,
     pub filter: Option<Expr>,
+    /// The cursor of WHERE CURRENT OF.
+    pub cursor: Option<Name>,
     pub returning: Vec<Target>,
 }
 
@@ -70,6 +72,8 @@ pub struct Delete {
     pub alias: Option<Name>,
     pub using: Vec<FromItem>,
     pub filter: Option<Expr>,
+    /// The cursor of WHERE CURRENT OF.
+    pub cursor: Option<Name>,
     pub returning: Vec<Target>,
 }
 

@@ -57,6 +57,10 @@ pub(in crate::session) struct CursorRows {
     dropped: u64,
     more: Option<RowStream>,
     position: u64,
+    /// The number of columns that the client gets. Hidden ones may follow.
+    width: usize,
+    /// The hidden columns of the last row that was dropped when it was fetched.
+    last_hidden: Row,
     keep: Keep,
     bytes: usize,
     kept_bytes: Kept,
@@ -67,16 +71,31 @@ pub(in crate::session) struct CursorRows {
 type Passed = (u64, Vec<Row>);
 
 impl CursorRows {
-    pub(in crate::session) fn new(rows: RowStream, keep: Keep, budget: Budget) -> CursorRows {
+    pub(in crate::session) fn new(
+        rows: RowStream,
+        width: usize,
+        keep: Keep,
+        budget: Budget,
+    ) -> CursorRows {
         CursorRows {
             kept: VecDeque::new(),
             dropped: 0,
             more: Some(rows),
             position: 0,
+            width,
+            last_hidden: Row::new(),
             keep,
             bytes: 0,
             kept_bytes: Kept::new(&budget.limits),
             budget,
+        }
+    }
+
+    /// The hidden columns of the current row, if the cursor is on a row.
+    pub(in crate::session) fn hidden(&self) -> Option<&[Value]> {
+        match self.position.checked_sub(self.dropped + 1) {
+            Some(place) => self.kept.get(place as usize)?.get(self.width..),
+            None => (self.position > 0).then_some(&self.last_hidden),
         }
     }
 
@@ -249,6 +268,8 @@ impl CursorRows {
                 }
                 let row = self.kept.pop_front();
                 self.dropped += 1;
+                let hidden = row.iter().flatten().skip(self.width).cloned();
+                self.last_hidden.splice(.., hidden);
                 self.account(self.bytes - row.as_deref().map_or(0, row_bytes).min(self.bytes))?;
                 return Ok(row);
             }
@@ -362,7 +383,7 @@ mod tests {
 
     fn cursor(count: i64, keep: Keep) -> CursorRows {
         let rows = (1..=count).map(|n| vec![Value::Int(n)]).collect();
-        CursorRows::new(RowStream::Ready(rows), keep, Budget::default())
+        CursorRows::new(RowStream::Ready(rows), 1, keep, Budget::default())
     }
 
     fn shown((passed, rows): Passed) -> String {
@@ -462,7 +483,7 @@ mod tests {
         let token = CancellationToken::new();
         let (sender, receiver) = mpsc::channel(1);
         let budget = Budget::default();
-        let mut rows = CursorRows::new(RowStream::Flowing(receiver), Keep::All, budget.clone());
+        let mut rows = CursorRows::new(RowStream::Flowing(receiver), 1, Keep::All, budget.clone());
         let text: Arc<str> = "x".repeat(RECENT_BYTES_MAX).into();
         let sending = async {
             while sender
