@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod answers;
 mod changes;
+pub(crate) mod encodings;
 pub(crate) mod failover;
 pub(crate) mod members;
 mod monitoring;

@@ -12,6 +12,7 @@ use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::Table;
 use crate::catalog::temporary::OnCommit;
 use crate::error::{Error, SqlState};
+use crate::types::encoding::Encoding;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 #[derive(Clone, Debug)]
@@ -358,6 +359,8 @@ pub struct Copy {
     pub header: CopyHeader,
     pub quote: u8,
     pub escape: u8,
+    /// `None` stands for that of the client.
+    pub encoding: Option<Encoding>,
     /// The FORCE options, each with a position among the copied columns.
     pub forced: BTreeSet<(CopyForce, usize)>,
     /// The WHERE condition of COPY FROM, and the relation that is the complete new row.

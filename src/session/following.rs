@@ -13,6 +13,7 @@ use super::parsed::Consistency;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
 use crate::catalog::SYSTEM_CLUSTER;
+use crate::catalog::group::FORMAT_ENCODINGS;
 use crate::dispatch::Dispatch;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::{dropped, no_access};
@@ -44,6 +45,12 @@ pub struct SessionState {
 }
 
 impl SessionState {
+    /// The name of the client's encoding, if it was set.
+    pub fn encoding(&self) -> Option<&str> {
+        let mut all = self.settings.iter().chain(&self.initial_settings);
+        Some(&all.find(|(name, _)| name == "client_encoding")?.1)
+    }
+
     /// Whether the session needs a leader even while its client is idle.
     pub fn has_signals(&self) -> bool {
         self.listens || !self.locks.is_empty()
@@ -75,6 +82,9 @@ impl Session {
             .outside
             .as_ref()
             .map_or(&self.variables, |(before, _)| before);
+        // An older node would ignore the encoding. It leaves a session with temporary objects alone.
+        let is_unknown = self.settings().encoding.converts()
+            && !self.dispatch.catalog().all_nodes_know(FORMAT_ENCODINGS);
         SessionState {
             user: self.user.id,
             cluster: self.cluster.id,
@@ -82,7 +92,7 @@ impl Session {
             settings: variables.values(),
             initial_settings: variables.initial_values(),
             // One that was not restored may have had some.
-            has_temporary: self.temporary.is_used() || self.resent.only_answers,
+            has_temporary: self.temporary.is_used() || self.resent.only_answers || is_unknown,
             listens: self.inbox.is_some(),
             locks: self.held_locks(),
             channels: self.effects.state.lock().channels.clone(),

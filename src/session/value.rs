@@ -6,6 +6,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::chosen::Chosen;
 use crate::plan::function::string::quote_identifier;
 use crate::types::datetime::zone;
+use crate::types::encoding::Encoding;
 use crate::types::interval::Interval;
 use crate::types::packed::configuration::Configuration;
 use crate::types::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Settings};
@@ -18,12 +19,6 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// Offsets from UTC must be smaller than this: a week, as in PostgreSQL.
 const ZONE_HOURS_MAX: f64 = 168.0;
-
-/// PostgreSQL's encodings, reduced to letters and digits. Only UTF8 is
-/// supported here.
-const ENCODINGS: &str = " big5 eucjp euccn euckr euctw eucjis2004 gb18030 gbk iso88595 iso88596 iso88597 \
-iso88598 johab koi8r koi8u latin1 latin2 latin3 latin4 latin5 latin6 latin7 latin8 latin9 latin10 muleinternal \
-shiftjis2004 sjis sqlascii uhc win866 win874 win1250 win1251 win1252 win1253 win1254 win1255 win1256 win1257 win1258 ";
 
 /// Joins the values of a SET statement into one text. Names in a list are
 /// quoted if necessary.
@@ -205,23 +200,8 @@ fn fixed(definition: &Definition, value: &str) -> Result<String> {
             return Ok(definition.default.to_owned());
         }
     } else {
-        // As in PostgreSQL, only letters and digits count when names of
-        // encodings are compared.
-        let letters = value.chars().filter(char::is_ascii_alphanumeric);
-        let bare = letters.collect::<String>().to_ascii_lowercase();
-        if bare == "utf8" || bare == "unicode" {
-            return Ok(definition.default.to_owned());
-        }
-        // Text is then sent and received unchanged, so it is UTF-8 as well. psql
-        // asks for it where no locale is set.
-        if bare == "sqlascii" {
-            return Ok("SQL_ASCII".to_owned());
-        }
-        if !ENCODINGS.contains(&format!(" {bare} ")) {
-            return Err(invalid(definition, value));
-        }
-        let error = Error::unsupported("client_encoding other than UTF8");
-        return Err(error.hint("For psql, set the environment variable PGCLIENTENCODING to UTF8."));
+        let encoding = Encoding::named(value).ok_or_else(|| invalid(definition, value))?;
+        return Ok(encoding.supported()?.name().to_owned());
     }
     let what = format!("{} other than {}", definition.name, definition.default);
     Err(Error::unsupported(what))

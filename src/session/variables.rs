@@ -19,6 +19,7 @@ use crate::plan::statement::Isolation;
 use crate::system::Setting;
 use crate::types::datetime::zone;
 use crate::types::packed::configuration::Configuration;
+use crate::types::encoding::Encoding;
 use crate::types::settings::Settings;
 
 /// The maximum number of settings that differ from their defaults, custom ones
@@ -292,6 +293,7 @@ impl SessionVariables {
             interval_style: interval_style(self.raw("IntervalStyle")),
             extra_float_digits: self.raw("extra_float_digits").parse().unwrap_or(1),
             bytea_hex: self.raw("bytea_output") == "hex",
+            encoding: Encoding::named(self.raw("client_encoding")).unwrap_or(Encoding::UTF8),
             search_path: identifiers(self.raw("search_path")).unwrap_or_default(),
             text_search: Configuration::parse(self.raw("default_text_search_config"))
                 .unwrap_or(Configuration::English),
@@ -353,7 +355,7 @@ mod tests {
         for (name, value, state) in [
             ("no_such", "1", "42704"),
             ("pyql.no_such", "1", "42704"),
-            ("client_encoding", "LATIN1", "0A000"),
+            ("client_encoding", "JOHAB", "0A000"),
             ("extra_float_digits", "9", "22023"),
             ("server_version", "16", "55P02"),
             ("default_transaction_read_only", "maybe", "22023"),

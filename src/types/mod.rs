@@ -10,6 +10,7 @@ mod defined;
 pub mod difference;
 pub mod digest;
 pub mod encode;
+pub mod encoding;
 pub mod fetch;
 pub mod float;
 pub mod hstore;

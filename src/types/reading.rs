@@ -1,5 +1,6 @@
 //! What the readers and writers of text and binary formats share.
 
+use super::encoding::{Encoding, utf8};
 use crate::error::{Error, Result, SqlState};
 
 /// The error message for superfluous bytes after a value.
@@ -44,26 +45,11 @@ pub(super) fn take_all<'a>(input: &mut &'a [u8]) -> &'a [u8] {
 
 pub(super) fn take_text<'a>(input: &mut &'a [u8]) -> Result<&'a str> {
     let bytes = take_all(input);
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let at = error.valid_up_to();
-        let wrong = &bytes[at..bytes.len().min(at + error.error_len().unwrap_or(1))];
-        invalid_bytes(wrong)
-    })?;
+    let text = utf8(bytes)?;
     if bytes.contains(&0) {
-        return Err(invalid_bytes(&[0]));
+        return Err(Encoding::UTF8.invalid(&[0]));
     }
     Ok(text)
-}
-
-fn invalid_bytes(bytes: &[u8]) -> Error {
-    let shown: Vec<String> = bytes.iter().map(|byte| format!("0x{byte:02x}")).collect();
-    Error::new(
-        SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-        format!(
-            "invalid byte sequence for encoding \"UTF8\": {}",
-            shown.join(" ")
-        ),
-    )
 }
 
 pub(super) fn put_i32(value: usize, out: &mut Vec<u8>) {

@@ -2,6 +2,8 @@
 
 use super::packed::configuration::Configuration;
 
+use super::encoding::Encoding;
+
 /// Session settings that affect how values are read and printed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
@@ -14,6 +16,8 @@ pub struct Settings {
     /// that reads back as the same value.
     pub extra_float_digits: i8,
     pub bytea_hex: bool,
+    /// `client_encoding`, which only the front end applies.
+    pub encoding: Encoding,
     /// The schemas in which names are looked for that say none.
     pub search_path: Vec<String>,
     /// `default_text_search_config`.
@@ -60,6 +64,7 @@ impl Default for Settings {
             interval_style: IntervalStyle::Postgres,
             extra_float_digits: 1,
             bytea_hex: true,
+            encoding: Encoding::UTF8,
             search_path: vec!["$user".to_owned(), "public".to_owned()],
             text_search: Configuration::English,
         }

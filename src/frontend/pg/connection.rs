@@ -21,8 +21,8 @@ use super::Server;
 use super::attachment::{Attachment, Holder, NODE_SILENCE_MAX};
 use super::cancel::Registration;
 use super::client_socket::ClientSocket;
-use super::error::{Stop, put_error, put_notice};
-use super::frame::put_message;
+use super::error::{Stop, put_encoded_error, put_notice};
+use super::frame::{put_message, put_rough_string};
 use super::introduction::{Introduction, News, Progress};
 use super::named::Named;
 use super::portal::Portal;
@@ -32,6 +32,7 @@ use crate::dispatch::Dispatch;
 use crate::error::{Error, SqlState};
 use crate::plan::monitor::Interrupt;
 use crate::session::{Canceller, Client, Session, TransactionStatus};
+use crate::types::encoding::Encoding;
 use crate::types::id::{Index, NodeId};
 use crate::types::signal::Turn;
 
@@ -252,7 +253,8 @@ impl Connection {
                 if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
                     return Some(self);
                 }
-                put_error(&mut self.wire.out, "FATAL", &error);
+                let encoding = self.encoding();
+                put_encoded_error(&mut self.wire.out, "FATAL", &error, encoding);
                 !must_leave
             }
         };
@@ -433,13 +435,16 @@ impl Connection {
         self.abandon_if_deposed();
         let lost = self.session.explain_by_failover(error);
         let error = lost.as_ref().unwrap_or(error);
+        // The client does not know yet that the failure takes back its settings.
+        let encoding = self.encoding();
+        self.put_notices();
         self.session.fail();
         self.session.forget_cancel();
         self.put_notices();
         self.dispatch.metrics().sql_error(error.kind().label());
         // The client is about to hear why.
         if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
-            put_error(&mut self.wire.out, "ERROR", error);
+            put_encoded_error(&mut self.wire.out, "ERROR", error, encoding);
         }
     }
 
@@ -452,20 +457,29 @@ impl Connection {
         }
     }
 
+    pub(super) fn encoding(&self) -> Encoding {
+        self.session.settings().encoding
+    }
+
     /// Appends the session's pending notices.
     pub(super) fn put_notices(&mut self) {
         for notice in self.session.take_notices() {
-            put_notice(&mut self.wire.out, &notice);
+            put_notice(
+                &mut self.wire.out,
+                &notice,
+                self.session.settings().encoding,
+            );
         }
     }
 
     /// Appends a NotificationResponse message for each notification that is due.
     fn put_notifications(&mut self) -> Result<(), Stop> {
+        let encoding = self.encoding();
         for notification in self.session.take_notifications().map_err(Stop::Fatal)? {
             put_message(&mut self.wire.out, b'A', |out| {
                 out.extend_from_slice(&notification.process.to_be_bytes());
-                super::frame::put_string(out, &notification.channel);
-                super::frame::put_string(out, &notification.payload);
+                put_rough_string(out, &notification.channel, encoding);
+                put_rough_string(out, &notification.payload, encoding);
             });
         }
         Ok(())
@@ -477,7 +491,7 @@ impl Connection {
         for (name, value) in self.session.take_reports() {
             put_message(&mut self.wire.out, b'S', |out| {
                 super::frame::put_string(out, &name);
-                super::frame::put_string(out, &value);
+                put_rough_string(out, &value, self.session.settings().encoding);
             });
         }
     }

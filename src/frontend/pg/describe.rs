@@ -2,11 +2,13 @@
 //! parameters and columns.
 
 use super::encode::{Format, Formats};
-use super::frame::{put_empty, put_message, put_string};
+use super::frame::{put_empty, put_message, put_string, try_message};
+use crate::error::Result;
 use crate::plan::Plan;
 use crate::plan::query::OutputColumn;
 use crate::plan::statement::Statement;
 use crate::types::Type;
+use crate::types::encoding::Encoding;
 
 /// Whether the statement returns rows, possibly without columns. COPY has
 /// columns but sends its rows in another way.
@@ -30,27 +32,41 @@ pub(super) fn put_parameters(out: &mut Vec<u8>, types: &[Type]) {
 }
 
 /// Appends a RowDescription message, or NoData if the plan returns no rows.
-pub(super) fn put_result(out: &mut Vec<u8>, plan: &Plan, formats: &Formats) {
+pub(super) fn put_result(
+    out: &mut Vec<u8>,
+    plan: &Plan,
+    formats: &Formats,
+    encoding: Encoding,
+) -> Result<()> {
     if returns_rows(plan) {
-        put_columns(out, &plan.columns, formats);
-    } else {
-        put_empty(out, b'n');
+        return put_columns(out, &plan.columns, formats, encoding);
     }
+    put_empty(out, b'n');
+    Ok(())
 }
 
 /// Appends a RowDescription message.
-pub(super) fn put_columns(out: &mut Vec<u8>, columns: &[OutputColumn], formats: &Formats) {
-    put_message(out, b'T', |out| {
+pub(super) fn put_columns(
+    out: &mut Vec<u8>,
+    columns: &[OutputColumn],
+    formats: &Formats,
+    encoding: Encoding,
+) -> Result<()> {
+    try_message(out, b'T', |out| {
         out.extend_from_slice(&(columns.len() as u16).to_be_bytes());
         for (place, column) in columns.iter().enumerate() {
+            let start = out.len();
+            put_string(out, &column.name);
+            encoding.encode_from(out, start)?;
             put_column(out, column, formats.of(place));
         }
-    });
+        Ok(())
+    })
 }
 
+/// Appends what follows the name of a column.
 fn put_column(out: &mut Vec<u8>, column: &OutputColumn, format: Format) {
     let (table, attribute) = column.origin.unwrap_or((0, 0));
-    put_string(out, &column.name);
     out.extend_from_slice(&table.to_be_bytes());
     out.extend_from_slice(&attribute.to_be_bytes());
     out.extend_from_slice(&column.ty.oid().to_be_bytes());
@@ -84,7 +100,13 @@ mod tests {
             },
         ];
         let mut out = Vec::new();
-        put_columns(&mut out, &columns, &Formats::All(Format::Binary));
+        put_columns(
+            &mut out,
+            &columns,
+            &Formats::All(Format::Binary),
+            Encoding::UTF8,
+        )
+        .unwrap();
         let context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         let mut bytes = BytesMut::from(&out[..]);
         let read = RowDescription::decode(&mut bytes, &context)

@@ -130,7 +130,7 @@ impl Encoder<'_> {
                 self.columns.len()
             )));
         }
-        let start = out.len();
+        let (start, encoding) = (out.len(), self.io.settings.encoding);
         out.extend_from_slice(&[b'D', 0, 0, 0, 0]);
         out.extend_from_slice(&(row.len() as u16).to_be_bytes());
         for (place, (value, column)) in row.iter().zip(self.columns).enumerate() {
@@ -140,9 +140,17 @@ impl Encoder<'_> {
             }
             let length_at = out.len();
             out.extend_from_slice(&[0; 4]);
-            match self.formats.of(place) {
+            let format = self.formats.of(place);
+            match format {
                 Format::Text => self.put_text(out, value, &column.ty),
                 Format::Binary => put_binary(out, value, &column.ty),
+            }
+            if encoding.converts() {
+                let converted = match format {
+                    Format::Text => encoding.encode_from(out, length_at + 4),
+                    Format::Binary => encoding.encode_binary_from(out, length_at + 4, &column.ty),
+                };
+                converted.inspect_err(|_| out.truncate(start))?;
             }
             let length = out.len() - length_at - 4;
             out[length_at..length_at + 4].copy_from_slice(&(length as u32).to_be_bytes());

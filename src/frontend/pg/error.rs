@@ -3,9 +3,11 @@
 
 use std::io;
 
+use super::frame::try_message;
 use crate::error::{Error, Report, SqlState};
 use crate::plan::CHANGED_RESULT;
 use crate::session::Notice;
+use crate::types::encoding::Encoding;
 
 /// The reason why a message could not be processed.
 #[derive(Debug)]
@@ -90,13 +92,34 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
     });
 }
 
+/// The same in the client's encoding. If that lacks a character, the client gets this error instead.
+pub(super) fn put_encoded_error(
+    out: &mut Vec<u8>,
+    severity: &str,
+    error: &Error,
+    encoding: Encoding,
+) {
+    let mut message = Vec::new();
+    put_error(&mut message, severity, error);
+    let converted = try_message(out, b'E', |out| {
+        let start = out.len();
+        out.extend_from_slice(&message[1 + size_of::<u32>()..]);
+        encoding.encode_from(out, start)
+    });
+    if let Err(error) = converted {
+        put_error(out, severity, &error);
+    }
+}
+
 /// Appends a NoticeResponse message.
-pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice) {
+pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding) {
     put_fields(out, b'N', |out| {
+        let start = out.len();
         put_field(out, b'S', notice.severity);
         put_field(out, b'V', notice.severity);
         put_field(out, b'C', notice.state.as_str());
         put_field(out, b'M', &notice.message);
+        encoding.encode_roughly_from(out, start);
     });
 }
 

@@ -4,8 +4,11 @@
 //! they replace invalid UTF-8. Here every read is checked: a body that is too
 //! short or too long is an error 08P01, and invalid text is an error 22021.
 
+use std::borrow::Cow;
+
 use super::error::protocol_violation;
 use crate::error::{Error, Result, SqlState};
+use crate::types::encoding::{Encoding, utf8};
 use crate::types::settings::Io;
 use crate::types::{Type, Value, text as text_format};
 
@@ -95,7 +98,7 @@ impl<'a> Reader<'a> {
             .ok_or_else(|| protocol_violation("invalid string in message"))?;
         let bytes = self.bytes(end)?;
         self.bytes(1)?;
-        text(bytes)
+        utf8(bytes)
     }
 
     /// Reads a length and as many bytes. The length -1 stands for null.
@@ -126,29 +129,23 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Converts bytes to text. If they are not valid UTF-8, the error 22021
-/// contains the first invalid bytes.
-pub(super) fn text(bytes: &[u8]) -> Result<&str> {
-    std::str::from_utf8(bytes).map_err(|error| {
-        let from = error.valid_up_to();
-        let length = error.error_len().unwrap_or(bytes.len() - from);
-        let wrong: Vec<String> = bytes[from..from + length]
-            .iter()
-            .map(|byte| format!("0x{byte:02x}"))
-            .collect();
-        Error::new(
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!(
-                "invalid byte sequence for encoding \"UTF8\": {}",
-                wrong.join(" ")
-            ),
-        )
+/// Converts the strings at the start of a message's body to UTF-8.
+#[inline]
+pub(super) fn with_utf8(body: &[u8], strings: usize, encoding: Encoding) -> Result<Cow<'_, [u8]>> {
+    if !encoding.converts() {
+        return Ok(Cow::Borrowed(body));
+    }
+    let parts = body.split_inclusive(|byte| *byte == 0);
+    let (text, rest) = body.split_at(parts.take(strings).map(<[u8]>::len).sum());
+    Ok(match encoding.decode(text)? {
+        Cow::Borrowed(_) => Cow::Borrowed(body),
+        Cow::Owned(text) => Cow::Owned([&text, rest].concat()),
     })
 }
 
 /// Converts a value in text format.
 pub(super) fn text_value(bytes: &[u8], ty: &Type, io: Io<'_>) -> Result<Value> {
-    let text = text(bytes)?;
+    let text = utf8(bytes)?;
     if text.contains('\0') {
         return Err(Error::new(
             SqlState::CHARACTER_NOT_IN_REPERTOIRE,

@@ -7,7 +7,7 @@
 //! therefore implemented here ([`message`], [`encode`]).
 //!
 //! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
-//! connections, function calls, and client encodings other than UTF-8.
+//! connections, and function calls.
 
 mod ahead;
 mod attachment;

@@ -11,7 +11,7 @@ use super::encode::{Counted, Format, Formats};
 use super::error::{Stop, protocol_violation};
 use super::fetch::duplicate_name;
 use super::frame::put_empty;
-use super::message::{Bind, Execute, text_value};
+use super::message::{Bind, Execute, text_value, with_utf8};
 use super::prepared::{refuse_if_failed, refuse_if_full};
 use super::rows::RowSource;
 use crate::error::{Error, Result, SqlState};
@@ -61,7 +61,8 @@ impl Connection {
 
     /// Handles Bind.
     pub(super) fn bind(&mut self, body: &[u8]) -> Result<(), Stop> {
-        let message = Bind::decode(body)?;
+        let body = with_utf8(body, 2, self.encoding())?;
+        let message = Bind::decode(&body)?;
         let prepared = self.current(message.statement)?;
         self.is_unnamed_used |= message.statement.is_empty();
         let plan = prepared.plan.clone();
@@ -127,10 +128,11 @@ impl Connection {
 
     /// Handles Execute.
     pub(super) async fn execute(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let body = with_utf8(body, 1, self.encoding())?;
         let Execute {
             portal: name,
             limit,
-        } = Execute::decode(body)?;
+        } = Execute::decode(&body)?;
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         let plan = portal.plan.clone();
         let described = portal.described.clone();
@@ -299,7 +301,9 @@ pub(super) fn no_portal(name: &str) -> Error {
 /// Adds the parameter's number to an error about its value, as PostgreSQL does.
 /// The value itself is hidden, because it may be confidential.
 fn of_parameter(error: Error, portal: &str, place: usize, format: Format) -> Error {
-    let decoded = format == Format::Text && error.state() != SqlState::CHARACTER_NOT_IN_REPERTOIRE;
+    let decoded = format == Format::Text
+        && error.state() != SqlState::CHARACTER_NOT_IN_REPERTOIRE
+        && error.state() != SqlState::UNTRANSLATABLE_CHARACTER;
     let value = if decoded { " = '...'" } else { "" };
     let number = place + 1;
     let error = match error.message() == binary::TRAILING {
@@ -322,6 +326,10 @@ fn parameter(
     io: Io<'_>,
     names: Option<&Context>,
 ) -> Result<Value> {
+    let bytes = &*match format {
+        Format::Text => io.settings.encoding.decode(bytes)?,
+        Format::Binary => io.settings.encoding.decode_binary(bytes, ty)?,
+    };
     match (format, names) {
         (Format::Binary, _) => binary::receive(bytes, ty),
         // For types such as regclass, the text can be the name of an object,

@@ -11,7 +11,7 @@ use super::encode::Formats;
 use super::error::Stop;
 use super::frame::put_empty;
 use super::introduction::Described;
-use super::message::{Parse, Target};
+use super::message::{Parse, Target, with_utf8};
 use super::portal::no_portal;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
@@ -141,7 +141,8 @@ impl Connection {
 
     /// Handles Parse.
     pub(super) fn parse(&mut self, body: &[u8]) -> Result<(), Stop> {
-        let message = Parse::decode(body)?;
+        let body = with_utf8(body, 2, self.encoding())?;
+        let message = Parse::decode(&body)?;
         if message.name.is_empty() {
             self.statements.remove("");
             self.is_unnamed_used = false;
@@ -226,20 +227,28 @@ impl Connection {
 
     /// Handles Describe.
     pub(super) fn describe(&mut self, body: &[u8]) -> Result<(), Stop> {
-        match Target::decode(body, "DESCRIBE")? {
+        let encoding = self.encoding();
+        match Target::decode(&with_utf8(body, 1, encoding)?, "DESCRIBE")? {
             Target::Statement(name) => {
                 let prepared = self.current(name)?;
                 put_parameters(&mut self.wire.out, prepared.parameters());
                 let plan = self.described(&prepared.plan)?;
                 // Bind determines the formats, so until then they are described
                 // as text.
-                put_result(&mut self.wire.out, &plan, &Formats::TEXT);
+                put_result(&mut self.wire.out, &plan, &Formats::TEXT, encoding)?;
             }
             Target::Portal(name) => match (self.portals.get(name), self.session.cursor(name)) {
                 (Some(portal), _) => {
-                    put_result(&mut self.wire.out, &portal.described, &portal.formats);
+                    put_result(
+                        &mut self.wire.out,
+                        &portal.described,
+                        &portal.formats,
+                        encoding,
+                    )?;
                 }
-                (None, Some(cursor)) => put_result(&mut self.wire.out, cursor, &Formats::TEXT),
+                (None, Some(cursor)) => {
+                    put_result(&mut self.wire.out, cursor, &Formats::TEXT, encoding)?
+                }
                 (None, None) => return Err(no_portal(name).into()),
             },
         }
@@ -248,7 +257,7 @@ impl Connection {
 
     /// Handles Close. It is not an error if the object does not exist.
     pub(super) fn close(&mut self, body: &[u8]) -> Result<(), Stop> {
-        match Target::decode(body, "CLOSE")? {
+        match Target::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
             Target::Statement(name) => {
                 self.statements.remove(name);
                 self.session.unlist_statement(Some(name));

@@ -11,7 +11,7 @@ use super::describe::put_columns;
 use super::encode::{Format, Formats};
 use super::error::Stop;
 use super::frame::put_empty;
-use super::message::lone_string;
+use super::message::{lone_string, with_utf8};
 use super::prepared::refuse_if_failed;
 use super::rows::{RowSource, put_tag};
 use crate::error::{Error, SqlState};
@@ -56,7 +56,8 @@ impl Connection {
     }
 
     pub(super) async fn statements_of(&mut self, body: &[u8]) -> Result<(), Stop> {
-        let sql = lone_string(body)?;
+        let body = with_utf8(body, 1, self.encoding())?;
+        let sql = lone_string(&body)?;
         if is_single(sql) {
             self.is_last_of_query = Some(true);
             let end = self.statement(sql).await?;
@@ -134,7 +135,8 @@ impl Connection {
     ) -> Result<End, Stop> {
         match reply {
             Reply::Rows { rows, tag } => {
-                put_columns(&mut self.wire.out, &plan.columns, formats);
+                let encoding = self.encoding();
+                put_columns(&mut self.wire.out, &plan.columns, formats, encoding)?;
                 let mut source = RowSource::from(rows);
                 let sent = self.send_rows(&mut source, plan, formats, None).await?;
                 Ok(End::Tag(tag, sent.rows))

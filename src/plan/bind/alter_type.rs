@@ -111,6 +111,7 @@ impl Definer<'_> {
         let own = &*self.binding.context.settings;
         let usual = Settings {
             search_path: own.search_path.clone(),
+            encoding: own.encoding,
             ..Settings::default()
         };
         let mut varies = |part: &Expression| match &part.kind {

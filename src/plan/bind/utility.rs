@@ -451,6 +451,7 @@ fn copy_options(copy: &Copy, direction: CopyDirection) -> Result<Planned> {
         delimiter,
         null: copy.null.clone().unwrap_or_else(|| default_null.to_owned()),
         header: copy.header,
+        encoding: copy.encoding,
         forced: Default::default(),
         filter: None,
         quote,

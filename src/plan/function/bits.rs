@@ -1,6 +1,6 @@
 //! Functions for bits and parts of bytea values.
 
-use super::arguments::{bytes, int, text};
+use super::arguments::{bytes, int};
 use super::definition::{Definition, scalar};
 use crate::error::{Error, Result, SqlState};
 use crate::types::Value;
@@ -37,37 +37,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("rtrim", "bytea bytea -> bytea", |_, a| trim(a, false, true)),
     scalar("overlay", "bytea bytea int4 -> bytea", overlay),
     scalar("overlay", "bytea bytea int4 int4 -> bytea", overlay),
-    scalar("length", "bytea name -> int4", |_, a| {
-        only_utf8(text(&a[1])?)?;
-        let read = std::str::from_utf8(bytes(&a[0])?).map_err(|error| {
-            let source = bytes(&a[0]).map(|bytes| bytes.get(error.valid_up_to()).copied());
-            let byte = source.ok().flatten().unwrap_or_default();
-            Error::new(
-                SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-                format!("invalid byte sequence for encoding \"UTF8\": 0x{byte:02x}"),
-            )
-        })?;
-        Ok(Value::Int(read.chars().count() as i64))
-    })
-    .stable(),
-    scalar("convert", "bytea name name -> bytea", |_, a| {
-        only_utf8(text(&a[1])?)?;
-        only_utf8(text(&a[2])?)?;
-        Ok(a[0].clone())
-    })
-    .stable(),
     scalar("byteacmp", "bytea bytea -> int4", |_, a| {
         Ok(Value::Int(bytes(&a[0])?.cmp(bytes(&a[1])?) as i64))
     }),
 ]];
-
-fn only_utf8(encoding: &str) -> Result<()> {
-    let plain: String = encoding.chars().filter(|c| c.is_alphanumeric()).collect();
-    match plain.to_ascii_lowercase().as_str() {
-        "utf8" | "unicode" => Ok(()),
-        _ => Err(Error::unsupported("an encoding other than UTF8")),
-    }
-}
 
 /// Returns the byte that contains a bit, and the position of the bit in it. The
 /// lowest bit has position 0.

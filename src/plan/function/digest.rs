@@ -1,5 +1,4 @@
-//! Encodings, hashes and UUIDs: encode, decode, md5, sha256, convert_to,
-//! gen_random_uuid.
+//! Encodings, hashes and UUIDs: encode, decode, md5, sha256, gen_random_uuid.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,8 +20,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("sha256", "bytea -> bytea", |_, a| hash::<sha2::Sha256>(a)),
     scalar("sha384", "bytea -> bytea", |_, a| hash::<sha2::Sha384>(a)),
     scalar("sha512", "bytea -> bytea", |_, a| hash::<sha2::Sha512>(a)),
-    scalar("convert_to", "text name -> bytea", convert_to).stable(),
-    scalar("convert_from", "bytea name -> text", convert_from).stable(),
     scalar("gen_random_uuid", "-> uuid", random_uuid).volatile(),
     scalar("uuid_send", "uuid -> bytea", sent),
     scalar("int4send", "int4 -> bytea", sent),
@@ -196,40 +193,6 @@ fn decode_escape(data: &str) -> Result<Vec<u8>> {
         }
     }
     Ok(out)
-}
-
-fn is_utf8(name: &str) -> bool {
-    matches!(
-        name.to_uppercase().replace(['-', '_'], "").as_str(),
-        "UTF8" | "UNICODE"
-    )
-}
-
-fn convert_to(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    match is_utf8(text(&arguments[1])?) {
-        true => Ok(Value::Bytes(text(&arguments[0])?.as_bytes().into())),
-        false => Err(Error::unsupported("an encoding other than UTF8")),
-    }
-}
-
-fn convert_from(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    if !is_utf8(text(&arguments[1])?) {
-        return Err(Error::unsupported("an encoding other than UTF8"));
-    }
-    let data = bytes(&arguments[0])?;
-    let text = std::str::from_utf8(data).map_err(|error| {
-        let bad = &data[error.valid_up_to()..];
-        let bad = &bad[..error.error_len().unwrap_or(bad.len()).max(1)];
-        let shown: Vec<String> = bad.iter().map(|byte| format!("0x{byte:02x}")).collect();
-        Error::new(
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!(
-                "invalid byte sequence for encoding \"UTF8\": {}",
-                shown.join(" ")
-            ),
-        )
-    })?;
-    Ok(Value::text(text))
 }
 
 pub(super) fn random_uuid(call: &Call<'_>, _: &[Value]) -> Result<Value> {

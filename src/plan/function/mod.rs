@@ -25,6 +25,7 @@ mod degrees;
 mod description;
 mod digest;
 mod effects;
+mod encoding;
 mod enums;
 mod float;
 mod hashtext;

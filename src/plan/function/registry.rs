@@ -63,6 +63,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::routine_text::TABLES,
     super::user_aggregate::TABLES,
     super::sample::TABLES,
+    super::encoding::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

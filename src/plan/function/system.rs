@@ -78,15 +78,6 @@ const SESSION: &[Definition] = &[
         Ok(Value::text("UTF8"))
     })
     .stable(),
-    scalar("pg_encoding_to_char", "int4 -> name", |_, a| {
-        Ok(Value::text(if int(&a[0])? == 6 { "UTF8" } else { "" }))
-    })
-    .stable(),
-    scalar("pg_char_to_encoding", "name -> int4", |_, a| {
-        let name = text(&a[0])?.to_lowercase();
-        Ok(Value::Int(if name == "utf8" { 6 } else { -1 }))
-    })
-    .stable(),
     scalar("pg_my_temp_schema", "-> oid", |call, _| {
         let own = call.context.schema.namespace_named("pg_temp");
         Ok(Value::Int(own.map_or(0, |it| it.oid().into())))

@@ -10,6 +10,7 @@ use crate::plan::syntax::{
     Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Name, Node, OnConflict,
     Overriding, Path, Statement, Step, Target, Update, With,
 };
+use crate::types::encoding::Encoding;
 
 impl Parser<'_> {
     pub(super) fn insert(&mut self, with: Option<With>) -> Result<Statement> {
@@ -324,6 +325,7 @@ impl Parser<'_> {
             header: CopyHeader::No,
             quote: None,
             escape: None,
+            encoding: None,
             forced: Vec::new(),
             filter: None,
         };
@@ -383,7 +385,7 @@ impl Parser<'_> {
             }
             "encoding" => {
                 let encoding = self.word_or_string()?;
-                self.utf8_only(&encoding)?;
+                copy.encoding = Some(self.encoding(&encoding, place)?);
             }
             "force_quote" => self.forced(copy, CopyForce::Quote, place)?,
             "force_not_null" => self.forced(copy, CopyForce::NotNull, place)?,
@@ -417,12 +419,13 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn utf8_only(&self, encoding: &str) -> Result<()> {
-        let plain = encoding.to_ascii_lowercase().replace(['-', '_'], "");
-        match plain.as_str() {
-            "utf8" | "unicode" | "sqlascii" => Ok(()),
-            _ => self.unsupported("an encoding other than UTF8"),
-        }
+    fn encoding(&self, name: &str, place: Place) -> Result<Encoding> {
+        let unknown = || {
+            let message = "argument to option \"encoding\" must be a valid encoding name";
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_position(Some(super::position(self.text, place)))
+        };
+        Encoding::named(name).ok_or_else(unknown)?.supported()
     }
 
     pub(super) fn word_or_string(&mut self) -> Result<String> {
@@ -462,6 +465,7 @@ impl Parser<'_> {
                 "header" => copy.header = CopyHeader::Yes,
                 "freeze" => {}
                 "delimiter" | "delimiters" | "null" | "quote" | "escape" | "encoding" => {
+                    let place = self.place();
                     self.advance();
                     self.take_keyword("as");
                     let value = self.string()?;
@@ -469,7 +473,7 @@ impl Parser<'_> {
                         "null" => copy.null = Some(value),
                         "quote" => copy.quote = Some(value),
                         "escape" => copy.escape = Some(value),
-                        "encoding" => self.utf8_only(&value)?,
+                        "encoding" => copy.encoding = Some(self.encoding(&value, place)?),
                         _ => copy.delimiter = Some(value),
                     }
                     any = true;

@@ -2,6 +2,7 @@
 
 use super::{Expr, FromItem, Name, Path, Place, Query, Target, With};
 use crate::plan::statement::{CopyForce, CopyFormat, CopyHeader};
+use crate::types::encoding::Encoding;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insert {
@@ -122,6 +123,7 @@ pub struct Copy {
     pub header: CopyHeader,
     pub quote: Option<String>,
     pub escape: Option<String>,
+    pub encoding: Option<Encoding>,
     /// The FORCE options with their columns; `None` stands for `*`.
     pub forced: Vec<(CopyForce, Option<Vec<Name>>)>,
     pub filter: Option<Expr>,

@@ -9,6 +9,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::frontend::pg::message::{Reader, text_value};
 use crate::plan::statement::{Copy, CopyDirection, CopyFormat, CopyHeader};
 use crate::types::cast::fit;
+use crate::types::encoding::Encoding;
 use crate::types::settings::Io;
 use crate::types::{Row, Type, Value, binary};
 
@@ -51,6 +52,11 @@ pub(super) struct Input {
     closed: bool,
     /// Whether the stream contained an end marker.
     ended: bool,
+    encoding: Encoding,
+    /// The bytes of a character whose rest is still to come.
+    incomplete: Vec<u8>,
+    /// Why the bytes after `pending` cannot be converted.
+    failure: Option<Error>,
 }
 
 enum Format {
@@ -59,7 +65,7 @@ enum Format {
 }
 
 impl Input {
-    pub(super) fn new(copy: &Copy, columns: Vec<Column>) -> Input {
+    pub(super) fn new(copy: &Copy, columns: Vec<Column>, of_client: Encoding) -> Input {
         let format = match copy.format {
             CopyFormat::Text => Format::Lines(Layout::new(copy, false)),
             CopyFormat::Csv => Format::Lines(Layout::new(copy, true)),
@@ -69,7 +75,12 @@ impl Input {
             CopyDirection::In { table, .. } => table.name.clone(),
             CopyDirection::Out { .. } => String::new(),
         };
+        // As in PostgreSQL, the option has no effect on the binary format.
+        let option = copy.encoding.filter(|_| copy.format != CopyFormat::Binary);
         Input {
+            encoding: option.unwrap_or(of_client),
+            incomplete: Vec::new(),
+            failure: None,
             pending: BytesMut::new(),
             searched: 0,
             table,
@@ -83,13 +94,24 @@ impl Input {
     }
 
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        if !self.ended {
-            self.pending.extend_from_slice(bytes);
+        if self.ended || self.failure.is_some() {
+            return;
         }
+        if !self.encoding.converts() || matches!(self.format, Format::Binary) {
+            return self.pending.extend_from_slice(bytes);
+        }
+        // Lines are found after this, since later bytes of a character may look like a backslash.
+        let (bytes, mut text) = ([&self.incomplete, bytes].concat(), Vec::new());
+        match self.encoding.decode_part(&bytes, self.closed, &mut text) {
+            Ok(rest) => self.incomplete = rest.to_vec(),
+            Err(error) => self.failure = Some(error),
+        }
+        self.pending.extend_from_slice(&text);
     }
 
     pub(super) fn close(&mut self) {
         self.closed = true;
+        self.push(&[]);
         self.searched = 0;
     }
 
@@ -107,7 +129,7 @@ impl Input {
     /// it is searched again only after its length has grown by half.
     pub(super) fn is_due(&self) -> bool {
         let waiting = self.pending.len() - self.searched;
-        waiting >= BATCH_SIZE.max(self.searched / 2)
+        waiting >= BATCH_SIZE.max(self.searched / 2) || self.failure.is_some() && !self.ended
     }
 
     /// Returns up to `limit` rows, or none if the next row is incomplete.
@@ -142,8 +164,10 @@ impl Input {
         let Format::Lines(layout) = &self.format else {
             return Ok(None);
         };
-        let Some((length, with_end)) = layout.line(&self.pending, self.closed) else {
-            return Ok(None);
+        let is_complete = self.closed && self.failure.is_none();
+        let Some((length, with_end)) = layout.line(&self.pending, is_complete) else {
+            let failure = self.failure.clone();
+            return failure.map_or(Ok(None), |error| Err(error.context(self.next_place())));
         };
         let line = self.pending.split_to(with_end);
         let line = &line[..length];
@@ -237,7 +261,7 @@ impl Input {
         let read = if self.line == 0 {
             header(&mut reader).map(|()| None)
         } else {
-            tuple(&mut reader, &self.columns)
+            tuple(&mut reader, &self.columns, self.encoding)
         };
         let used = before - reader.rest().len();
         match read {
@@ -274,7 +298,7 @@ fn header(reader: &mut Reader<'_>) -> Result<()> {
 }
 
 /// Parses one row. Returns `None` for the trailer.
-fn tuple(reader: &mut Reader<'_>, columns: &[Column]) -> Result<Option<Row>> {
+fn tuple(reader: &mut Reader<'_>, columns: &[Column], encoding: Encoding) -> Result<Option<Row>> {
     let count = reader.i16()?;
     if count == -1 {
         return Ok(None);
@@ -296,9 +320,12 @@ fn tuple(reader: &mut Reader<'_>, columns: &[Column]) -> Result<Option<Row>> {
         .zip(columns)
         .map(|(value, column)| match value {
             None => Ok(Value::Null),
-            Some(bytes) => binary::receive(bytes, column.ty.keeping_blanks())
-                .map_err(not_a_short_read)
-                .and_then(|value| fit(value, column.ty.keeping_blanks(), false)),
+            Some(bytes) => binary::receive(
+                &encoding.decode_binary(bytes, &column.ty)?,
+                column.ty.keeping_blanks(),
+            )
+            .map_err(not_a_short_read)
+            .and_then(|value| fit(value, column.ty.keeping_blanks(), false)),
         })
         .collect::<Result<_>>()?;
     Ok(Some(row))
@@ -334,6 +361,9 @@ mod tests {
     fn input(csv: bool, header: CopyHeader) -> Input {
         let layout = Layout::of(csv);
         Input {
+            encoding: Encoding::UTF8,
+            incomplete: Vec::new(),
+            failure: None,
             pending: BytesMut::new(),
             searched: 0,
             table: "t".to_owned(),

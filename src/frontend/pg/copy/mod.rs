@@ -2,8 +2,6 @@
 //!
 //! The boundaries of CopyData messages have no meaning: [`input`] parses the
 //! rows from the stream, and [`output`] writes them.
-//!
-//! Not handled: client encodings other than UTF-8.
 
 mod fields;
 mod input;
@@ -15,8 +13,8 @@ use pgwire::messages::copy::{CopyInResponse, CopyOutResponse};
 
 use super::connection::{Connection, cancel_on_disconnect};
 use super::error::{Stop, protocol_violation};
-use super::frame::{put_empty, put_message};
-use super::message::lone_string;
+use super::frame::{put_empty, put_message, try_message};
+use super::message::{lone_string, with_utf8};
 use super::rows::RowSource;
 use super::wire::{FLUSH_SIZE, protocol_fatal};
 use crate::endpoint::RowStream;
@@ -50,7 +48,7 @@ impl Connection {
             while !matches!(self.next_frame().await?.tag, b'c' | b'f') {}
             return Ok(rows);
         }
-        let mut input = Input::new(copy, columns);
+        let mut input = Input::new(copy, columns, self.encoding());
         let failure = match self.receive(&mut input).await {
             Ok(End::Done) => return Ok(self.copy_end(None).await?),
             Ok(End::Failed(message)) => Error::new(
@@ -93,7 +91,10 @@ impl Connection {
                     input.close();
                     Some(End::Done)
                 }
-                b'f' => return Ok(End::Failed(lone_string(&frame.body)?.to_owned())),
+                b'f' => {
+                    let body = with_utf8(&frame.body, 1, self.encoding())?;
+                    return Ok(End::Failed(lone_string(&body)?.to_owned()));
+                }
                 // Some drivers send Sync or Flush too early. PostgreSQL ignores
                 // this as well.
                 b'H' | b'S' => continue,
@@ -160,7 +161,7 @@ impl Connection {
         };
         let mut output = Output::new(copy, &query.columns, io);
         if output.has_header_line() {
-            put_message(&mut self.wire.out, b'd', |out| output.put_header_line(out));
+            try_message(&mut self.wire.out, b'd', |out| output.put_header_line(out))?;
         }
         let user = self.session.user().clone();
         let mut source = RowSource::from(rows);
@@ -171,8 +172,8 @@ impl Connection {
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
                 apart_if_large(&user.name, bytes, || {
-                    put_message(out, b'd', |out| output.put_row(out, &row));
-                })?;
+                    try_message(out, b'd', |out| output.put_row(out, &row))
+                })??;
                 count += 1;
                 if self.wire.out.len() >= FLUSH_SIZE {
                     self.wire.flush().await?;

@@ -1,6 +1,7 @@
 //! Encodes the rows of COPY TO STDOUT in each of its formats.
 
 use super::input::SIGNATURE;
+use crate::error::Result;
 use crate::plan::query::OutputColumn;
 use crate::plan::statement::CopyForce;
 use crate::plan::statement::{Copy, CopyFormat, CopyHeader};
@@ -32,18 +33,28 @@ impl<'a> Output<'a> {
         self.copy.format != CopyFormat::Binary && self.copy.header != CopyHeader::No
     }
 
-    pub(super) fn put_header_line(&self, out: &mut Vec<u8>) {
+    pub(super) fn put_header_line(&self, out: &mut Vec<u8>) -> Result<()> {
+        let start = out.len();
         for (place, column) in self.columns.iter().enumerate() {
             self.put_delimiter(out, place);
             self.put_field(out, &column.name, false);
         }
-        out.push(b'\n');
+        self.end_line(out, start)
     }
 
-    pub(super) fn put_row(&mut self, out: &mut Vec<u8>, row: &Row) {
+    /// Ends the line that begins at `start`, and converts it. Later bytes of a character may
+    /// then look like those that are escaped.
+    fn end_line(&self, out: &mut Vec<u8>, start: usize) -> Result<()> {
+        out.push(b'\n');
+        let encoding = self.copy.encoding.unwrap_or(self.io.settings.encoding);
+        encoding.encode_from(out, start)
+    }
+
+    pub(super) fn put_row(&mut self, out: &mut Vec<u8>, row: &Row) -> Result<()> {
         if self.copy.format == CopyFormat::Binary {
             return self.put_tuple(out, row);
         }
+        let start = out.len();
         for (place, (value, column)) in row.iter().zip(self.columns).enumerate() {
             self.put_delimiter(out, place);
             if value.is_null() {
@@ -59,7 +70,7 @@ impl<'a> Output<'a> {
             text::output(value, &column.ty, self.io, &mut self.scratch);
             self.put_field(out, &self.scratch, quoted);
         }
-        out.push(b'\n');
+        self.end_line(out, start)
     }
 
     /// Writes the header of a binary stream into the same message as the first
@@ -124,7 +135,7 @@ impl<'a> Output<'a> {
         out.push(self.copy.quote);
     }
 
-    fn put_tuple(&mut self, out: &mut Vec<u8>, row: &Row) {
+    fn put_tuple(&mut self, out: &mut Vec<u8>, row: &Row) -> Result<()> {
         self.put_signature(out);
         out.extend_from_slice(&(row.len() as i16).to_be_bytes());
         for (value, column) in row.iter().zip(self.columns) {
@@ -135,9 +146,12 @@ impl<'a> Output<'a> {
             let start = out.len();
             out.extend_from_slice(&[0; 4]);
             binary::send(value, &column.ty, out);
+            let encoding = self.io.settings.encoding;
+            encoding.encode_binary_from(out, start + 4, &column.ty)?;
             let length = (out.len() - start - 4) as u32;
             out[start..start + 4].copy_from_slice(&length.to_be_bytes());
         }
+        Ok(())
     }
 }
 
@@ -171,6 +185,7 @@ mod tests {
         let copy = Copy {
             forced: Default::default(),
             filter: None,
+            encoding: None,
             direction: CopyDirection::Out {
                 query: Box::new(query),
             },
@@ -189,9 +204,9 @@ mod tests {
         let mut output = Output::new(&copy, &columns, io);
         let mut out = Vec::new();
         if output.has_header_line() {
-            output.put_header_line(&mut out);
+            output.put_header_line(&mut out).unwrap();
         }
-        output.put_row(&mut out, &row);
+        output.put_row(&mut out, &row).unwrap();
         String::from_utf8_lossy(&out).into_owned()
     }
 

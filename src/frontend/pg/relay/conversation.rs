@@ -332,7 +332,13 @@ impl Conversation {
         }
         self.stable = news.as_ref().map(|news| news.stable);
         if news.as_ref().is_none_or(|news| news.state.is_some()) {
-            self.state = news.and_then(|news| news.state);
+            let state = news.and_then(|news| news.state);
+            let [old, new] = [&self.state, &state].map(|it| it.as_ref()?.encoding());
+            if old != new {
+                // Their texts are in another encoding.
+                self.statements.clear();
+            }
+            self.state = state;
             self.has_new_state = true;
         }
     }
