@@ -90,3 +90,11 @@ select * from many tablesample other (1);
 select * from many tablesample system (1, 2);
 select * from many tablesample system (true);
 select * from many tablesample system (id);
+
+-- An alias for the columns of USING.
+select j.*, j, id, a.who from scores a full join many b using (id) as j where j.id in (1, 9) order by j.id;
+select j.who from scores join many using (id) as j;
+select j.id from (scores join many using (id) as j) k;
+select * from scores join many using (id) as many;
+create view paired as select j.id, who from scores join many using (id) as j;
+select count(*) from paired;

@@ -369,7 +369,8 @@ pub enum FromItem {
 pub enum JoinCondition {
     None,
     Natural,
-    Using(Vec<Name>),
+    /// The columns, and an alias for them.
+    Using(Vec<Name>, Option<Name>),
     On(Box<Expr>),
 }
 

@@ -10,7 +10,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::Returns;
-use crate::plan::query::{From, JoinKind, OutputColumn};
+use crate::plan::query::{From, JoinKind, OutputColumn, RelationId};
 use crate::plan::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Path, Place, Query};
 use crate::types::Type;
 
@@ -156,7 +156,7 @@ impl Binder<'_> {
         })
     }
 
-    pub(super) fn note_relation(&mut self, relation: crate::plan::query::RelationId) {
+    pub(super) fn note_relation(&mut self, relation: RelationId) {
         if let Some(scope) = self.scopes.last_mut() {
             scope.relations.push(relation);
         }
@@ -348,7 +348,7 @@ impl Binder<'_> {
         }
         let right = self.bind_item(right);
         self.items().truncate(start);
-        let right = right?;
+        let mut right = right?;
         self.note_nullable(kind, first, middle);
         for item in right.items.iter().filter(|item| item.named) {
             if left.items.iter().any(|other| clashes(other, item)) {
@@ -356,7 +356,7 @@ impl Binder<'_> {
             }
         }
         let names = match condition {
-            JoinCondition::Using(names) => names.clone(),
+            JoinCondition::Using(names, _) => names.clone(),
             JoinCondition::Natural => natural_names(&left.items, &right.items, place),
             _ => Vec::new(),
         };
@@ -368,6 +368,10 @@ impl Binder<'_> {
             JoinCondition::None => (None, Vec::new()),
             _ => self.merge_columns(kind, &names, &left.items, &right.items)?,
         };
+        if let JoinCondition::Using(_, Some(name)) = condition {
+            let item = using_item(name, &merged, left.items.iter().chain(&right.items))?;
+            right.items.push(item);
+        }
         let kind = match (kind, &on) {
             (JoinKind::Inner, None) => JoinKind::Cross,
             (kind, _) => kind,
@@ -559,6 +563,24 @@ impl Binder<'_> {
         // A side without a name is dropped: its columns belong to the join.
         let sides = hidden.filter(|item| item.named);
         Ok(std::iter::once(join).chain(sides).collect())
+    }
+}
+
+/// Returns the item of `USING (…) AS name`, which has only the merged columns.
+fn using_item<'i>(
+    name: &Name,
+    merged: &[ItemColumn],
+    mut sides: impl Iterator<Item = &'i Item>,
+) -> Result<Item> {
+    let item = Item {
+        relation: None,
+        columns: merged.to_vec(),
+        bare: false,
+        ..Item::derived(&name.text, RelationId(0), &[])
+    };
+    match sides.any(|side| clashes(side, &item)) {
+        true => Err(duplicate_alias(&name.text)),
+        false => Ok(item),
     }
 }
 

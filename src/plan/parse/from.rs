@@ -85,10 +85,8 @@ impl Parser<'_> {
         }
         if self.take_keyword("using") {
             let columns = self.parenthesized(Self::name)?;
-            if self.is_keyword("as") {
-                return self.unsupported("an alias for JOIN USING");
-            }
-            return Ok((JoinCondition::Using(columns), None));
+            let alias = self.take_keyword("as").then(|| self.name()).transpose()?;
+            return Ok((JoinCondition::Using(columns, alias), None));
         }
         self.expect_keyword("on")?;
         Ok((JoinCondition::On(Box::new(self.expression()?)), None))

@@ -122,7 +122,9 @@ impl Rewriter<'_> {
                     JoinCondition::None => return Ok(()),
                     JoinCondition::On(on) => return self.expression(on),
                     JoinCondition::Natural => self.using([*place].into_iter())?,
-                    JoinCondition::Using(names) => self.using(names.iter().map(|it| it.place))?,
+                    JoinCondition::Using(names, _) => {
+                        self.using(names.iter().map(|it| it.place))?
+                    }
                 };
                 Ok(())
             }
@@ -147,7 +149,7 @@ impl Rewriter<'_> {
         Ok(match equal.len() {
             0 => JoinCondition::On(Box::new(node(Node::Bool(true)))),
             count if count == names.len() && self.style != Style::WithoutUsing => {
-                JoinCondition::Using(names)
+                JoinCondition::Using(names, None)
             }
             _ => JoinCondition::On(Box::new(node(Node::And(equal)))),
         })

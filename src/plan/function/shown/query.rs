@@ -438,7 +438,7 @@ impl<'a> Printer<'a> {
         match condition {
             JoinCondition::None => {}
             JoinCondition::Natural => self.failed = true,
-            JoinCondition::Using(names) => {
+            JoinCondition::Using(names, _) => {
                 self.push(" USING ");
                 self.columns(names, &[]);
             }
