@@ -98,3 +98,9 @@ select j.id from (scores join many using (id) as j) k;
 select * from scores join many using (id) as many;
 create view paired as select j.id, who from scores join many using (id) as j;
 select count(*) from paired;
+
+-- SUBSTRING … SIMILAR.
+select p, substring('foobär' similar p escape '#'), substring('foobär' from p for '#'), 'foobär' similar to p escape '#', similar_to_escape(p, '#')
+from unnest(array['%#"o_b#"%', '#"o_b#"%', '%#"o%#"%', 'f%', 'fo#"%', '(f|fo)#"(o|oob)#"%', '%#"#"', '[#"f]#"%', null]) p;
+select substring('a' similar '#"#"#"' escape '#');
+select substring('abcdef' from '2' for 3), substring('abcdef', 2, '3'), substring('abcdef', '2', '3');

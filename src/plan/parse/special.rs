@@ -329,8 +329,10 @@ impl Parser<'_> {
             }
             return Ok(arguments);
         }
-        if self.is_keyword("similar") {
-            return self.unsupported("SUBSTRING ... SIMILAR");
+        if self.take_keyword("similar") {
+            let pattern = self.expression()?;
+            self.expect_keyword("escape")?;
+            return Ok(vec![text, pattern, self.expression()?]);
         }
         loop {
             if start.is_none() && self.take_keyword("from") {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::similar::similar_to_escape;
+use super::similar::{parts, similar_to_escape};
 use super::translate::Flags;
 use super::{Expression, Match, find_all};
 use crate::error::{Error, Result, SqlState};
@@ -133,6 +133,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         split_to_rows,
     ),
     scalar("substring", "text text -> text", substring),
+    scalar("substring", "text text text -> text", substring_similar),
     scalar("similar_to_escape", "text -> text", |_, a| {
         similar_to_escape(text(&a[0])?, Some("\\"))
     }),
@@ -229,6 +230,33 @@ fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Some((start, end)) => Value::text(&source[start..end]),
         None => Value::Null,
     })
+}
+
+/// SUBSTRING … SIMILAR: the longest text between the separators, after the shortest before them.
+fn substring_similar(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let source = text(&arguments[0])?;
+    let mut parts = parts(text(&arguments[1])?, Some(text(&arguments[2])?))?;
+    if parts.len() == 1 {
+        parts.insert(0, String::new());
+    }
+    parts.resize(3, String::new());
+    let whole = |part: &str| Expression::get(&format!("^(?:{part})$"), Flags::default());
+    let (before, wanted, after) = (whole(&parts[0])?, whole(&parts[1])?, whole(&parts[2])?);
+    let rest = whole(&format!("(?:{})(?:{})", parts[1], parts[2]))?;
+    let cuts = |from: usize| (from..=source.len()).filter(|at| source.is_char_boundary(*at));
+    for start in cuts(0) {
+        spend(source.len())?;
+        if !rest.is_match(&source[start..]) || !before.is_match(&source[..start]) {
+            continue;
+        }
+        for end in cuts(start).rev() {
+            spend(source.len())?;
+            if after.is_match(&source[end..]) && wanted.is_match(&source[start..end]) {
+                return Ok(Value::text(&source[start..end]));
+            }
+        }
+    }
+    Ok(Value::Null)
 }
 
 fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {

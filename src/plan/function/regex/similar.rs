@@ -1,6 +1,4 @@
 //! Converts patterns of SIMILAR TO to regular expressions.
-//!
-//! Not handled: the separators `\"` of SUBSTRING … SIMILAR.
 
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::like::invalid_escape;
@@ -8,6 +6,15 @@ use crate::types::Value;
 
 /// Returns the regular expression for `x SIMILAR TO pattern ESCAPE escape`.
 pub(super) fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Result<Value> {
+    Ok(Value::text(match parts(pattern, escape)?.as_slice() {
+        [before, wanted, after] => format!("^(?:{before}){{1,1}}?({wanted}){{1,1}}(?:{after})$"),
+        [before, wanted] => format!("^(?:{before}){{1,1}}?({wanted})$"),
+        all => format!("^(?:{})$", all.concat()),
+    }))
+}
+
+/// Returns the regular expressions for the one to three parts between the separators `\"`.
+pub(super) fn parts(pattern: &str, escape: Option<&str>) -> Result<Vec<String>> {
     let escape = match escape {
         None => Some('\\'),
         Some(text) => {
@@ -18,15 +25,20 @@ pub(super) fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Result<V
             }
         }
     };
-    let mut out = String::from("^(?:");
+    let (mut parts, mut out) = (Vec::new(), String::new());
     let mut characters = pattern.chars().peekable();
     let mut in_bracket = false;
     while let Some(c) = characters.next() {
         if Some(c) == escape {
             match characters.next() {
-                Some('"') => {
-                    return Err(Error::unsupported("a separator in a SIMILAR TO pattern"));
+                Some('"') if !in_bracket && parts.len() == 2 => {
+                    let message = "SQL regular expression may not contain more than two escape-double-quote separators";
+                    return Err(Error::new(
+                        SqlState::INVALID_USE_OF_ESCAPE_CHARACTER,
+                        message,
+                    ));
                 }
+                Some('"') if !in_bracket => parts.push(std::mem::take(&mut out)),
                 Some(literal) => out.extend(['\\', literal]),
                 None => {
                     return Err(Error::new(
@@ -61,6 +73,6 @@ pub(super) fn similar_to_escape(pattern: &str, escape: Option<&str>) -> Result<V
             }
         }
     }
-    out.push_str(")$");
-    Ok(Value::text(out))
+    parts.push(out);
+    Ok(parts)
 }
