@@ -104,3 +104,12 @@ select p, substring('foobär' similar p escape '#'), substring('foobär' from p 
 from unnest(array['%#"o_b#"%', '#"o_b#"%', '%#"o%#"%', 'f%', 'fo#"%', '(f|fo)#"(o|oob)#"%', '%#"#"', '[#"f]#"%', null]) p;
 select substring('a' similar '#"#"#"' escape '#');
 select substring('abcdef' from '2' for 3), substring('abcdef', 2, '3'), substring('abcdef', '2', '3');
+
+-- VARIADIC before the argument of functions that take any values.
+select concat(variadic a), concat_ws('-', variadic a), num_nulls(variadic a), jsonb_build_array(variadic a), format('%%', variadic a)
+from (values (array[1.50, null]), ('{}'), (null), ('{{1, 2}, {3, 4}}')) v (a);
+select format('%s %L', variadic array[true, false]), json_build_object(variadic array['a', 'b']) ->> 'a', concat_ws(null, variadic array[1]);
+select format('%s', variadic null::text[]);
+select concat(variadic 1);
+create view joined as select concat_ws(',', variadic array[who, 'x']) from scores where id = 1;
+table joined;

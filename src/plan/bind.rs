@@ -78,6 +78,7 @@ mod user_aggregate;
 mod user_type;
 mod utility;
 mod variable;
+mod variadic;
 mod view;
 mod window;
 

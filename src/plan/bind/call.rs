@@ -52,6 +52,11 @@ impl Binder<'_> {
             return self.aggregate((&name, None), call, place);
         }
         let arguments = self.expressions(&call.arguments)?;
+        if call.variadic
+            && let Some(function) = resolve::variadic_function(&name, arguments.len())
+        {
+            return self.spread_call(function, call, arguments, place);
+        }
         let resolved = self.resolve(&name, call, &arguments, place)?;
         if resolved.function.is_window() {
             return Err(self.error(
@@ -147,7 +152,7 @@ impl Binder<'_> {
             .map(|argument| argument.ty.clone())
             .collect();
         let resolved = if call.variadic {
-            resolve::variadic_function(name, &types)
+            resolve::function(name, &types)
         } else {
             let qualifiers = call.name.split_last().map_or(&[][..], |(_, rest)| rest);
             resolve::function_among(name, &types, &|it| self.finds_function(qualifiers, it))

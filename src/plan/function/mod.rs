@@ -75,6 +75,7 @@ mod unaccent;
 mod unimplemented;
 mod user_aggregate;
 mod uuids;
+mod variadic;
 mod view;
 mod window;
 mod xml;

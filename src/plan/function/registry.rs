@@ -64,6 +64,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::user_aggregate::TABLES,
     super::sample::TABLES,
     super::encoding::TABLES,
+    super::variadic::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

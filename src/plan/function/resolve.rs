@@ -217,23 +217,14 @@ fn many_functions(signature: &str) -> Error {
     .hint("Could not choose a best candidate function. You might need to add explicit type casts.")
 }
 
-/// Resolves `f(…, VARIADIC array)`, where the last argument is an array for the
-/// variadic parameter.
-pub fn variadic_function(name: &str, arguments: &[Type]) -> Result<Resolved> {
-    let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
-    let fits = registry::named(name).find(|function| {
+/// Finds the function for `f(…, VARIADIC array)` if its variadic parameter has any type.
+pub fn variadic_function(name: &str, count: usize) -> Option<FunctionRef> {
+    registry::named(name).find(|function| {
         function.variadic
-            && function.arguments.len() == arguments.len()
-            && matches!(arguments.last(), Some(Type::Array(_)))
-            && matches!(
-                function.arguments.last(),
-                Some(Parameter::Any | Parameter::Of(Type::Packed(..)))
-            )
-    });
-    match fits {
-        Some(_) => Err(Error::unsupported(format!("VARIADIC in a call of {name}"))),
-        None => function(name, &arguments),
-    }
+            && function.arguments.len() == count
+            && matches!(function.arguments.last(), Some(Parameter::Any))
+            && !name.starts_with("pyql_")
+    })
 }
 
 fn candidate(function: FunctionRef, count: usize) -> Option<Candidate> {
