@@ -113,3 +113,13 @@ select format('%s', variadic null::text[]);
 select concat(variadic 1);
 create view joined as select concat_ws(',', variadic array[who, 'x']) from scores where id = 1;
 table joined;
+
+-- CREATE TABLE AS EXECUTE.
+create table kept (name) as execute first(1, 2);
+\set QUIET on
+create temp table later as execute first(1, 2) with no data;
+create table if not exists kept as execute first(1, 2);
+table kept union all table later;
+create table missing as execute first(1);
+prepare emptied as delete from kept;
+create table missing as execute emptied;

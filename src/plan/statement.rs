@@ -524,6 +524,12 @@ pub enum SessionStatement {
         name: String,
         arguments: Vec<String>,
     },
+    /// CREATE TABLE AS EXECUTE, with the texts before and after the place of the query.
+    ExecuteInto {
+        name: String,
+        arguments: Vec<String>,
+        around: Box<[String; 2]>,
+    },
     /// `None` stands for ALL.
     Deallocate(Option<String>),
     Declare {

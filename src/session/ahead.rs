@@ -23,7 +23,9 @@ impl Session {
     /// without a receipt that answers the request.
     pub fn note_statement(&mut self, plan: &Plan) {
         let has_receipt = match &plan.statement {
-            Statement::Session(SessionStatement::Execute { .. }) => {
+            Statement::Session(
+                SessionStatement::Execute { .. } | SessionStatement::ExecuteInto { .. },
+            ) => {
                 self.begin_implicit();
                 false
             }

@@ -57,8 +57,13 @@ impl Session {
             S::Discard(what) => self.discard(what),
             S::Prepare { name, types, text } => self.prepare(name, types, text),
             S::Execute { name, arguments } => {
-                Box::pin(self.execute_prepared(name, arguments)).await
+                Box::pin(self.execute_prepared(name, arguments, None)).await
             }
+            S::ExecuteInto {
+                name,
+                arguments,
+                around,
+            } => Box::pin(self.execute_prepared(name, arguments, Some(around))).await,
             S::Deallocate(name) => self.deallocate(name.as_deref()),
             S::Declare {
                 name,
@@ -211,8 +216,23 @@ impl Session {
         Ok(plan)
     }
 
-    async fn execute_prepared(&mut self, name: &str, arguments: &[String]) -> Result<Reply> {
-        let plan = self.prepared_plan(name)?;
+    /// `around` has the parts of CREATE TABLE AS before and after the query.
+    async fn execute_prepared(
+        &mut self,
+        name: &str,
+        arguments: &[String],
+        around: Option<&[String; 2]>,
+    ) -> Result<Reply> {
+        let mut plan = self.prepared_plan(name)?;
+        if let Some([before, after]) = around {
+            if !matches!(plan.statement, Statement::Query(_)) {
+                let message = "prepared statement is not a SELECT";
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+            let types: Vec<_> = plan.parameters.iter().cloned().map(Some).collect();
+            let planned = self.plan(&format!("{before} {}\n{after}", plan.text), &types);
+            plan = planned.map_err(Error::without_position)?;
+        }
         let (expected, given) = (plan.parameters.len(), arguments.len());
         if expected != given {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");

@@ -86,15 +86,10 @@ impl Parser<'_> {
         let options = self.table_options()?;
         self.expect_keyword("as")?;
         if self.is_keyword("execute") {
-            return self.unsupported("CREATE TABLE AS EXECUTE");
+            return self.execute_into();
         }
         let query = self.query()?;
-        let with_data = if self.take_keywords(&["with", "no", "data"]) {
-            false
-        } else {
-            self.take_keywords(&["with", "data"]);
-            true
-        };
+        let with_data = self.with_data();
         Ok(Statement::CreateTableAs(Box::new(CreateTableAs {
             path,
             options,
@@ -103,6 +98,11 @@ impl Parser<'_> {
             query,
             with_data,
         })))
+    }
+
+    /// Consumes WITH DATA or WITH NO DATA. Returns `false` for the latter.
+    pub(super) fn with_data(&mut self) -> bool {
+        self.take_keywords(&["with", "data"]) || !self.take_keywords(&["with", "no", "data"])
     }
 
     fn table_element(&mut self) -> Result<TableElement> {

@@ -30,6 +30,8 @@ impl Parser<'_> {
             Statement::CreateTable(create) => &mut create.path,
             Statement::CreateTableAs(create) => &mut create.path,
             Statement::CreateSequence { path, .. } => path,
+            // Its text is parsed again with the query.
+            Statement::Session(_) => return Ok(statement),
             _ => return self.unsupported("a temporary object of this kind"),
         })?;
         Ok(statement)

@@ -301,6 +301,28 @@ impl Parser<'_> {
     }
 
     pub(super) fn execute(&mut self) -> Result<Statement> {
+        let (name, arguments) = self.executed()?;
+        Ok(Statement::Session(SessionStatement::Execute {
+            name,
+            arguments,
+        }))
+    }
+
+    /// Parses the rest of CREATE TABLE AS EXECUTE.
+    pub(super) fn execute_into(&mut self) -> Result<Statement> {
+        let before = self.text[..self.place().0 as usize].to_owned();
+        let (name, arguments) = self.executed()?;
+        let around = Box::new([before, self.rest_of_text().to_owned()]);
+        self.with_data();
+        Ok(Statement::Session(SessionStatement::ExecuteInto {
+            name,
+            arguments,
+            around,
+        }))
+    }
+
+    /// Parses EXECUTE. Returns the name and the texts of the arguments.
+    fn executed(&mut self) -> Result<(String, Vec<String>)> {
         self.expect_keyword("execute")?;
         let name = self.name()?.text;
         let arguments = if self.is_mark("(") {
@@ -312,10 +334,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        Ok(Statement::Session(SessionStatement::Execute {
-            name,
-            arguments,
-        }))
+        Ok((name, arguments))
     }
 
     pub(super) fn deallocate(&mut self) -> Result<Statement> {
