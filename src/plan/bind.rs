@@ -39,6 +39,7 @@ mod inline;
 mod insert;
 mod literal;
 mod lock;
+mod lone;
 mod merge;
 mod named;
 mod namespace;
@@ -106,6 +107,7 @@ use crate::types::settings::Io;
 use crate::types::{Type, Value};
 pub use canonical::mean_the_same;
 pub use composite::row_type;
+pub use lone::{argument, table_expression};
 use scope::{CommonEntry, Scope};
 pub use trigger_condition::{NEW, OLD, trigger_condition};
 pub use variable::plan_in_script;
@@ -669,39 +671,6 @@ fn too_complex() -> Error {
 fn dotted(path: &Path) -> String {
     let names: Vec<&str> = path.iter().map(|name| name.text.as_str()).collect();
     names.join(".")
-}
-
-/// Binds a stored expression over the columns of one table, such as a check or
-/// an index key. Also returns the relation that its columns refer to.
-pub fn table_expression(
-    text: &str,
-    table: &Arc<Table>,
-    binding: &Binding<'_>,
-) -> Result<(Expression, RelationId)> {
-    let syntax = parse::parse_expression(text)?;
-    let mut binder = Binder::new(binding, text, &[]);
-    binder.stored = true;
-    let relation = binder.relation();
-    binder.scopes.push(Scope {
-        items: vec![scope::Item::table(table, relation, None)],
-        relations: vec![relation],
-        clause: scope::Clause::Check,
-        ..Scope::default()
-    });
-    Ok((binder.expression(&syntax)?, relation))
-}
-
-/// Binds an argument of EXECUTE: an expression without columns, converted to
-/// the type of the parameter.
-pub fn argument(text: &str, ty: &Type, binding: &Binding<'_>) -> Result<Expression> {
-    let syntax = parse::parse_expression(text)?;
-    let mut binder = Binder::new(binding, text, &[]);
-    binder.scopes.push(Scope {
-        clause: scope::Clause::Values,
-        ..Scope::default()
-    });
-    let value = binder.expression(&syntax)?;
-    binder.coerce(value, ty, Strength::Assignment, Place(0))
 }
 
 #[cfg(test)]
