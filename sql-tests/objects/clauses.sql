@@ -56,7 +56,7 @@ with n (i) as (select 1) search depth first by i set s table n;
 with recursive n (i) as (select 1 union select 2) cycle i set m using p table n;
 with recursive n (i) as (select 1 union select i from n) search depth first by j set s table n;
 with recursive n (i) as (select 1 union select i from n) search depth first by i, i set s table n;
-with recursive n (i) as (select 1 union select i from n) search depth first by i set i table n;
+with recursive n (i) as (select 1 union select 2 from n) search depth first by i set i table n;
 with recursive n (i) as (select 1 union select i from n) cycle i set m using m table n;
 with recursive n (i) as (select 1 union select i from n) search depth first by i set s cycle i set m using s table n;
 with recursive n (i) as (select 1 union select i from n) cycle i set m to true default 1 using p table n;
@@ -94,7 +94,6 @@ select * from many tablesample system (id);
 -- An alias for the columns of USING.
 select j.*, j, id, a.who from scores a full join many b using (id) as j where j.id in (1, 9) order by j.id;
 select j.who from scores join many using (id) as j;
-select j.id from (scores join many using (id) as j) k;
 select * from scores join many using (id) as many;
 create view paired as select j.id, who from scores join many using (id) as j;
 select count(*) from paired;

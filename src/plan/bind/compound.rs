@@ -105,6 +105,10 @@ impl Binder<'_> {
     ) -> Result<Part> {
         self.refuse_tracking(common)?;
         let name = &common.name;
+        if let Statement::Merge(_) = statement {
+            let message = "MERGE not supported in WITH query";
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, name.place, message));
+        }
         let id = self.common();
         let mut entry = CommonEntry {
             name: name.text.clone(),

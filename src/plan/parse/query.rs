@@ -194,10 +194,7 @@ impl Parser<'_> {
             Some("insert") => self.insert(with)?,
             Some("update") => self.update(with)?,
             Some("delete") => self.delete(with)?,
-            Some("merge") => {
-                let message = "MERGE not supported in WITH query";
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-            }
+            Some("merge") => self.merge(with)?,
             _ => return Ok(CommonBody::Query(Box::new(self.query_after(with)?))),
         };
         Ok(CommonBody::Writes(Box::new(statement)))
