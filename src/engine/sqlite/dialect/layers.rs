@@ -313,12 +313,29 @@ fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
     let columns = select.projection.iter().take(query.columns.len());
     let waits = |(place, column): (usize, &Expression)| {
         let is_sorted = |key: &crate::plan::query::SortKey| key.by == SortBy::Column(place);
-        visit::is_volatile(column)
+        is_volatile_after_grouping(column)
             && !walk::any(column, &Expression::is_set_call)
             && !keys.contains(column)
             && !query.order_by.iter().any(is_sorted)
     };
     columns.enumerate().map(waits).collect()
+}
+
+/// Whether a column is volatile outside of aggregates and window functions, whose arguments are
+/// always evaluated before sorting.
+fn is_volatile_after_grouping(part: &Expression) -> bool {
+    if matches!(
+        part.kind,
+        ExpressionKind::Aggregate(_) | ExpressionKind::Window(_)
+    ) {
+        return false;
+    }
+    let mut found = visit::is_volatile_call(part)
+        || visit::subquery(part).is_some_and(visit::is_volatile_query);
+    visit::children(part, &mut |child| {
+        found = found || is_volatile_after_grouping(child)
+    });
+    found
 }
 
 /// The volatile PARTITION BY and ORDER BY keys of all windows.
