@@ -122,3 +122,9 @@ table kept union all table later;
 create table missing as execute first(1);
 prepare emptied as delete from kept;
 create table missing as execute emptied;
+
+-- RANGE frames over numeric and interval.
+select x, count(*) over (order by x range between 0.1 preceding and 0.2 following), sum(x) over (order by x desc range 1 preceding)
+from unnest(array[0.1, 0.3, 0.30, 0.4, -0.7, 0.400001, null]) x order by x, x::text;
+select x, count(*) over (order by x range between '1 mon' preceding and '1 hour' following)
+from unnest(array['1 day', '25 hours', '31 days', '1 mon 2 days', '-1 year', null]::interval[]) x order by x;

@@ -77,7 +77,7 @@ mod user_aggregate;
 mod uuids;
 mod variadic;
 mod view;
-mod window;
+pub mod window;
 mod xml;
 
 pub use system::SERVER_VERSION;

@@ -1,9 +1,8 @@
 //! Renders window functions. Those that SQLite also has are used directly;
 //! other aggregates become `pyql_fold_over`.
 //!
-//! Not handled: RANGE frames with an offset over numeric and interval, or in
-//! months; sums of an int8 and its offset that exceed the range of int8, which
-//! SQLite rounds.
+//! Not handled: RANGE frames over times with an offset in months; sums of an
+//! int8 and its offset that exceed the range of int8, which SQLite rounds.
 
 use super::aggregate::counted;
 use super::compute::call;
@@ -13,6 +12,8 @@ use crate::error::{Error, Result};
 use crate::plan::expression::{
     Exclusion, Expression, ExpressionKind, Frame, FrameBound, FrameUnits, Window,
 };
+use crate::plan::function::resolve;
+use crate::plan::function::window::millionths;
 use crate::types::datetime::MICROSECONDS_PER_DAY;
 use crate::types::{Type, Value};
 
@@ -81,7 +82,9 @@ impl Renderer<'_> {
             parts.push(format!("ORDER BY {}", keys.join(", ")));
         }
         if let Some(frame) = &window.frame {
-            parts.push(self.frame(frame)?);
+            let key = window.order_by.first().filter(|_| measured);
+            let is_scaled = key.is_some_and(|(key, ..)| is_scaled(&key.ty));
+            parts.push(self.frame(frame, is_scaled)?);
         }
         let sql = format!("{sql} OVER ({})", parts.join(" "));
         Ok(match is_fold {
@@ -109,6 +112,17 @@ impl Renderer<'_> {
     /// Renders a sort key as a number to which the offset of a RANGE frame can
     /// be added.
     fn measured(&mut self, key: &Expression) -> Result<String> {
+        if is_scaled(&key.ty) {
+            let resolved = resolve::function("pyql_millionths", &[key.ty.without_modifier()])?;
+            let kind = ExpressionKind::Call {
+                function: resolved.function,
+                arguments: vec![key.clone()],
+            };
+            return self.expression(&Expression {
+                kind,
+                ty: Type::Int8,
+            });
+        }
         let sql = self.expression(key)?;
         match &key.ty {
             Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8 => Ok(sql),
@@ -130,7 +144,7 @@ impl Renderer<'_> {
         }
     }
 
-    fn frame(&mut self, frame: &Frame) -> Result<String> {
+    fn frame(&mut self, frame: &Frame, is_scaled: bool) -> Result<String> {
         let units = match frame.units {
             FrameUnits::Rows => "ROWS",
             FrameUnits::Range => "RANGE",
@@ -142,13 +156,16 @@ impl Renderer<'_> {
             Exclusion::Group => " EXCLUDE GROUP",
             Exclusion::Ties => " EXCLUDE TIES",
         };
-        let start = self.bound(&frame.start)?;
-        let end = self.bound(&frame.end)?;
+        let start = self.bound(&frame.start, is_scaled)?;
+        let end = self.bound(&frame.end, is_scaled)?;
         Ok(format!("{units} BETWEEN {start} AND {end}{exclusion}"))
     }
 
-    fn offset(&mut self, offset: &Expression) -> Result<String> {
+    fn offset(&mut self, offset: &Expression, is_scaled: bool) -> Result<String> {
         match (&offset.ty, &offset.kind) {
+            (_, ExpressionKind::Constant(value)) if is_scaled && !value.is_null() => {
+                Ok(millionths(value)?.to_string())
+            }
             (Type::Interval(_), ExpressionKind::Constant(Value::Interval(span))) => {
                 let days = i128::from(span.days) * i128::from(MICROSECONDS_PER_DAY);
                 let whole = i64::try_from(days + i128::from(span.microseconds));
@@ -164,15 +181,24 @@ impl Renderer<'_> {
         }
     }
 
-    fn bound(&mut self, bound: &FrameBound) -> Result<String> {
+    fn bound(&mut self, bound: &FrameBound, is_scaled: bool) -> Result<String> {
         Ok(match bound {
             FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING".to_owned(),
-            FrameBound::Preceding(offset) => format!("{} PRECEDING", self.offset(offset)?),
+            FrameBound::Preceding(offset) => {
+                format!("{} PRECEDING", self.offset(offset, is_scaled)?)
+            }
             FrameBound::CurrentRow => "CURRENT ROW".to_owned(),
-            FrameBound::Following(offset) => format!("{} FOLLOWING", self.offset(offset)?),
+            FrameBound::Following(offset) => {
+                format!("{} FOLLOWING", self.offset(offset, is_scaled)?)
+            }
             FrameBound::UnboundedFollowing => "UNBOUNDED FOLLOWING".to_owned(),
         })
     }
+}
+
+/// Whether keys of this type and their offsets are measured in millionths.
+fn is_scaled(ty: &Type) -> bool {
+    matches!(ty, Type::Numeric(_) | Type::Interval(_))
 }
 
 /// Whether it is a RANGE frame with an offset.
