@@ -1,6 +1,8 @@
 //! Logins, and the effect of changed passwords and access rights on open
 //! sessions.
 
+mod guests;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio_postgres::Client;
@@ -35,6 +37,7 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     checks.lost_administration().await;
     checks.locks_after_revoke().await;
     checks.names_and_owners().await;
+    checks.guests().await;
     checks.wrong
 }
 
@@ -104,7 +107,7 @@ impl Checks<'_> {
         let md5 = "ALTER USER ann PASSWORD 'md50123456789abcdef0123456789abcdef'";
         for (sql, state) in [
             (md5, "0A000"),
-            ("ALTER USER ann NOLOGIN", "0A000"),
+            ("ALTER USER ann NOLOGIN", "42501"),
             ("ALTER USER ann VALID UNTIL '2000-01-01'", "0A000"),
             ("ALTER USER ann CONNECTION LIMIT 3", "0A000"),
             ("ALTER USER admin PASSWORD 'mine-now'", "42501"),
@@ -155,7 +158,7 @@ impl Checks<'_> {
     async fn sharing(&mut self) {
         let owner = self.sandbox.client().await;
         self.admin("CREATE USER guest PASSWORD 'guest-one'").await;
-        self.expect(&owner, "GRANT CONNECT ON DATABASE company TO guest", "")
+        self.expect(&owner, "GRANT SHARE ON DATABASE company TO guest", "")
             .await;
         let guest = self.sandbox.client_as("guest", "guest-one", "company");
         let mut guest = guest.await.expect("it is shared");
@@ -206,7 +209,7 @@ impl Checks<'_> {
         if late != 0 {
             self.wrong.push(format!("{late} rows came after REVOKE"));
         }
-        self.expect(&owner, "GRANT CONNECT ON DATABASE company TO guest", "")
+        self.expect(&owner, "GRANT SHARE ON DATABASE company TO guest", "")
             .await;
         self.expect(&guest, count, "").await;
         self.joins_of_guests().await;
@@ -246,7 +249,7 @@ impl Checks<'_> {
         let owner = self.sandbox.client().await;
         self.admin("CREATE USER eve PASSWORD 'eve-one'").await;
         let (grant, revoke) = (
-            "GRANT CONNECT ON DATABASE company TO eve",
+            "GRANT SHARE ON DATABASE company TO eve",
             "REVOKE CONNECT ON DATABASE company FROM eve",
         );
         self.expect(&owner, grant, "").await;

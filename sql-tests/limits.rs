@@ -232,7 +232,7 @@ async fn revoked(sandbox: &Sandbox, wrong: &mut Vec<String>) {
         .await
         .expect("it is new");
     owner
-        .batch_execute("GRANT CONNECT ON DATABASE company TO guest")
+        .batch_execute("GRANT SHARE ON DATABASE company TO guest")
         .await
         .expect("it owns it");
     let guest = sandbox

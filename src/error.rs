@@ -28,10 +28,13 @@ macro_rules! states {
 states! {
     SUCCESS = b"00000",
     WARNING = b"01000",
+    PRIVILEGE_NOT_REVOKED = b"01006",
+    PRIVILEGE_NOT_GRANTED = b"01007",
     CONNECTION_FAILURE = b"08006",
     OUTCOME_UNKNOWN = b"08007",
     PROTOCOL_VIOLATION = b"08P01",
     FEATURE_NOT_SUPPORTED = b"0A000",
+    INVALID_GRANT_OPERATION = b"0LP01",
     STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER = b"0Z002",
     CARDINALITY_VIOLATION = b"21000",
     DATA_EXCEPTION = b"22000",
@@ -334,6 +337,11 @@ impl Error {
 
     pub fn detail(mut self, detail: impl Into<String>) -> Error {
         self.0.detail = Some(detail.into());
+        self
+    }
+
+    pub fn without_detail(mut self) -> Error {
+        self.0.detail = None;
         self
     }
 

@@ -81,7 +81,7 @@ pub(crate) async fn databases_join_over_sql() -> Vec<String> {
     let admin = place.client("pyql").await;
     run(&admin, "CREATE DATABASE called").await;
     run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
-    run(&admin, "GRANT CONNECT ON DATABASE called TO ann").await;
+    run(&admin, "GRANT SHARE ON DATABASE called TO ann").await;
     let url = format!("postgres://test@127.0.0.1:{}/called", place.port());
     let database = Served::start(&place, &url, "called").await;
     let client = place.client("called").await;

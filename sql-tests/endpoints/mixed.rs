@@ -322,7 +322,7 @@ pub(crate) async fn clients_of_mixed(seed: u64) -> Vec<String> {
     };
     let mut wrong = property::run(async || mixed.client().await, seed, WRITING).await;
     let admin = mixed.place.client("pyql").await;
-    run(&admin, "GRANT CONNECT ON DATABASE mixed TO admin").await;
+    run(&admin, "GRANT SHARE ON DATABASE mixed TO admin").await;
     let client = mixed.client().await;
     let tables = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'";
     let tables = column(&client, tables).await;

@@ -29,7 +29,7 @@ async fn operators_see_the_group() {
         );
     }
     assert_eq!(
-        values(&admin, "GRANT CONNECT ON DATABASE company TO guest").await,
+        values(&admin, "GRANT SHARE ON DATABASE company TO guest").await,
         ""
     );
     becomes(

@@ -203,7 +203,7 @@ async fn lost_at_once(group: &Group) -> String {
     let admin = group.admin(0).await;
     for sql in [
         "CREATE USER eve PASSWORD 'eve12345'",
-        "GRANT CONNECT ON DATABASE company TO eve",
+        "GRANT SHARE ON DATABASE company TO eve",
     ] {
         admin.batch_execute(sql).await.expect("she is new");
     }

@@ -29,6 +29,7 @@ impl Schema {
         }
         after.version.0 += 1;
         after.remove_orphaned_comments();
+        after.remove_orphaned_rights();
         Ok(after)
     }
 
@@ -168,6 +169,7 @@ impl Schema {
                     false => self.partitioning.remove(table),
                 };
             }
+            SchemaChange::Rights(change) => self.change_rights(change),
             other => return self.column_step(other),
         }
         Ok(())
@@ -412,7 +414,7 @@ impl Schema {
     }
 
     /// Reserves the number of an object: numbers are never reused.
-    fn use_object(&mut self, id: ObjectId) {
+    pub(super) fn use_object(&mut self, id: ObjectId) {
         let next = match id.is_temporary() {
             true => &mut self.next_temporary,
             false => &mut self.next_object,

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::extension::Extension;
 use super::partition::Partitioning;
 use super::properties::Properties;
+use super::rights::RightsChange;
 use super::routine::Routine;
 use super::schema::{
     Arrival, Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Sequence, Table,
@@ -195,6 +196,7 @@ pub enum SchemaChange {
         table: TableId,
         partitioning: Partitioning,
     },
+    Rights(RightsChange),
     /// Records how far the tables of a database have come; `None` ends its join.
     Arrival {
         database: uuid::Uuid,
@@ -265,6 +267,7 @@ impl SchemaChange {
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
             | SchemaChange::Arrival { .. }
+            | SchemaChange::Rights(_)
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }

@@ -34,6 +34,9 @@ pub const FORMAT_CLAUSES: u32 = 5;
 /// The format from which on nodes convert text for the clients whose reads they answer.
 pub const FORMAT_ENCODINGS: u32 = 5;
 
+/// The format from which on there are roles, privileges and policies.
+pub const FORMAT_RIGHTS: u32 = 5;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = FORMAT_TWO_PHASE;
 

@@ -4,6 +4,7 @@
 //! Only the state machine of the log changes it. All other code reads immutable
 //! snapshots.
 
+pub mod actor;
 mod apply;
 pub mod arrival;
 mod certificate;
@@ -15,7 +16,11 @@ mod namespace;
 mod naming;
 pub mod partition;
 mod partition_lookup;
+pub mod privilege;
 pub mod properties;
+pub mod rights;
+mod rights_lookup;
+pub mod role;
 pub mod routine;
 mod routine_lookup;
 mod row_type;
@@ -26,12 +31,13 @@ mod type_lookup;
 pub mod user_type;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Error, Result, SqlState};
 use crate::types::id::{
     Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
     UserId,
@@ -134,6 +140,8 @@ pub struct User {
     /// `None`: without a password nobody can log in as this user. Service
     /// accounts never have one.
     pub verifier: Option<ScramVerifier>,
+    #[serde(default, skip_serializing_if = "role::RoleOptions::is_default")]
+    pub options: role::RoleOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,8 +176,14 @@ pub struct Cluster {
     pub id: ClusterId,
     pub name: String,
     pub owner: UserId,
-    /// The users with whom the owner shares it.
+    /// The users with whom the owner shares it. They have the owner's privileges in it.
     pub access: Vec<UserId>,
+    /// What GRANT … ON DATABASE has given to roles.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub granted: BTreeMap<UserId, privilege::Privileges>,
+    /// The users who may connect because of such a grant, or as members of a role that may.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guests: BTreeSet<UserId>,
     /// The date of creation: `YYYY-MM-DD`.
     pub created: String,
     /// The endpoint or node that created it.
@@ -413,6 +427,18 @@ impl Catalog {
             .all(|it| group::Version::knows(it.version.as_ref(), format))
     }
 
+    /// Fails if a node of an older version would not enforce rights.
+    pub fn expect_rights_known(&self) -> Result<()> {
+        let message = "roles, privileges and policies can be used once all nodes are upgraded";
+        match self.all_nodes_know(group::FORMAT_RIGHTS) {
+            true => Ok(()),
+            false => Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            )),
+        }
+    }
+
     /// The nodes that others can reach.
     pub fn reachable(&self) -> Vec<KnownNode> {
         let known = |node: &Node| {
@@ -448,6 +474,8 @@ impl Catalog {
             name: SYSTEM_CLUSTER.to_owned(),
             owner: admin.id,
             access: Vec::new(),
+            granted: BTreeMap::new(),
+            guests: BTreeSet::new(),
             created: String::new(),
             created_by: String::new(),
             schema: Arc::default(),

@@ -61,13 +61,18 @@ impl Catalog {
 }
 
 impl Cluster {
-    /// Whether the user owns the data cluster, shares it or is an admin.
+    /// Whether the user may connect to the data cluster or is an admin.
     pub fn is_visible_to(&self, user: &User) -> bool {
         self.admits(user.id) || self.is_administered_by(user)
     }
 
-    /// Whether the user may read and write its tables.
+    /// Whether the user may connect to it.
     pub fn admits(&self, user: UserId) -> bool {
+        self.is_shared_with(user) || self.guests.contains(&user)
+    }
+
+    /// Whether the user has the privileges of its owner.
+    pub fn is_shared_with(&self, user: UserId) -> bool {
         self.owner == user || self.access.contains(&user)
     }
 

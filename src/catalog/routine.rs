@@ -101,8 +101,9 @@ pub struct Options {
     pub is_strict: bool,
     /// The values that settings have while it runs.
     pub settings: Vec<(String, Vec<String>)>,
-    /// This and the following are only shown in the catalogs.
+    /// Whether it runs with the rights of its owner.
     pub is_security_definer: bool,
+    /// This and the following are only shown in the catalogs.
     pub is_leakproof: bool,
     pub parallel: char,
     pub cost: f32,

@@ -14,6 +14,7 @@ use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 pub use super::namespace::Namespace;
 use super::partition::Partitioning;
 use super::properties::{Collation, Properties};
+use super::rights::{DefaultGrants, Rights};
 use super::routine::Routine;
 use super::trigger::Trigger;
 use super::user_type::UserType;
@@ -71,6 +72,11 @@ pub struct Schema {
     /// For each table that is partitioned or a partition.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partitioning: BTreeMap<TableId, Arc<Partitioning>>,
+    /// By oid, for the objects that have other rights than at first.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rights: BTreeMap<u32, Arc<Rights>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub default_grants: BTreeMap<ObjectId, DefaultGrants>,
 }
 
 /// How far the tables have come that a database brings; see [`super::arrival`].

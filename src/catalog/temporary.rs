@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::change::SchemaChange;
+use super::rights::RightsChange;
 use super::routine::called_in;
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
 use crate::error::{Error, Result};
@@ -36,6 +37,7 @@ impl Schema {
         both.sequences.extend(temporary.sequences.clone());
         both.comments.extend(temporary.comments.clone());
         both.properties.extend(temporary.properties.clone());
+        both.rights.extend(temporary.rights.clone());
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
         both.routines.extend(temporary.routines.clone());
@@ -175,6 +177,7 @@ impl SchemaChange {
             SchemaChange::PutRoutine(routine) => routine.id,
             SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
             SchemaChange::PutView(view) => ObjectId(view.id.0),
+            SchemaChange::Rights(RightsChange::Put(oid, _)) => ObjectId(*oid),
             SchemaChange::DropView(id) => ObjectId(id.0),
             SchemaChange::Comment { on, .. } => match on {
                 CommentTarget::Relation(id)

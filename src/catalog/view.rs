@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use super::schema::{Namespace, Schema, Table, View, ViewKind};
 use crate::types::id::{ColumnId, TableId};
+use crate::types::settings::Io;
+use crate::types::{Type, Value, text};
 
 impl View {
     /// The name and columns of a view that is not materialized.
@@ -34,6 +36,13 @@ impl View {
     pub fn check_option(&self) -> Option<&str> {
         let found = self.options.iter().find(|(name, _)| name == "check_option");
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// Whether a boolean option is on.
+    pub fn has_option(&self, wanted: &str) -> bool {
+        let mut values = self.options.iter().filter(|it| it.0 == wanted);
+        values
+            .any(|it| text::input(&it.1, &Type::Bool, Io::stored()).ok() == Some(Value::Bool(true)))
     }
 
     pub fn uses_column(&self, table: TableId, column: ColumnId) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Dispatch;
 use crate::auth;
+use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{Place, ScramVerifier, UserKind};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::replica::lease::LEASE_MAX;
@@ -33,7 +34,24 @@ impl Dispatch {
         verifier: Option<ScramVerifier>,
         request: Option<Relayed>,
     ) -> Result<UserId> {
+        let options = RoleOptions::default();
+        self.create_role((name, email), kind, verifier, options, request)
+            .await
+    }
+
+    /// The same with attributes and memberships.
+    pub async fn create_role(
+        &self,
+        (name, email): (&str, Option<&str>),
+        kind: UserKind,
+        verifier: Option<ScramVerifier>,
+        options: RoleOptions,
+        request: Option<Relayed>,
+    ) -> Result<UserId> {
         check_user_name(name)?;
+        if !options.is_default() {
+            self.catalog().expect_rights_known()?;
+        }
         let id = UserId(self.runtime.random_uuid());
         let command = Command::CreateUser {
             id,
@@ -42,6 +60,7 @@ impl Dispatch {
             email: email.map(str::to_owned),
             kind,
             verifier,
+            options,
         };
         self.agree_for(command, request).await?;
         Ok(id)
@@ -61,15 +80,26 @@ impl Dispatch {
         id: UserId,
         verifier: Option<Option<ScramVerifier>>,
         kind: Option<UserKind>,
+        attributes: Attributes,
         request: Option<Relayed>,
     ) -> Result<()> {
+        if !RoleOptions::default().with(attributes).is_default() {
+            self.catalog().expect_rights_known()?;
+        }
         let command = Command::AlterUser {
             id,
             without_password: verifier == Some(None),
             verifier: verifier.flatten(),
             kind,
+            attributes,
         };
-        self.agree_for(command, request).await
+        self.agree_everywhere(command, request).await
+    }
+
+    /// Grants or revokes roles, or privileges on a data cluster.
+    pub async fn change_roles(&self, change: RoleChange, request: Option<Relayed>) -> Result<()> {
+        self.catalog().expect_rights_known()?;
+        self.agree_everywhere(Command::Roles(change), request).await
     }
 
     /// Renames a user. Fails with 42710 if the name is already in use.

@@ -305,8 +305,7 @@ impl Dispatch {
             [] => {}
             [found] if found.admits(user.id) => return self.cluster(found.id),
             [_] => {
-                let statement =
-                    format!("GRANT CONNECT ON DATABASE \"{name}\" TO \"{}\"", user.name);
+                let statement = format!("GRANT SHARE ON DATABASE \"{name}\" TO \"{}\"", user.name);
                 let hint = format!("An admin can run {statement} in the database pyql.");
                 return Err(no_access(name).hint(hint));
             }

@@ -77,7 +77,19 @@ impl Dispatch {
             Arc::make_mut(&mut definition).counters.insert(id, counter);
         }
         let shown = self.shown(cluster, call);
-        let differences = shown.iter().flat_map(|shown| shown.replicas.members());
+        // They are rows of any table, whatever its privileges and policies are.
+        let actor = &call.context.actor;
+        let is_open = |it: &Cluster| {
+            let is_own = actor
+                .user
+                .as_ref()
+                .is_some_and(|user| it.is_shared_with(user.id));
+            is_own && (it.schema.rights.is_empty() || actor.is_superuser)
+        };
+        let open = shown
+            .iter()
+            .filter(|it| it.definition().is_ok_and(|it| is_open(&it)));
+        let differences = open.flat_map(|shown| shown.replicas.members());
         let differences = differences.flat_map(|member| {
             let kept = member.endpoint.kept().into_iter();
             kept.map(move |row| (member.id, row))

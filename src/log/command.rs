@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::change::{SchemaChange, SchemaStep};
 use crate::catalog::group::Version;
+use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{
     Counter, PeerAddress, Place, ReplicaState, ScramVerifier, Settled, TokenKey, UserKind,
 };
@@ -103,6 +104,8 @@ pub enum Command {
         email: Option<String>,
         kind: UserKind,
         verifier: Option<ScramVerifier>,
+        #[serde(default, skip_serializing_if = "RoleOptions::is_default")]
+        options: RoleOptions,
     },
     AlterUser {
         id: UserId,
@@ -111,7 +114,10 @@ pub enum Command {
         #[serde(default)]
         without_password: bool,
         kind: Option<UserKind>,
+        #[serde(default, skip_serializing_if = "Attributes::is_empty")]
+        attributes: Attributes,
     },
+    Roles(RoleChange),
     DropUser {
         id: UserId,
     },

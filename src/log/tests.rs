@@ -22,6 +22,7 @@ async fn make_cluster(log: &Log) -> Result<()> {
         email: None,
         kind: crate::catalog::UserKind::User,
         verifier: None,
+        options: Default::default(),
     };
     log.propose(user).await?.answer.check()?;
     let place = crate::catalog::Place::Embedded(NodeId(1));

@@ -11,9 +11,11 @@ mod alter_identity;
 mod alter_type;
 mod alter_user_type;
 mod arbiter;
+mod authorize;
 mod call;
 mod callers;
 mod canonical;
+mod checked;
 mod column;
 mod comment;
 mod composite;
@@ -31,6 +33,7 @@ mod expression;
 mod extension;
 mod from;
 mod generated;
+mod grant;
 mod grouping;
 mod grouping_sets;
 mod index;
@@ -48,8 +51,11 @@ mod notes;
 mod operator;
 mod ordered_set;
 mod output;
+mod owner;
 mod part;
 mod partition;
+mod policy;
+mod privileges;
 mod procedure;
 mod properties;
 mod query;
@@ -61,6 +67,7 @@ mod routine_body;
 mod routine_call;
 mod row_by_row;
 mod sample;
+mod row_security;
 mod scope;
 mod select;
 mod sequence;
@@ -98,6 +105,7 @@ use super::statement::Statement as Planned;
 use super::syntax::{Name, Path, Place, Statement};
 use super::{Plan, evaluate, reach, reads, visit};
 use crate::catalog::extension::STATEMENTS;
+use crate::catalog::actor::denied;
 use crate::catalog::schema::{Namespace, Schema, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
@@ -209,6 +217,7 @@ struct Binder<'a> {
     as_written: bool,
     /// The number of routines around this text whose calls are replaced by their bodies.
     inlined: usize,
+    checked: checked::Checked,
 }
 
 impl<'a> Binder<'a> {
@@ -246,6 +255,7 @@ impl<'a> Binder<'a> {
             set_rows: Vec::new(),
             as_written: false,
             inlined: 0,
+            checked: checked::Checked::new(&binding.context.actor),
         }
     }
 
@@ -258,7 +268,8 @@ impl<'a> Binder<'a> {
         }
         match statement {
             Statement::Query(query) => {
-                let query = self.query(query, true)?;
+                let mut query = self.query(query, true)?;
+                self.ease_barriers(&mut query, !self.compound);
                 let columns = query.columns.clone();
                 Ok((Planned::Query(Box::new(query)), columns))
             }
@@ -301,6 +312,7 @@ impl<'a> Binder<'a> {
 
     /// Builds the plan. Fails if the type of a parameter is still unknown.
     fn finish(self, statement: Planned, columns: Vec<OutputColumn>) -> Result<Plan> {
+        self.expect_secured()?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, ty) in self.parameters.into_iter().enumerate() {
             parameters.push(ty.ok_or_else(|| {
@@ -330,6 +342,7 @@ impl<'a> Binder<'a> {
             schema_version: self.binding.schema.planning_version(),
             search_path: self.binding.context.settings.search_path.clone(),
             text: Arc::from(""),
+            actor: Some(self.binding.context.actor.clone()),
             derived: super::Derived::default(),
         })
     }
@@ -470,12 +483,18 @@ impl<'a> Binder<'a> {
                 "improper qualified name (too many dotted names)",
             ));
         };
-        Ok(self.binding.schema.namespace_named(&schema.text))
+        let (actor, all) = (&self.binding.context.actor, self.binding.schema);
+        match all.namespace_named(&schema.text) {
+            Some(it) if !self.stored && !actor.may_use(all, it) => {
+                Err(denied(all, it.oid()).with_position(self.position(qualifiers[0].place)))
+            }
+            found => Ok(found),
+        }
     }
 
     /// Finds the table that a path names and records that the statement uses
-    /// it.
-    fn table(&mut self, path: &Path) -> Result<Arc<Table>> {
+    /// it. The caller checks the rights on it.
+    fn unchecked_table(&mut self, path: &Path) -> Result<Arc<Table>> {
         let Some(table) = self.find_table(path)? else {
             return Err(self.unknown_relation(path));
         };
@@ -502,18 +521,6 @@ impl<'a> Binder<'a> {
         } else if !self.tables.contains(&table.id) {
             self.tables.push(table.id);
         }
-    }
-
-    /// Finds a table that the statement writes. Fails for system relations.
-    fn written_table(&mut self, path: &Path) -> Result<Arc<Table>> {
-        let table = self.table(path)?;
-        if table.namespace.is_system() {
-            return Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("permission denied for table {}", table.name),
-            ));
-        }
-        Ok(table)
     }
 
     /// Converts an expression to a type. A parameter of unknown type gets this

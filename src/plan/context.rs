@@ -10,6 +10,7 @@ use super::effects::Effects;
 use super::invocation::Invocation;
 use super::replay::Replay;
 use crate::catalog::Catalog;
+use crate::catalog::actor::Actor;
 use crate::catalog::schema::Schema;
 use crate::error::{Error, Result};
 use crate::limits::Limits;
@@ -31,9 +32,8 @@ pub struct Context {
     /// The value of `now()`, in microseconds since 2000-01-01 UTC.
     pub transaction_time: i64,
     pub statement_time: i64,
-    /// The session user, who is also the current user unless SET ROLE has
-    /// changed it.
-    pub user: Arc<str>,
+    /// The current user, with whose rights the statement runs.
+    pub actor: Arc<Actor>,
     /// The data cluster's name.
     pub database: Arc<str>,
     pub database_oid: u32,
@@ -98,7 +98,7 @@ impl Context {
             settings: self.settings.clone(),
             transaction_time: self.transaction_time,
             statement_time: self.statement_time,
-            user: self.user.clone(),
+            actor: self.actor.clone(),
             database: self.database.clone(),
             database_oid: self.database_oid,
             schema: schema.clone(),
@@ -112,6 +112,14 @@ impl Context {
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
+        }
+    }
+
+    /// The same without any limit by rights, for work that a user does not ask for.
+    pub fn unlimited(&self, schema: &Arc<Schema>) -> Context {
+        Context {
+            actor: Arc::new(self.actor.unlimited()),
+            ..self.over(schema)
         }
     }
 

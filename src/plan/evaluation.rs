@@ -11,7 +11,7 @@ use super::evaluate::{is_evaluable, walk};
 use super::expression::{Expression, ExpressionKind};
 use super::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
 use super::statement::{Delete, Returning, Update};
-use super::visit;
+use super::{barrier, visit};
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result};
 
@@ -41,6 +41,7 @@ pub fn of_update(update: &Update) -> Result<Evaluation> {
         table: &update.table,
         relation: update.relation,
         alias: &update.alias,
+        visible: update.visible.as_ref(),
         others: &update.from,
         filter: update.filter.as_ref(),
         returning: update.returning.as_ref(),
@@ -59,6 +60,7 @@ pub fn of_delete(delete: &Delete) -> Result<Evaluation> {
         table: &delete.table,
         relation: delete.relation,
         alias: &delete.alias,
+        visible: delete.visible.as_ref(),
         others: &delete.using,
         filter: delete.filter.as_ref(),
         returning: delete.returning.as_ref(),
@@ -70,6 +72,7 @@ struct Target<'a> {
     table: &'a Arc<Table>,
     relation: RelationId,
     alias: &'a str,
+    visible: Option<&'a From>,
     others: &'a [From],
     filter: Option<&'a Expression>,
     returning: Option<&'a Returning>,
@@ -87,14 +90,17 @@ impl Target<'_> {
         let mut projection = whole_row(self.table, self.relation);
         projection.extend(expressions);
         projection.extend(others.iter().map(|(column, _)| column.clone()));
-        let mut from = vec![From::Table {
+        let mut from = vec![self.visible.cloned().unwrap_or_else(|| From::Table {
             relation: self.relation,
             table: self.table.clone(),
             alias: self.alias.to_owned(),
-        }];
+        })];
         from.extend(self.others.iter().cloned());
         let mut query = of_select(plain(projection, from, self.filter.cloned()));
         query.with = with;
+        if self.visible.is_some() {
+            barrier::pass_conditions(&mut query);
+        }
         let others = others.into_iter().map(|(_, place)| place).collect();
         Ok(Evaluation {
             query: Arc::new(query),
@@ -275,6 +281,9 @@ fn table_of(from: &From, wanted: RelationId) -> Option<&Arc<Table>> {
         From::Table {
             relation, table, ..
         } => (*relation == wanted).then_some(table),
+        From::Subquery {
+            relation, query, ..
+        } if *relation == wanted => barrier::table_behind(query),
         From::Join { left, right, .. } => {
             table_of(left, wanted).or_else(|| table_of(right, wanted))
         }

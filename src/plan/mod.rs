@@ -5,6 +5,8 @@
 //! only data: `dispatch` executes it, and the dialects of the engines convert
 //! it to SQL.
 
+pub mod admin;
+pub mod barrier;
 pub mod bind;
 pub mod coerce;
 pub mod constraints;
@@ -39,6 +41,7 @@ pub mod visit;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
+use crate::catalog::actor::Actor;
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
 use crate::types::id::{SchemaVersion, TableId};
@@ -78,6 +81,8 @@ pub struct Plan {
     pub schema_version: SchemaVersion,
     /// The `search_path` with which names were resolved.
     pub search_path: Vec<String>,
+    /// The role whose rights were checked and applied; `None` if it needs none.
+    pub actor: Option<Arc<Actor>>,
     pub derived: Derived,
 }
 
@@ -111,6 +116,11 @@ impl Plan {
         }
     }
 
+    /// Whether a role may run it. For any other it must be planned again.
+    pub fn is_for(&self, actor: &Actor) -> bool {
+        self.actor.as_deref().is_none_or(|it| it == actor)
+    }
+
     /// Returns the plan of an empty statement.
     pub fn empty() -> Plan {
         Plan {
@@ -128,6 +138,7 @@ impl Plan {
             calls_writer: false,
             schema_version: SchemaVersion::default(),
             search_path: Vec::new(),
+            actor: None,
             derived: Derived::default(),
         }
     }

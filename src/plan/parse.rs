@@ -22,9 +22,11 @@ mod merge;
 mod namespace;
 mod parameterize;
 mod partition;
+mod policy;
 mod query;
 mod recursion;
 mod rights;
+mod role;
 mod routine;
 mod script;
 mod special;
@@ -47,6 +49,7 @@ pub(crate) use keywords::{literal, needs_quotes};
 pub(crate) use lexer::{MAX_IDENTIFIER_BYTES, position};
 use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
+pub(crate) use policy::parse_condition;
 pub use script::parse_body;
 
 /// The maximum length of the text of one request.

@@ -52,8 +52,10 @@ pub fn write(statement: &Statement) -> Option<Point<'_>> {
     match statement {
         Statement::Insert(insert) => point_insert(insert),
         Statement::Update(update) => {
-            let plain =
-                update.with.is_empty() && update.checks.is_empty() && update.from.is_empty();
+            let plain = update.with.is_empty()
+                && update.checks.is_empty()
+                && update.from.is_empty()
+                && update.visible.is_none();
             if !plain || !returns_plainly(update.returning.as_ref()) {
                 return None;
             }
@@ -72,7 +74,8 @@ pub fn write(statement: &Statement) -> Option<Point<'_>> {
             })
         }
         Statement::Delete(delete) => {
-            let plain = delete.with.is_empty() && delete.using.is_empty();
+            let plain =
+                delete.with.is_empty() && delete.using.is_empty() && delete.visible.is_none();
             if !plain || !returns_plainly(delete.returning.as_ref()) {
                 return None;
             }

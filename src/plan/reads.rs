@@ -57,6 +57,7 @@ impl Reads {
                 self.common_tables(&update.with);
                 self.expressions(update.checks.iter().map(|it| &it.condition));
                 self.expressions(update.set.iter().map(|(_, value)| value));
+                self.from(update.visible.as_slice());
                 self.from(&update.from);
                 self.expressions(&update.filter);
                 self.returning(update.returning.as_ref());
@@ -64,6 +65,7 @@ impl Reads {
             Statement::Delete(delete) => {
                 self.tables.insert(delete.table.id);
                 self.common_tables(&delete.with);
+                self.from(delete.visible.as_slice());
                 self.from(&delete.using);
                 self.expressions(&delete.filter);
                 self.returning(delete.returning.as_ref());

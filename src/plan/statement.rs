@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Plan;
+pub use super::admin::AdminStatement;
 use super::expression::Expression;
 use super::memory_table::MemoryQuery;
 use super::procedure::Procedure;
@@ -200,6 +201,8 @@ pub struct Update {
     pub table: Arc<Table>,
     pub relation: RelationId,
     pub alias: String,
+    /// A barrier that stands for the table, unless the statement sees all of its rows.
+    pub visible: Option<From>,
     /// The positions of the columns and their new values, which have the
     /// columns' types.
     pub set: Vec<(usize, Expression)>,
@@ -215,15 +218,32 @@ pub struct Delete {
     pub table: Arc<Table>,
     pub relation: RelationId,
     pub alias: String,
+    /// As in [`Update::visible`].
+    pub visible: Option<From>,
     pub using: Vec<From>,
     pub filter: Option<Expression>,
     pub returning: Option<Returning>,
 }
 
-/// WITH CHECK OPTION: the condition of a view, which must be true for each new row.
+/// The rows of a write that a check applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckedRow {
+    /// Each that was written, for WITH CHECK OPTION. The others are for policies.
+    OfView,
+    /// Each that is about to be inserted or updated.
+    New,
+    /// The existing row of ON CONFLICT DO UPDATE.
+    Conflicting,
+    /// What that row is about to become.
+    Upserted,
+}
+
+/// The condition of a view WITH CHECK OPTION or of policies, which must be true for each row.
 #[derive(Clone, Debug)]
 pub struct ViewCheck {
-    pub view: String,
+    pub row: CheckedRow,
+    /// That of the view or of a restrictive policy; empty for permissive ones.
+    pub name: String,
     pub condition: Expression,
     /// A query that returns the condition. `None` if it can be computed from the row alone.
     pub query: Option<MemoryQuery>,
@@ -497,7 +517,8 @@ pub enum SessionStatement {
     Channel(ChannelStatement),
     Do(super::script::Body),
     /// CREATE SCHEMA with statements inside. Without a name, it is named after the user.
-    CreateSchema(Option<String>, Vec<String>),
+    /// The last is the role of AUTHORIZATION.
+    CreateSchema(Option<String>, Vec<String>, Option<String>),
     Set {
         name: String,
         value: SettingValue,
@@ -588,80 +609,6 @@ impl FetchCount {
     pub const BACKWARD_ALL: FetchCount = FetchCount::Rows(-i64::MAX);
 }
 
-/// The value after PASSWORD.
-#[derive(Clone, PartialEq)]
-pub enum NewPassword {
-    Null,
-    /// The password or its verifier.
-    Text(String),
-}
-
-impl std::fmt::Debug for NewPassword {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("NewPassword(…)")
-    }
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum AdminStatement {
-    CreateDatabase {
-        name: String,
-        owner: Option<String>,
-    },
-    DropDatabase {
-        name: String,
-        if_exists: bool,
-    },
-    CreateUser {
-        name: String,
-        password: Option<NewPassword>,
-        admin: bool,
-    },
-    AlterUser {
-        /// `None` stands for CURRENT_USER.
-        name: Option<String>,
-        password: Option<NewPassword>,
-        admin: Option<bool>,
-    },
-    DropUser {
-        name: String,
-        if_exists: bool,
-    },
-    /// GRANT or REVOKE CONNECT ON DATABASE.
-    Grant {
-        database: String,
-        users: Vec<String>,
-        revoke: bool,
-    },
-    /// GRANT or REVOKE on tables, sequences and schemas, or on future ones.
-    GrantOnObjects {
-        tag: &'static str,
-        schemas: Vec<String>,
-        relations: Vec<String>,
-        users: Vec<String>,
-        revoke: bool,
-    },
-    RenameUser {
-        name: String,
-        to: String,
-    },
-    RenameDatabase {
-        name: String,
-        to: String,
-    },
-    SetDatabaseOwner {
-        name: String,
-        owner: String,
-    },
-    ReassignOwned {
-        users: Vec<String>,
-        owner: String,
-    },
-    DropOwned {
-        users: Vec<String>,
-    },
-}
-
 impl SessionStatement {
     /// Whether it runs other statements, which may write.
     pub fn has_statements(&self) -> bool {
@@ -669,25 +616,5 @@ impl SessionStatement {
             self,
             SessionStatement::Do(_) | SessionStatement::CreateSchema(..)
         )
-    }
-}
-
-impl AdminStatement {
-    /// The command tag.
-    pub fn tag(&self) -> &'static str {
-        use AdminStatement as A;
-        match self {
-            A::CreateDatabase { .. } => "CREATE DATABASE",
-            A::DropDatabase { .. } => "DROP DATABASE",
-            A::RenameDatabase { .. } | A::SetDatabaseOwner { .. } => "ALTER DATABASE",
-            A::CreateUser { .. } => "CREATE ROLE",
-            A::AlterUser { .. } | A::RenameUser { .. } => "ALTER ROLE",
-            A::DropUser { .. } => "DROP ROLE",
-            A::Grant { revoke: false, .. } => "GRANT",
-            A::Grant { revoke: true, .. } => "REVOKE",
-            A::GrantOnObjects { tag, .. } => tag,
-            A::ReassignOwned { .. } => "REASSIGN OWNED",
-            A::DropOwned { .. } => "DROP OWNED",
-        }
     }
 }

@@ -5,12 +5,14 @@
 //! `TRIM`, are represented as function calls, as in PostgreSQL's raw parse
 //! tree.
 
+mod cascade;
 mod clause;
 mod drop;
 mod extension;
 mod namespace;
 mod operands;
 mod partition;
+mod rights;
 mod routine;
 mod storage;
 mod user_type;
@@ -27,6 +29,9 @@ pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
+pub use rights::{
+    Grant, Objects, Owned, PolicyAction, PolicyClauses, RightsStatement, TableRights,
+};
 pub use routine::{
     CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineKind,
     RoutineOption, RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
@@ -425,6 +430,7 @@ pub enum Statement {
     Comment(Comment),
     Routine(Box<RoutineStatement>),
     Type(Box<TypeStatement>),
+    Rights(Box<RightsStatement>),
     Lock {
         tables: Vec<Path>,
         exclusive: bool,
@@ -678,7 +684,8 @@ pub enum AlterAction {
     Options(Vec<(String, String)>, bool),
     Storage(StorageAction),
     Partition(PartitionAction),
-    /// OWNER TO and other actions that change nothing.
+    Rights(TableRights),
+    /// An action that changes nothing.
     Nothing,
 }
 

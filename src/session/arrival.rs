@@ -202,7 +202,7 @@ impl Session {
     }
 
     /// Runs the statement that `make` returns for the current schema.
-    async fn change_schema(
+    pub(super) async fn change_schema(
         &mut self,
         make: impl Fn(&Session, &Arc<Schema>) -> Result<SchemaStatement>,
     ) -> Result<()> {
@@ -210,7 +210,7 @@ impl Session {
             let schema = self.schema()?;
             let plan = Arc::new(Plan {
                 statement: Statement::Schema(make(self, &schema)?),
-                schema_version: schema.version,
+                schema_version: schema.planning_version(),
                 ..Plan::empty()
             });
             match self.run_once(&plan, Arc::default()).await {

@@ -144,7 +144,7 @@ impl Session {
         let done = act(&mut evaluator).await;
         drop(evaluator);
         self.block.transaction = Some(transaction);
-        done.map_err(Refused::into_error)
+        done.map_err(|it| self.discreet(it.into_error()))
     }
 }
 

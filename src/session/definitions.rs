@@ -221,14 +221,14 @@ static DEFINITIONS: &[Definition] = &[
     definition(
         "role",
         "none",
-        Kind::Fixed,
-        "The current role: none, or the session's own user.",
+        Kind::Text,
+        "The role whose rights the session has; none for those of its user.",
     ),
     definition(
         "row_security",
         "on",
         Kind::Bool,
-        "Accepted; there are no policies.",
+        "If off, a statement fails instead of being limited by policies.",
     ),
     definition(
         "search_path",

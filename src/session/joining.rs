@@ -187,6 +187,7 @@ fn open(dispatch: &Arc<Dispatch>, user: &Arc<User>, cluster: &Cluster) -> Result
     let name = dispatch.catalog().name_for(cluster, user);
     let mut session = Session::open(dispatch.clone(), user.clone(), &name, &startup)?;
     session.hiding.sees_all = true;
+    session.settings_changed();
     Ok(session)
 }
 

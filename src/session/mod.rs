@@ -35,6 +35,7 @@ mod read_now;
 mod receipt;
 mod repeat;
 mod reply;
+mod role;
 mod routines;
 mod running;
 mod script;
@@ -58,6 +59,8 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::catalog::User;
+use crate::catalog::actor::{Actor, Roles};
+use crate::catalog::privilege::Role;
 use crate::catalog::schema::Schema;
 use crate::dispatch::Dispatch;
 use crate::dispatch::evaluate::copy::Copying;
@@ -105,7 +108,12 @@ use variables::SessionVariables;
 pub struct Session {
     dispatch: Arc<Dispatch>,
     cluster: Arc<DataCluster>,
+    /// The user who has logged in.
     user: Arc<User>,
+    /// The role with whose rights statements run now.
+    actor: Arc<Actor>,
+    /// The role of the running function with SECURITY DEFINER.
+    definer: Option<Role>,
     database: Arc<str>,
     variables: SessionVariables,
     /// A copy of the variables for expression contexts. It is created when it
@@ -203,7 +211,9 @@ impl Session {
             variables.start(name, value)?;
         }
         let name = Arc::from(dispatch.catalog().name_for(&found, &user));
-        Ok(Session::over(dispatch, cluster, user, name, variables))
+        let session = Session::over(dispatch, cluster, user, name, variables);
+        session.check_role("role", Some(session.variables.role()))?;
+        Ok(session)
     }
 
     fn over(
@@ -225,7 +235,10 @@ impl Session {
             cluster: cluster.clone(),
             user: user.clone(),
         };
-        Session {
+        let roles = Roles::of(&dispatch.catalog(), cluster.id, user.id);
+        let mut session = Session {
+            actor: Actor::system(),
+            definer: None,
             temporary: Arc::new(Temporary::new(&cluster, &limits)),
             had_temporary: false,
             effects: OwnEffects::new(observer, None),
@@ -268,7 +281,9 @@ impl Session {
             hiding: Hiding::default(),
             relayed: None,
             resent: Resent::default(),
-        }
+        };
+        session.choose_actor(&roles);
+        session
     }
 
     /// Sets a value that the front end provides, such as `max_connections`, for
@@ -290,7 +305,7 @@ impl Session {
             settings: self.settings.clone(),
             transaction_time: self.block.time().unwrap_or(statement_time),
             statement_time,
-            user: Arc::from(self.user.name.as_str()),
+            actor: self.actor.clone(),
             database: self.database.clone(),
             database_oid: self.cluster.id.oid(),
             schema: self.hiding.visible(schema),
@@ -410,14 +425,23 @@ impl Session {
     }
 
     async fn execute_plan(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
-        match self.resent.is_current
+        let renewed;
+        let plan = match plan.is_for(&self.actor) {
+            true => plan,
+            false => {
+                renewed = self.plan_again(plan)?;
+                &renewed
+            }
+        };
+        let reply = match self.resent.is_current
             || self.resent.only_answers
             || self.parsed.request_id.is_some()
             || self.block.recorded.client.is_some()
         {
             true => Box::pin(self.execute_once(plan, parameters)).await,
             false => self.execute_statement(plan, parameters).await,
-        }
+        };
+        reply.map_err(|error| self.discreet(error))
     }
 
     async fn execute_statement(
@@ -538,6 +562,7 @@ impl Session {
             // Plans may have constants that were parsed under the old settings.
             self.plans.clear();
         }
+        self.choose_actor(&self.actor.roles.clone());
         self.variables.apply_limits(&self.limits);
         if let Some(present) = &self.present {
             *present.presence.application.lock() = self.application();

@@ -6,6 +6,9 @@ use crate::error::SqlState;
 
 impl Session {
     pub(super) fn notice(&mut self, message: String) {
+        if let Some(state) = warning_state(&message) {
+            return self.warning(state, &message);
+        }
         if matches!(self.least_message().as_str(), "warning" | "error") {
             return;
         }
@@ -49,4 +52,15 @@ fn notice_state(message: &str) -> SqlState {
         Some("schema") => SqlState::DUPLICATE_SCHEMA,
         _ => SqlState::SUCCESS,
     }
+}
+
+/// The state of a statement's notice that is a warning, since GRANT or REVOKE has done less
+/// than it says.
+fn warning_state(message: &str) -> Option<SqlState> {
+    let rest = message.strip_prefix("no privileges ");
+    let rest = rest.or_else(|| message.strip_prefix("not all privileges "))?;
+    Some(match rest.starts_with("were granted") {
+        true => SqlState::PRIVILEGE_NOT_GRANTED,
+        false => SqlState::PRIVILEGE_NOT_REVOKED,
+    })
 }

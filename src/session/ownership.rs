@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use super::Session;
+use crate::catalog::privilege::Privileges;
+use crate::catalog::role::{Granted, RoleChange};
 use crate::catalog::{Catalog, Cluster};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::ambiguous;
-use crate::plan::function::names;
-use crate::types::id::{ClusterId, UserId};
+use crate::plan::bind::{self, Binding};
+use crate::plan::parse::Parsed;
+use crate::plan::statement::{SchemaStatement, Statement};
+use crate::plan::syntax::{self, RightsStatement};
+use crate::types::id::ClusterId;
 
 /// The role that stands for all users.
 const PUBLIC: &str = "public";
@@ -22,7 +27,7 @@ impl Session {
     ) -> Result<Option<&'a Arc<Cluster>>> {
         match catalog.clusters_named(name, &self.user).as_slice() {
             [] => Ok(None),
-            [only] if only.is_administered_by(&self.user) => Ok(Some(*only)),
+            [only] if only.is_administered_by(self.current_user()?) => Ok(Some(*only)),
             [_] => Err(not_owner(name)),
             _ => Err(ambiguous(name)),
         }
@@ -35,86 +40,78 @@ impl Session {
         })
     }
 
-    /// Returns the user that a role specification names, which can be
-    /// CURRENT_USER.
-    fn role(&self, name: &str) -> Result<UserId> {
-        match name {
-            "current_user" | "current_role" | "session_user" => Ok(self.user.id),
-            name => self.user_id(name),
-        }
-    }
-
+    /// GRANT or REVOKE … ON DATABASE. Without privileges, it shares the data cluster or ends that.
     pub(super) async fn grant(
         &mut self,
         database: &str,
+        privileges: Option<Privileges>,
         users: &[String],
-        revoke: bool,
+        is_revoke: bool,
     ) -> Result<()> {
         let catalog = self.dispatch.catalog();
         let cluster = self.existing(&catalog, database)?;
+        let has_connect = privileges.is_none_or(|it| it.contains(Privileges::CONNECT));
+        if is_revoke
+            && !has_connect
+            && privileges.is_some_and(|it| it.contains(Privileges::TEMPORARY))
+        {
+            return Err(Error::unsupported("REVOKE TEMPORARY without CONNECT"));
+        }
+        // Whoever can connect may create temporary objects.
+        let privileges = privileges.map(|it| it - Privileges::TEMPORARY);
+        let (public, named): (Vec<_>, Vec<_>) = users.iter().cloned().partition(|it| it == PUBLIC);
+        if !public.is_empty() && !is_revoke && privileges != Some(Privileges::NONE) {
+            return Err(Error::unsupported("GRANT on a database to PUBLIC"));
+        }
+        let mut users = self.roles(&named)?;
+        users.retain(|it| *it != cluster.owner);
+        let is_granted = users.iter().any(|it| cluster.granted.contains_key(it));
+        if let Some(privileges) =
+            privileges.filter(|_| is_granted || !is_revoke && !users.is_empty())
+        {
+            let change = RoleChange {
+                granted: Granted::OnCluster(cluster.id, privileges),
+                grantees: users,
+                is_revoke,
+            };
+            return self.dispatch.change_roles(change, self.relayed).await;
+        }
         let mut access = cluster.access.clone();
-        for name in users {
-            if name == PUBLIC && revoke {
-                // Access is granted to single users only.
-                continue;
-            }
-            if name == PUBLIC {
-                return Err(Error::unsupported("GRANT to PUBLIC"));
-            }
-            let user = self.role(name)?;
+        for user in users.into_iter().filter(|_| has_connect) {
             access.retain(|other| *other != user);
-            if !revoke && user != cluster.owner {
-                access.push(user);
-            }
+            access.extend((!is_revoke).then_some(user));
         }
         self.dispatch
             .set_access(cluster.id, access, self.relayed)
             .await
     }
 
-    /// GRANT or REVOKE on tables and schemas. It succeeds if it changes
-    /// nothing: access to the database includes all privileges on its objects.
-    pub(super) fn grant_on_objects(
-        &mut self,
-        schemas: &[String],
-        relations: &[String],
-        users: &[String],
-        revoke: bool,
-    ) -> Result<()> {
-        let schema = self.schema()?;
-        let context = self.context(&schema);
-        if let Some(name) = schemas
-            .iter()
-            .find(|it| schema.namespace_named(it).is_none())
-        {
-            let message = format!("schema \"{name}\" does not exist");
-            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, message));
+    /// Runs the part of a statement that concerns the objects of the session's data cluster. It
+    /// can be repeated, so the receipt of the request comes with a later step.
+    async fn change_objects(&mut self, statement: RightsStatement) -> Result<()> {
+        if self.schema()?.named_roles().next().is_none() {
+            return Ok(());
         }
-        for relation in relations {
-            if names::relation_oid(relation, &context)?.is_none() {
-                return Err(names::unknown_relation(relation));
-            }
-        }
-        let catalog = self.dispatch.catalog();
-        let cluster = catalog.cluster(self.cluster.id);
-        for name in users {
-            let has_access = match name.as_str() {
-                // Whoever can connect may use all schemas already.
-                PUBLIC if relations.is_empty() => continue,
-                PUBLIC => false,
-                name => {
-                    let user = self.role(name)?;
-                    cluster.is_some_and(|cluster| cluster.admits(user))
-                }
+        let parsed = Parsed {
+            text: String::new(),
+            statement: syntax::Statement::Rights(Box::new(statement)),
+        };
+        let relayed = self.relayed.take();
+        let changed = self.change_schema(|session, schema| {
+            let context = session.context(schema);
+            let binding = Binding {
+                schema: &context.schema,
+                system: &context.system,
+                context: &context,
             };
-            if has_access == revoke {
-                let verb = if revoke { "REVOKE" } else { "GRANT" };
-                let what = format!("{verb} other than CONNECT ON DATABASE");
-                return Err(Error::unsupported(what)
-                    .hint("Access to a database includes all privileges on its tables."));
-            }
-        }
-        Ok(())
+            Ok(match bind::plan(&parsed, &binding, &[])?.statement {
+                Statement::Schema(statement) => statement,
+                _ => SchemaStatement::default(),
+            })
+        });
+        let changed = Box::pin(changed).await;
+        self.relayed = relayed;
+        changed
     }
 
     pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<()> {
@@ -160,12 +157,14 @@ impl Session {
         Ok(())
     }
 
-    /// REASSIGN OWNED: gives all data clusters of these users to another one.
+    /// REASSIGN OWNED: gives all data clusters of these users, and their objects in this one, to
+    /// another user.
     pub(super) async fn reassign_owned(&mut self, users: &[String], to: &str) -> Result<()> {
         self.need_admin()?;
         let owner = self.role(to)?;
-        let from = users.iter().map(|name| self.role(name));
-        let from = from.collect::<Result<Vec<_>>>()?;
+        let from = self.roles(users)?;
+        self.change_objects(RightsStatement::Reassign(users.to_vec(), to.to_owned()))
+            .await?;
         let catalog = self.dispatch.catalog();
         let owned = catalog.clusters.values();
         let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
@@ -176,12 +175,11 @@ impl Session {
         Ok(())
     }
 
-    /// DROP OWNED: takes the access to all data clusters away from these users.
-    /// As in PostgreSQL, their own data clusters remain.
-    pub(super) async fn drop_owned(&mut self, users: &[String]) -> Result<()> {
+    /// DROP OWNED: drops the objects and privileges of these users in this data cluster, and takes
+    /// their access to all data clusters away. As in PostgreSQL, their own data clusters remain.
+    pub(super) async fn drop_owned(&mut self, names: &[String], cascade: bool) -> Result<()> {
         self.need_admin()?;
-        let users = users.iter().map(|name| self.role(name));
-        let users = users.collect::<Result<Vec<_>>>()?;
+        let users = self.roles(names)?;
         let catalog = self.dispatch.catalog();
         let current = catalog.cluster(self.cluster.id);
         if current.is_some_and(|cluster| users.contains(&cluster.owner)) {
@@ -190,8 +188,18 @@ impl Session {
                     .hint("Drop the tables, or run it in the database pyql."),
             );
         }
+        self.change_objects(RightsStatement::DropOwned(names.to_vec(), cascade))
+            .await?;
         self.dispatch.note_request(self.relayed).await?;
         for cluster in catalog.clusters.values() {
+            if users.iter().any(|it| cluster.granted.contains_key(it)) {
+                let change = RoleChange {
+                    granted: Granted::OnCluster(cluster.id, Privileges::OF_DATABASE),
+                    grantees: users.clone(),
+                    is_revoke: true,
+                };
+                self.dispatch.change_roles(change, None).await?;
+            }
             let mut access = cluster.access.clone();
             access.retain(|user| !users.contains(user));
             if access.len() < cluster.access.len() {

@@ -278,10 +278,12 @@ impl Session {
     }
 
     /// Whether the plan is still valid: neither the schema nor the search path
-    /// has changed since.
+    /// nor the role has changed since.
     pub fn is_current(&self, plan: &Plan) -> bool {
         let same = |version| version == plan.schema_version;
-        self.schema_version().is_ok_and(same) && self.settings.search_path == plan.search_path
+        self.schema_version().is_ok_and(same)
+            && self.settings.search_path == plan.search_path
+            && plan.is_for(&self.actor)
     }
 
     /// Plans a statement again after the schema has changed.
@@ -292,6 +294,11 @@ impl Session {
             .runtime()
             .sleep(Duration::from_millis(1))
             .await;
+        self.plan_again(plan)
+    }
+
+    /// Plans a statement for the current schema and role.
+    pub(super) fn plan_again(&mut self, plan: &Plan) -> Result<Arc<Plan>> {
         let types: Vec<Option<Type>> = plan.parameters.iter().cloned().map(Some).collect();
         let new = match &plan.variables {
             Some(variables) => self.plan_in_script(&plan.text, variables)?.0,

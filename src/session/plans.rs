@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::catalog::privilege::Role;
 use crate::plan::Plan;
 use crate::types::Type;
 use crate::types::id::SchemaVersion;
@@ -28,6 +29,8 @@ pub(super) struct Plans {
     text_bytes: usize,
     /// A reused buffer for keys.
     key: Vec<u8>,
+    /// The role for which plans are looked up and kept.
+    role: Option<Role>,
 }
 
 /// The result of looking up a text.
@@ -37,10 +40,22 @@ pub(super) enum Known {
     Nothing,
 }
 
-/// Writes a cache key: the parameter types that the client specified, followed
-/// by the text.
-fn write_key(key: &mut Vec<u8>, text: &str, types: impl Iterator<Item = Option<u32>>) {
+/// Writes a cache key: the role, the parameter types that the client specified, and the text.
+fn write_key(
+    key: &mut Vec<u8>,
+    role: Option<Role>,
+    text: &str,
+    types: impl Iterator<Item = Option<u32>>,
+) {
     key.clear();
+    match role {
+        Some(Role::User(id)) => {
+            key.push(b'@');
+            key.extend_from_slice(id.0.as_bytes());
+        }
+        Some(_) => key.push(b'!'),
+        None => {}
+    }
     for oid in types {
         key.push(b',');
         key.extend_from_slice(&oid.unwrap_or(0).to_le_bytes());
@@ -64,7 +79,7 @@ impl Plans {
         if text.len() > ONE_TEXT_BYTES_MAX {
             return Known::Nothing;
         }
-        write_key(&mut self.key, text, types.iter().map(oid));
+        write_key(&mut self.key, self.role, text, types.iter().map(oid));
         match self.kept.get(&self.key) {
             Some(Some(plan)) if plan.schema_version == version => Known::Plan(plan.clone()),
             Some(None) => Known::NeedsLiterals,
@@ -83,8 +98,12 @@ impl Plans {
             self.clear();
         }
         self.text_bytes += bytes;
-        write_key(&mut self.key, text, types.iter().map(oid));
+        write_key(&mut self.key, self.role, text, types.iter().map(oid));
         self.kept.insert(self.key.clone(), plan);
+    }
+
+    pub(super) fn choose_role(&mut self, role: Option<Role>) {
+        self.role = role;
     }
 
     pub(super) fn clear(&mut self) {

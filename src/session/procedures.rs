@@ -67,12 +67,7 @@ impl Session {
     }
 
     async fn remove_node(&mut self, values: &[Value]) -> Result<Reply> {
-        let catalog = self.dispatch.catalog();
-        if !catalog
-            .users
-            .get(&self.user.id)
-            .is_some_and(|it| rights::is_admin(it))
-        {
+        if !rights::is_admin(self.current_user()?) {
             return Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "only an admin can remove a node",
@@ -112,7 +107,7 @@ impl Session {
             let error = Error::new(SqlState::WRONG_OBJECT_TYPE, message);
             return Err(error.hint("Connect to the database whose replicas are to change."));
         }
-        match cluster.is_administered_by(&self.user) {
+        match cluster.is_administered_by(self.current_user()?) {
             true => Ok(cluster),
             false => Err(not_owner(&cluster.name)),
         }

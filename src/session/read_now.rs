@@ -19,6 +19,9 @@ impl Session {
             return None;
         }
         self.check_access().ok()?;
+        if !plan.is_for(&self.actor) {
+            return None;
+        }
         let level = match self.parsed.consistency {
             Consistency::Strong => Level::Strong,
             Consistency::Session => Level::Session(self.seen),

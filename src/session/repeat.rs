@@ -169,8 +169,6 @@ impl Session {
             _ if self.resent.only_answers && !self.block.recorded.is_recalled => {
                 return Err(Error::session_lost());
             }
-            // It changes nothing.
-            Statement::Admin(AdminStatement::GrantOnObjects { .. }) => {}
             Statement::Admin(_) | Statement::Call(_) if self.resent.is_current => {
                 return self.change_catalog_once(plan, parameters).await;
             }

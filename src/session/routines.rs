@@ -84,7 +84,13 @@ impl Session {
             let program = self.limits.run_on(invocation.routine.body.len(), || {
                 self.programs.get(invocation)
             })?;
-            interpreter::call(&program, invocation, &mut InSession(self)).await
+            let (routine, schema) = (&invocation.routine, self.schema()?);
+            let owner = self.actor.roles.owning(schema.owner_of(routine.id.0));
+            let definer = routine.options.is_security_definer.then_some(owner);
+            let caller = self.act_as(definer.or(self.definer));
+            let ran = interpreter::call(&program, invocation, &mut InSession(self)).await;
+            self.act_as(caller);
+            ran
         };
         let ran = ran.await;
         for (name, value) in outside {

@@ -8,13 +8,14 @@ use parking_lot::Mutex;
 use super::Session;
 use super::parsed::Consistency;
 use super::reply::{Reply, done, reply_of};
+use crate::catalog::schema::Schema;
 use crate::dispatch::{Call, RunResult};
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::OpenTransaction;
 use crate::plan::Plan;
-use crate::plan::statement::Statement;
+use crate::plan::statement::{SchemaStatement, Statement};
 use crate::types::Value;
 
 /// The maximum number of times that a statement is planned again because the
@@ -83,10 +84,32 @@ impl Session {
     ) -> Result<Reply, Refused> {
         let schema = self.schema()?;
         if plan.schema_version != schema.planning_version()
-            && (!plan.is_system_query() || !schema.routines.is_empty())
+            && (!plan.is_system_query() || !schema.routines.is_empty() || !schema.rights.is_empty())
+            || !plan.is_for(&self.actor)
         {
             return Err(Refused::Replan);
         }
+        let Statement::Schema(SchemaStatement {
+            emptied: Some(view),
+            ..
+        }) = &plan.statement
+        else {
+            return self.run_current(plan, parameters, schema).await;
+        };
+        // The functions of a materialized view must not get the rights of who refreshes it.
+        let caller = self.act_as(Some(self.actor.roles.owning(schema.owner_of(view.0))));
+        let ran = Box::pin(self.run_current(plan, parameters, schema)).await;
+        self.act_as(caller);
+        ran
+    }
+
+    /// Runs a plan that was made for this schema.
+    async fn run_current(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+        schema: Arc<Schema>,
+    ) -> Result<Reply, Refused> {
         self.enter_transaction(&plan.statement, plan.locking || plan.needs_session)?;
         let restarts = matches!(
             plan.statement,

@@ -13,6 +13,7 @@ use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::context::Context;
+use crate::plan::function::roles;
 use crate::plan::interpreter::{self, Found, Host};
 use crate::plan::parse::literal;
 use crate::plan::script::{Body, Named};
@@ -41,21 +42,32 @@ impl Session {
         &'a mut self,
         name: Option<&'a str>,
         inside: &'a [String],
+        owner: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let name = quote(name.unwrap_or(&self.user.name));
-            let ran = self.fill_schema(&name, inside).await;
+            let (name, outside) = (quote(name.unwrap_or(&self.actor.name)), self.definer);
+            let ran = self.fill_schema(&name, inside, owner).await;
+            self.act_as(outside);
             ran.map(|()| done("CREATE SCHEMA"))
                 .map_err(Error::without_position)
         })
     }
 
-    /// Creates a schema, and runs statements while it is the first of the search path.
-    async fn fill_schema(&mut self, quoted: &str, inside: &[String]) -> Result<()> {
+    /// Creates a schema, and runs statements as its owner while it is the first of the search path.
+    async fn fill_schema(
+        &mut self,
+        quoted: &str,
+        inside: &[String],
+        owner: Option<&str>,
+    ) -> Result<()> {
         let set = |path: &str| format!("SELECT set_config('search_path', {}, true)", literal(path));
         let before = self.variables.get("search_path")?;
+        let authorization = owner.map(|it| format!(" AUTHORIZATION {}", quote(it)));
         let first = [
-            format!("CREATE SCHEMA {quoted}"),
+            format!(
+                "CREATE SCHEMA {quoted}{}",
+                authorization.unwrap_or_default()
+            ),
             set(format!("{quoted}, {before}").trim_end_matches([',', ' '])),
         ];
         for sql in first.iter().chain(inside).chain([&set(&before)]) {
@@ -67,6 +79,10 @@ impl Session {
                 ));
             }
             InSession(self).run(&plan, Vec::new(), 0).await?;
+            if let Some(owner) = owner {
+                let owner = roles::specified(owner, &self.context(&self.schema()?))?;
+                self.act_as(Some(owner));
+            }
         }
         Ok(())
     }

@@ -6,7 +6,6 @@ use super::reply::{Reply, done};
 use super::value::{boolean, on_or_off};
 use super::variables::SessionVariables;
 use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
 use crate::leader::transaction::OpenTransaction;
 use crate::plan::statement::{Isolation, Statement, TransactionModes, TransactionStatement};
 
@@ -215,7 +214,9 @@ impl Session {
             .commit(transaction, &context, &schema, &wait_limits)
             .await;
         self.count_end(committed.is_ok());
-        committed.map(|_| ()).map_err(Refused::into_error)
+        committed
+            .map(drop)
+            .map_err(|it| self.discreet(it.into_error()))
     }
 
     pub(super) fn end_rolled_back(&mut self) {

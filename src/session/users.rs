@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use super::Session;
+use super::variables::AUTHORIZATION;
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
+use crate::catalog::actor::Roles;
+use crate::catalog::role::{Attributes, Granted, RoleChange, RoleOptions};
 use crate::catalog::{ScramVerifier, User, UserKind};
 use crate::dispatch::Dispatch;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::no_access;
-use crate::plan::statement::NewPassword;
+use crate::plan::admin::{NewPassword, UserOptions};
 use crate::types::id::UserId;
 
 impl Session {
@@ -28,15 +31,27 @@ impl Session {
                     message,
                 ));
             };
-            match catalog.cluster(self.cluster.id) {
+            let cluster = catalog.cluster(self.cluster.id).map(|it| &**it);
+            match cluster {
                 Some(cluster) if !cluster.admits(self.user.id) => Err(no_access(&cluster.name)),
                 // If the data cluster was dropped, accessing its tables returns
                 // a more specific error.
-                _ => Ok((!Arc::ptr_eq(user, &self.user)).then(|| user.clone())),
+                _ if self.actor.roles.is_current(catalog, cluster)
+                    && Arc::ptr_eq(user, &self.user) =>
+                {
+                    Ok(None)
+                }
+                _ => Ok(Some((
+                    user.clone(),
+                    Roles::of(catalog, self.cluster.id, user.id),
+                ))),
             }
         })?;
-        if let Some(user) = changed {
-            self.take_user(user);
+        if let Some((user, roles)) = changed {
+            if !Arc::ptr_eq(&user, &self.user) {
+                self.take_user(user);
+            }
+            self.choose_actor(&roles);
         }
         Ok(())
     }
@@ -74,63 +89,105 @@ impl Session {
         self.settings_changed();
     }
 
-    pub(super) async fn create_user(
-        &mut self,
-        name: &str,
-        password: Option<&NewPassword>,
-        admin: bool,
-    ) -> Result<()> {
+    pub(super) async fn create_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
         self.need_admin()?;
-        let verifier = match password {
+        let verifier = match &given.password {
             Some(password) => self.verifier(password).await?,
             None => None,
         };
+        let mut options = RoleOptions::default().with(given.attributes);
+        let roles = self.roles(&given.member_of)?;
+        options
+            .member_of
+            .extend(roles.into_iter().map(|it| (it, false)));
+        let kind = kind(given.admin == Some(true));
         self.dispatch
-            .create_user(name, None, kind(admin), verifier, self.relayed)
+            .create_role((name, None), kind, verifier, options, self.relayed)
             .await
             .map(drop)
     }
 
-    /// ALTER ROLE. Without a name, it changes the session's own user.
-    pub(super) async fn alter_user(
-        &mut self,
-        name: Option<&str>,
-        password: Option<&NewPassword>,
-        admin: Option<bool>,
-    ) -> Result<()> {
-        let id = match name {
-            Some(name) if *name != self.user.name => {
-                self.need_admin()?;
-                self.user_id(name)?
-            }
-            _ => self.user.id,
-        };
-        if admin.is_some() {
+    /// ALTER ROLE. Users other than admins can only change their own password.
+    pub(super) async fn alter_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
+        let id = self
+            .role(name)
+            .or_else(|error| self.need_admin().and(Err(error)))?;
+        self.need_admin_unless(id)?;
+        if given.admin.is_some() || given.attributes != Attributes::default() {
             self.need_admin()?;
         }
-        let verifier = match password {
+        let verifier = match &given.password {
             Some(password) => Some(self.verifier(password).await?),
             None => None,
         };
+        let kind = given.admin.map(kind);
         self.dispatch
-            .alter_user(id, verifier, admin.map(kind), self.relayed)
+            .alter_user(id, verifier, kind, given.attributes, self.relayed)
             .await
     }
 
-    pub(super) async fn drop_user(&mut self, name: &str, if_exists: bool) -> Result<()> {
+    /// Drops one user after the other.
+    pub(super) async fn drop_users(&mut self, names: &[String], if_exists: bool) -> Result<()> {
         self.need_admin()?;
-        match self.user_id(name) {
-            Ok(id) if id == self.user.id => {
-                let message = "current user cannot be dropped";
-                return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        let mut ids = Vec::new();
+        for name in names {
+            match self.user_id(name) {
+                Ok(id) if id == self.user.id || id == self.current_user()?.id => {
+                    let message = "current user cannot be dropped";
+                    return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+                }
+                Ok(id) if ids.contains(&id) => {}
+                Ok(id) => ids.push(id),
+                Err(_) if if_exists => {
+                    self.notice(format!("role \"{name}\" does not exist, skipping"));
+                }
+                Err(error) => return Err(error),
             }
-            Ok(id) => self.dispatch.drop_user(id, self.relayed).await?,
-            Err(_) if if_exists => {
-                self.notice(format!("role \"{name}\" does not exist, skipping"));
-            }
-            Err(error) => return Err(error),
+        }
+        // The request counts as done with its last step.
+        for (at, id) in ids.iter().enumerate() {
+            let request = self.relayed.filter(|_| at + 1 == ids.len());
+            self.dispatch.drop_user(*id, request).await?;
         }
         Ok(())
+    }
+
+    pub(super) async fn grant_roles(
+        &mut self,
+        roles: &[String],
+        members: &[String],
+        is_option: bool,
+        is_revoke: bool,
+    ) -> Result<()> {
+        let (roles, grantees) = (self.roles(roles)?, self.roles(members)?);
+        let catalog = self.dispatch.catalog();
+        let found =
+            |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
+        for role in found(&roles) {
+            if !self.actor.administers(role) {
+                let message = format!("must have admin option on role \"{}\"", role.name);
+                return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+            }
+            for member in found(&grantees) {
+                let text = |verb| {
+                    format!(
+                        "role \"{}\" is {verb} a member of role \"{}\"",
+                        member.name, role.name
+                    )
+                };
+                match (member.options.member_of.get(&role.id), is_revoke) {
+                    (None, true) => self.warning(SqlState::WARNING, &text("not")),
+                    (Some(option), false) if *option || !is_option => self.notice(text("already")),
+                    _ => {}
+                }
+            }
+        }
+        let change = RoleChange {
+            granted: Granted::Roles(roles, is_option),
+            grantees,
+            is_revoke,
+        };
+        self.dispatch.change_roles(change, self.relayed).await
     }
 
     /// Creates the SCRAM verifier of a password. Returns `None` if the user is
@@ -159,13 +216,42 @@ impl Session {
     }
 
     pub(super) fn need_admin(&self) -> Result<()> {
-        match self.user.kind {
-            UserKind::Admin => Ok(()),
+        match self.actor.user.as_ref().map(|it| it.kind) {
+            Some(UserKind::Admin) if self.definer.is_none() => Ok(()),
             _ => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "permission denied: only an admin may",
             )),
         }
+    }
+
+    /// The same unless the statement concerns the current user.
+    pub(super) fn need_admin_unless(&self, user: UserId) -> Result<()> {
+        match self.actor.user.as_ref().is_some_and(|it| it.id == user) {
+            true => Ok(()),
+            false => self.need_admin(),
+        }
+    }
+
+    /// Returns the user that a role specification names, which can be CURRENT_USER.
+    pub(super) fn role(&self, name: &str) -> Result<UserId> {
+        match name {
+            "current_user" | "current_role" => Ok(self.current_user()?.id),
+            "session_user" => self.user_id(&self.variables.get(AUTHORIZATION)?),
+            name => self.user_id(name),
+        }
+    }
+
+    pub(super) fn roles(&self, names: &[String]) -> Result<Vec<UserId>> {
+        names.iter().map(|it| self.role(it)).collect()
+    }
+
+    /// Fails if the session has a role that it may no longer have.
+    pub(super) fn current_user(&self) -> Result<&Arc<User>> {
+        self.actor.user.as_ref().ok_or_else(|| {
+            let message = format!("permission denied to set role \"{}\"", self.actor.name);
+            Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+        })
     }
 
     pub(super) fn user_id(&self, name: &str) -> Result<UserId> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::fetch::Declared;
 use super::reply::{Reply, Tag, done};
-use super::variables::SessionVariables;
+use super::variables::{AUTHORIZATION, SessionVariables};
 use super::{Prepared, Session};
 use crate::dispatch::evaluate::Evaluator;
 use crate::endpoint::RowStream;
@@ -53,7 +53,10 @@ impl Session {
             }
             S::Channel(statement) => Box::pin(self.channel_statement(statement)).await,
             S::Do(block) => self.run_script(block).await,
-            S::CreateSchema(name, inside) => self.create_schema(name.as_deref(), inside).await,
+            S::CreateSchema(name, inside, owner) => {
+                self.create_schema(name.as_deref(), inside, owner.as_deref())
+                    .await
+            }
             S::Discard(what) => self.discard(what),
             S::Prepare { name, types, text } => self.prepare(name, types, text),
             S::Execute { name, arguments } => {
@@ -125,6 +128,7 @@ impl Session {
         ) {
             return self.set_mode(&lower, value);
         }
+        self.check_role(&lower, value)?;
         let before = self.variables.clone();
         self.variables.set(name, value)?;
         if local && !self.in_block() {
@@ -161,6 +165,7 @@ impl Session {
             self.cursors.clear();
             self.unlisten(None);
             self.cluster.advisory.unlock_all(self.effects.owner);
+            self.variables.set(AUTHORIZATION, None)?;
             self.variables.reset_all();
             self.settings_changed();
         }
@@ -309,62 +314,43 @@ impl Session {
 
     pub(super) async fn admin(&mut self, statement: &AdminStatement) -> Result<Reply> {
         use AdminStatement as A;
-        let changes = !matches!(statement, A::GrantOnObjects { .. });
-        if changes && self.in_block() {
+        if self.in_block() {
             let message = "the statement cannot run inside a transaction block";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let dispatch = self.dispatch.clone();
         let changed = match statement {
             A::CreateDatabase { name, owner } => {
-                let owner = match owner {
-                    Some(owner) if *owner != self.user.name => {
-                        self.need_admin()?;
-                        self.user_id(owner)?
-                    }
-                    _ => self.user.id,
-                };
+                let owner = self.role(owner.as_deref().unwrap_or("current_user"))?;
+                self.need_admin_unless(owner)?;
                 dispatch
                     .create_cluster(name, owner, self.relayed)
                     .await
                     .map(drop)
             }
             A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
-            A::CreateUser {
-                name,
-                password,
-                admin,
-            } => self.create_user(name, password.as_ref(), *admin).await,
-            A::AlterUser {
-                name,
-                password,
-                admin,
-            } => {
-                self.alter_user(name.as_deref(), password.as_ref(), *admin)
-                    .await
-            }
-            A::DropUser { name, if_exists } => self.drop_user(name, *if_exists).await,
+            A::CreateUser { name, options } => self.create_user(name, options).await,
+            A::AlterUser { name, options } => self.alter_user(name, options).await,
+            A::DropUsers { names, if_exists } => self.drop_users(names, *if_exists).await,
             A::Grant {
                 database,
+                privileges,
                 users,
                 revoke,
-            } => self.grant(database, users, *revoke).await,
-            A::GrantOnObjects {
-                schemas,
-                relations,
-                users,
+            } => self.grant(database, *privileges, users, *revoke).await,
+            A::GrantRoles {
+                roles,
+                members,
+                is_option,
                 revoke,
-                ..
-            } => self.grant_on_objects(schemas, relations, users, *revoke),
+            } => self.grant_roles(roles, members, *is_option, *revoke).await,
             A::RenameUser { name, to } => self.rename_user(name, to).await,
             A::RenameDatabase { name, to } => self.rename_database(name, to).await,
             A::SetDatabaseOwner { name, owner } => self.set_database_owner(name, owner).await,
             A::ReassignOwned { users, owner } => self.reassign_owned(users, owner).await,
-            A::DropOwned { users } => self.drop_owned(users).await,
+            A::DropOwned { users, cascade } => self.drop_owned(users, *cascade).await,
         };
-        if changes {
-            self.end_part_of_request();
-        }
+        self.end_part_of_request();
         changed.map(|()| done(statement.tag()))
     }
 

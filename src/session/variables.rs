@@ -26,6 +26,10 @@ use crate::types::settings::Settings;
 /// included.
 const VALUES_MAX: usize = 1000;
 
+/// The settings that choose the session's role. The session checks them; see [`super::role`].
+pub(super) const ROLE: &str = "role";
+pub(super) const AUTHORIZATION: &str = "session_authorization";
+
 /// All settings of a session.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SessionVariables {
@@ -45,6 +49,11 @@ impl SessionVariables {
     /// Sets a value at the start of the session. RESET restores it.
     pub fn start(&mut self, name: &str, value: &str) -> Result<()> {
         self.set(name, Some(value))?;
+        if self.other_authorization().is_some() {
+            return Err(Error::unsupported(
+                "another session user at the start of a session",
+            ));
+        }
         self.from_client.append(&mut self.from_session);
         self.initial = self.values.clone();
         Ok(())
@@ -61,7 +70,22 @@ impl SessionVariables {
     pub fn know_user(&mut self, user: &User) {
         let admin = user.kind == UserKind::Admin;
         self.fix("is_superuser", on_or_off(admin));
-        self.fix("session_authorization", &user.name);
+        let other = self.other_authorization().map(str::to_owned);
+        self.fix(AUTHORIZATION, &user.name);
+        self.values
+            .extend(other.map(|it| (AUTHORIZATION.to_owned(), it)));
+    }
+
+    /// The name of SET ROLE, or `none`.
+    pub(super) fn role(&self) -> &str {
+        self.values.get(ROLE).map_or("none", String::as_str)
+    }
+
+    /// The name of SET SESSION AUTHORIZATION, unless it is the user's own.
+    pub(super) fn other_authorization(&self) -> Option<&str> {
+        let name = self.values.get(AUTHORIZATION);
+        name.filter(|it| Some(*it) != self.initial.get(AUTHORIZATION))
+            .map(String::as_str)
     }
 
     /// Sets a value. `None` stands for DEFAULT.
@@ -85,13 +109,11 @@ impl SessionVariables {
             self.values.insert(name, value);
             return Ok(());
         };
-        if definition.name == "session_authorization" {
-            return match value.is_none_or(|user| user == self.raw(definition.name)) {
-                true => Ok(()),
-                false => Err(Error::unsupported(
-                    "SET SESSION AUTHORIZATION to another user",
-                )),
-            };
+        if definition.name == AUTHORIZATION {
+            let own = self.initial.get(AUTHORIZATION).map_or("", String::as_str);
+            let name = checked_length(value.unwrap_or(own))?;
+            self.values.insert(AUTHORIZATION.to_owned(), name);
+            return self.set(ROLE, value.map(|_| "none"));
         }
         if definition.is_read_only() {
             return Err(unchangeable(definition));
@@ -109,12 +131,7 @@ impl SessionVariables {
                 }
             }
             Some(value) => {
-                // Flyway restores the role that it has found, which is the user's own.
-                let value =
-                    match definition.name == "role" && value == self.raw("session_authorization") {
-                        true => value.to_owned(),
-                        false => normalise(definition, value, &self.settings())?,
-                    };
+                let value = normalise(definition, value, &self.settings())?;
                 self.values.insert(definition.name.to_owned(), value);
                 self.from_session.insert(definition.name);
             }
@@ -205,9 +222,14 @@ impl SessionVariables {
         }
     }
 
+    /// As in PostgreSQL, this does not change the role.
     pub fn reset_all(&mut self) {
         self.from_session.clear();
         let own = std::mem::replace(&mut self.values, self.initial.clone());
+        for name in [ROLE, AUTHORIZATION] {
+            self.values
+                .extend(own.get(name).map(|it| (name.to_owned(), it.clone())));
+        }
         // Custom settings stay defined, with an empty value.
         let custom = own.into_keys().filter(|name| find(name).is_none());
         for name in custom {

@@ -1,73 +1,99 @@
-//! Access lists as `datacl`, `relacl` and `nspacl` show them.
-//!
-//! A user with access to a data cluster has all privileges in it, so each list
-//! names the owner and the users with whom the data cluster is shared.
+//! Owners, and access lists as `datacl`, `relacl` and the like show them.
 
 use super::CatalogView;
-use super::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use super::object::SYSTEM_ROLE;
 use super::value::list;
 use crate::catalog::Cluster;
-use crate::plan::function::acl;
+use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use crate::catalog::schema::Table;
+use crate::plan::function::{acl, roles};
+use crate::types::id::{ColumnId, ObjectId};
 use crate::types::{Type, Value};
 
-/// All privileges on a database: CREATE, TEMPORARY and CONNECT.
-const DATABASE: &str = "CTc";
-const TABLE: &str = "arwdDxt";
-const SEQUENCE: &str = "rwU";
-const SCHEMA: &str = "UC";
+impl CatalogView {
+    /// The role that a stored owner stands for.
+    pub(crate) fn owning(&self, owner: Option<Role>) -> Role {
+        owner.unwrap_or(Role::User(self.cluster.owner))
+    }
 
-fn items(items: Vec<String>) -> Value {
-    list(Type::Text, items.into_iter().map(Value::text))
+    /// The oid of the role that owns an object.
+    pub(crate) fn owner_of(&self, oid: u32) -> u32 {
+        roles::oid(self.owning(self.schema.owner_of(oid)))
+    }
+
+    /// A list of grants on an object, with the role that owns it in its place.
+    pub(crate) fn resolved(&self, oid: u32, grants: &Grants) -> Grants {
+        grants.replacing(Role::Owner, self.owning(self.schema.owner_of(oid)))
+    }
+
+    /// Whether the user owns a relation or has a privilege on it, or on this one of its columns.
+    pub(crate) fn is_accessible(&self, table: &Table, column: Option<ColumnId>) -> bool {
+        let (actor, schema) = (&self.context.actor, &self.schema);
+        let held = match column {
+            Some(column) => actor.on_column(schema, table.id, column).0 & Privileges::OF_COLUMN,
+            None => actor.on_any_column(schema, table.id).0,
+        };
+        table.namespace.is_system() || !held.is_empty() || actor.owns(schema, table.id.0)
+    }
+
+    /// Whether the user may know the position of a sequence.
+    pub(crate) fn may_see_position(&self, sequence: ObjectId) -> bool {
+        let wanted = Privileges::SELECT | Privileges::USAGE;
+        (self.context.actor).may(&self.schema, sequence.0, Kind::Sequence, wanted)
+    }
 }
 
-/// The names of the users with whom a data cluster is shared.
-fn sharers(view: &CatalogView, cluster: &Cluster) -> Vec<String> {
-    let shared = cluster.access.iter().filter(|id| **id != cluster.owner);
-    shared.map(|id| view.role_name(id.oid())).collect()
-}
-
-/// The owner and the other users, all with the same privileges.
-fn shared(view: &CatalogView, cluster: &Cluster, privileges: &str) -> Vec<String> {
-    let owner = view.role_name(cluster.owner.oid());
-    let mut shown = vec![acl::item(&owner, privileges, &owner)];
-    let sharers = sharers(view, cluster);
-    shown.extend(
-        sharers
-            .iter()
-            .map(|user| acl::item(user, privileges, &owner)),
-    );
-    shown
+/// The items of a list without [`Role::Owner`].
+pub(crate) fn items(view: &CatalogView, grants: &Grants) -> Value {
+    let name = |role| match role {
+        Role::Public => String::new(),
+        role => view.role_name(roles::oid(role)),
+    };
+    let item = |grant: &Grant| {
+        let letters = grant.privileges.each().flat_map(|(one, letter, _)| {
+            std::iter::once(letter).chain(grant.options.contains(one).then_some('*'))
+        });
+        let letters: String = letters.collect();
+        Value::text(acl::item(
+            &name(grant.grantee),
+            &letters,
+            &name(grant.grantor),
+        ))
+    };
+    list(Type::Text, grants.0.iter().map(item))
 }
 
 /// `datacl`. It is never NULL, which would mean that everybody can connect.
 pub(crate) fn database(view: &CatalogView, cluster: &Cluster) -> Value {
-    items(shared(view, cluster, DATABASE))
+    let sharers = std::iter::once(&cluster.owner).chain(&cluster.access);
+    let sharers = sharers.map(|it| (it, &Privileges::OF_DATABASE));
+    let all = sharers.chain(&cluster.granted);
+    let grants = Grants(
+        all.map(|(id, it)| Grant::by_owner(Role::User(*id), *it))
+            .collect(),
+    );
+    items(
+        view,
+        &grants.replacing(Role::Owner, Role::User(cluster.owner)),
+    )
 }
 
 /// `datacl` of the system cluster, to which everybody can connect.
 pub(crate) fn system_database(view: &CatalogView) -> Value {
-    items(vec![acl::item("", "c", &view.role_name(SYSTEM_ROLE))])
+    let item = acl::item("", "c", &view.role_name(SYSTEM_ROLE));
+    list(Type::Text, [Value::text(item)])
 }
 
-/// `relacl` of a table or sequence. NULL means that only the owner has
-/// privileges.
-pub(crate) fn relation(view: &CatalogView, kind: char) -> Value {
-    let privileges = if kind == 'S' { SEQUENCE } else { TABLE };
-    match shared(view, &view.cluster, privileges) {
-        only if only.len() == 1 => Value::Null,
-        several => items(several),
-    }
+/// `relacl`, `nspacl` or `proacl`. NULL stands for the default privileges.
+pub(crate) fn object(view: &CatalogView, oid: u32) -> Value {
+    let grants = view.schema.rights_of(oid).grants.as_ref();
+    grants.map_or(Value::Null, |it| items(view, &view.resolved(oid, it)))
 }
 
-/// `nspacl` of schema public: PostgreSQL's default, and the users with whom the
-/// data cluster is shared.
-pub(crate) fn schema_public(view: &CatalogView) -> Value {
-    let owner = view.role_name(DATABASE_OWNER_ROLE);
-    let mut shown = vec![
-        acl::item(&owner, SCHEMA, &owner),
-        acl::item("", "U", &owner),
-    ];
-    let sharers = sharers(view, &view.cluster);
-    shown.extend(sharers.iter().map(|user| acl::item(user, SCHEMA, &owner)));
-    items(shown)
+/// `attacl`.
+pub(crate) fn column(view: &CatalogView, table: &Table, column: ColumnId) -> Value {
+    let grants = view.schema.rights_of(table.id.0).columns.get(&column);
+    grants.map_or(Value::Null, |it| {
+        items(view, &view.resolved(table.id.0, it))
+    })
 }

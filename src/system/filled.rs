@@ -14,6 +14,7 @@ use rusqlite::Connection;
 use super::CatalogView;
 use super::relation::Relation;
 use crate::catalog::User;
+use crate::catalog::actor::Actor;
 use crate::catalog::schema::{Namespace, Schema};
 use crate::types::id::{ClusterId, TableId, UserId};
 use crate::types::settings::Settings;
@@ -57,6 +58,7 @@ struct Key {
     /// The id, name, owner and access list of the data cluster.
     cluster: (ClusterId, Arc<str>, UserId, Vec<UserId>),
     user: UserId,
+    actor: Arc<Actor>,
     /// Stored expressions are shown according to them.
     settings: Arc<Settings>,
 }
@@ -73,6 +75,7 @@ impl Key {
                 view.cluster.access.clone(),
             ),
             user: view.user.id,
+            actor: view.context.actor.clone(),
             settings: view.context.settings.clone(),
         }
     }
@@ -82,6 +85,7 @@ impl Key {
             && Arc::ptr_eq(&self.users, &other.users)
             && self.cluster == other.cluster
             && self.user == other.user
+            && self.actor == other.actor
             && self.settings == other.settings
     }
 }

@@ -189,7 +189,7 @@ fn expressions(statement: &Statement, expression: &mut dyn FnMut(&Expression)) {
                 .iter()
                 .for_each(|common| visit::expressions(&common.query, expression));
             update.set.iter().for_each(|(_, value)| expression(value));
-            for from in &update.from {
+            for from in update.from.iter().chain(&update.visible) {
                 visit::from_expressions(from, expression);
             }
             update.filter.iter().for_each(&mut *expression);
@@ -201,7 +201,7 @@ fn expressions(statement: &Statement, expression: &mut dyn FnMut(&Expression)) {
                 .with
                 .iter()
                 .for_each(|common| visit::expressions(&common.query, expression));
-            for from in &delete.using {
+            for from in delete.using.iter().chain(&delete.visible) {
                 visit::from_expressions(from, expression);
             }
             delete.filter.iter().for_each(&mut *expression);
@@ -252,7 +252,8 @@ fn each_from(statement: &mut Statement, visit: &mut dyn FnMut(&mut From)) {
             for (_, value) in &mut update.set {
                 expression_from(value, visit);
             }
-            update.from.iter_mut().for_each(|it| nested_from(it, visit));
+            let from = update.from.iter_mut().chain(&mut update.visible);
+            from.for_each(|it| nested_from(it, visit));
             let filter = update.filter.iter_mut();
             filter.for_each(|filter| expression_from(filter, visit));
         }
@@ -263,6 +264,7 @@ fn each_from(statement: &mut Statement, visit: &mut dyn FnMut(&mut From)) {
             delete
                 .using
                 .iter_mut()
+                .chain(&mut delete.visible)
                 .for_each(|it| nested_from(it, visit));
             let filter = delete.filter.iter_mut();
             filter.for_each(|filter| expression_from(filter, visit));

@@ -155,7 +155,12 @@ impl CatalogView {
         }
     }
 
-    /// The oid of the role that owns the objects of the session's data cluster.
+    /// The name of the session's data cluster, which the standard calls the catalog.
+    fn catalog_name(&self) -> Value {
+        Value::text(&*self.context.database)
+    }
+
+    /// The oid of the role that owns the session's data cluster.
     fn owner(&self) -> u32 {
         self.cluster.owner.oid()
     }

@@ -50,7 +50,6 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
 
 /// The tables and views of the data cluster.
 pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
-    let owner = view.owner();
     let tables = view
         .schema
         .visible_tables()
@@ -62,7 +61,7 @@ pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = Shown<'_>> {
             Some(_) => 'v',
             None => 'r',
         },
-        owner,
+        owner: view.owner_of(table.id.0),
     })
 }
 
@@ -227,8 +226,7 @@ pub(crate) fn referenced_index<'a>(schema: &'a Schema, key: &ForeignKey) -> Opti
 /// The schemas, each with the oid of its owner.
 pub(crate) fn namespaces(view: &CatalogView) -> impl Iterator<Item = (Namespace, u32)> {
     view.schema.namespaces().map(|namespace| match namespace {
-        Namespace::Public => (namespace, DATABASE_OWNER_ROLE),
         _ if namespace.is_system() => (namespace, SYSTEM_ROLE),
-        _ => (namespace, view.owner()),
+        _ => (namespace, view.owner_of(namespace.oid())),
     })
 }

@@ -214,7 +214,7 @@ pub(crate) fn types(view: &CatalogView) -> Rows {
         row
     };
     let mut rows: Vec<Row> = TYPES.iter().map(row).collect();
-    let mut add = |ty: Type, namespace: Namespace, rest: Row| {
+    let mut add = |ty: Type, (namespace, owner): (Namespace, u32), rest: Row| {
         for (ty, rest) in [
             (Type::Array(Box::new(ty.clone())), vec![Value::Int(-1)]),
             (ty, rest),
@@ -227,7 +227,7 @@ pub(crate) fn types(view: &CatalogView) -> Rows {
             (row[1], row[2], row[3]) = (
                 Value::text(ty.catalog_name()),
                 oid(namespace.oid()),
-                oid(view.owner()),
+                oid(owner),
             );
             row.pop();
             row.extend(rest);
@@ -235,13 +235,17 @@ pub(crate) fn types(view: &CatalogView) -> Rows {
         }
     };
     for user in view.schema.types.values() {
-        add(user.ty(), user.namespace, definition(user, view));
+        add(
+            user.ty(),
+            (user.namespace, view.owner_of(user.id().0)),
+            definition(user, view),
+        );
     }
     for shown in object::tables(view) {
         if let Some(ty) = shown.table.row_type() {
             add(
                 ty,
-                shown.table.namespace,
+                (shown.table.namespace, shown.owner),
                 vec![Value::Int(-1), oid(shown.oid())],
             );
         }

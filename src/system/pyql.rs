@@ -129,7 +129,10 @@ fn sequences(view: &CatalogView) -> Vec<Row> {
             Value::Bool(counter.is_some_and(|counter| counter.is_called)),
         ]
     };
-    object::sequences(&view.schema).map(row).collect()
+    let all = object::sequences(&view.schema);
+    all.filter(|it| view.may_see_position(it.id))
+        .map(row)
+        .collect()
 }
 
 fn nodes(view: &CatalogView) -> Vec<Row> {
@@ -167,7 +170,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
         .collect()
 }
 
-/// The names of the users who can connect to a data cluster, the owner first.
+/// The names of the users who share a data cluster, the owner first.
 fn access(view: &CatalogView, cluster: &Cluster) -> Vec<Value> {
     let others = cluster.access.iter().filter(|id| **id != cluster.owner);
     let ids = std::iter::once(&cluster.owner).chain(others);

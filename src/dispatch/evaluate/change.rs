@@ -15,6 +15,7 @@ use crate::plan::context::Context;
 use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::Evaluation;
 use crate::plan::query::RelationId;
+use crate::plan::statement::CheckedRow;
 use crate::plan::visit::is_volatile;
 use crate::types::id::Index;
 use crate::types::{Row, Value, row_bytes};
@@ -88,11 +89,12 @@ impl Evaluator<'_> {
             if let Some(new) = &mut new {
                 rules.generated.fill(new, &self.context)?;
                 rules.check_bounds(new, &self.context)?;
+                let (checks, target) = (change.checks, (change.relation, &**change.table));
+                self.check_row((checks, CheckedRow::New), target, new)
+                    .await?;
                 rules.check(new, &self.context)?;
-                for check in change.checks {
-                    self.check_view(check, (change.relation, change.table), new)
-                        .await?;
-                }
+                self.check_row((checks, CheckedRow::OfView), target, new)
+                    .await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&old));
                 self.context.limits.check_gathered(growth)?;
             }

@@ -15,7 +15,7 @@ use crate::plan::context::Context;
 use crate::plan::evaluate::{RowScope, evaluate, is_evaluable};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Body, OutputColumn, Query};
-use crate::plan::statement::{Insert, InsertColumn, InsertSource};
+use crate::plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
 use crate::types::id::{Index, TableId};
 use crate::types::{Row, Value};
 
@@ -122,6 +122,9 @@ impl Evaluator<'_> {
             return Ok(());
         }
         let rules = &target.rules;
+        let (checks, target) = (&insert.checks[..], (insert.relation, &*insert.table));
+        self.check_row((checks, CheckedRow::New), target, &row)
+            .await?;
         let inserted = match &insert.on_conflict {
             None => Some((self.insert_row(rules, row).await?, false)),
             Some(conflict) => {
@@ -135,10 +138,7 @@ impl Evaluator<'_> {
                 self.after_row(rules, RowEvent::insert(&row)).await?;
             }
             let mut row = target.widen(Cow::Owned(row)).into_owned();
-            for check in &insert.checks {
-                self.check_view(check, (insert.relation, &insert.table), &row)
-                    .await?;
-            }
+            self.check_row((checks, CheckedRow::OfView), named, &row).await?;
             done.rows += 1;
             let returning = insert.returning.as_ref();
             if returning.is_some() {

@@ -12,7 +12,7 @@ use crate::plan::constraints::violation;
 use crate::plan::evaluate::{RowScope, evaluate};
 use crate::plan::memory_table::MemoryQuery;
 use crate::plan::query::RelationId;
-use crate::plan::statement::{Returning, ViewCheck};
+use crate::plan::statement::{CheckedRow, Returning, ViewCheck};
 use crate::types::{Row, Value};
 
 impl Evaluator<'_> {
@@ -50,7 +50,20 @@ impl Evaluator<'_> {
         done.keep(values.await?, &self.context.limits)
     }
 
-    /// Fails if a new row would not be visible in a view WITH CHECK OPTION.
+    /// Applies those of the checks that are for this kind of row.
+    pub(super) async fn check_row(
+        &mut self,
+        (checks, kind): (&[ViewCheck], CheckedRow),
+        target: (RelationId, &Table),
+        row: &Row,
+    ) -> Attempt<()> {
+        for check in checks.iter().filter(|it| it.row == kind) {
+            self.check_view(check, target, row).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a row violates the condition of a view or of policies.
     pub(super) async fn check_view(
         &mut self,
         check: &ViewCheck,
@@ -76,7 +89,12 @@ impl Evaluator<'_> {
         };
         match holds {
             Some(Value::Bool(true)) => Ok(()),
-            _ => Err(violation::check_option(table, &check.view, row, self.context.io()).into()),
+            _ if check.row == CheckedRow::OfView => {
+                Err(violation::check_option(table, &check.name, row, self.context.io()).into())
+            }
+            _ => Err(
+                violation::policy(table, &check.name, check.row == CheckedRow::Conflicting).into(),
+            ),
         }
     }
 

@@ -133,6 +133,10 @@ impl Evaluator<'_> {
 
     /// Fails if a node of an older version could not read the changes.
     fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
+        let mut stored = changes.iter().filter(|it| !it.is_temporary());
+        if stored.any(|it| matches!(it, SchemaChange::Rights(_))) {
+            self.context.catalog.expect_rights_known()?;
+        }
         check_clauses(changes, &self.context.catalog)?;
         super::packed_types::check(changes, &self.context.catalog)?;
         for change in changes.iter().filter(|it| !it.is_temporary()) {

@@ -29,7 +29,7 @@ impl Evaluator<'_> {
             };
             // The planner knows which objects depend on the table.
             for parsed in parse::parse(&format!("DROP TABLE {} CASCADE", table.qualified()))? {
-                let context = self.context.over(&self.schema);
+                let context = self.context.unlimited(&self.schema);
                 let binding = Binding {
                     schema: &self.schema,
                     system: &context.system,

@@ -13,7 +13,7 @@ use crate::leader::transaction::{ReadState, concurrent_update};
 use crate::plan::constraints::{Rules, Unique};
 use crate::plan::evaluate::evaluate;
 use crate::plan::query::RelationId;
-use crate::plan::statement::{ConflictUpdate, Insert, OnConflict};
+use crate::plan::statement::{CheckedRow, ConflictUpdate, Insert, OnConflict, ViewCheck};
 use crate::types::id::{ObjectId, TableId};
 use crate::types::{Row, Value, encode};
 
@@ -22,6 +22,7 @@ struct Upsert<'a> {
     into: &'a Target,
     relation: RelationId,
     update: &'a ConflictUpdate,
+    checks: &'a [ViewCheck],
     proposed: &'a Row,
 }
 
@@ -68,6 +69,7 @@ impl Evaluator<'_> {
                 into,
                 relation: insert.relation,
                 update,
+                checks: &insert.checks,
                 proposed: &into.widen(Cow::Borrowed(&row)),
             };
             let updated = self.upsert(upsert, existing, read_state, touched).await?;
@@ -147,6 +149,10 @@ impl Evaluator<'_> {
         if touched.contains(&key) || made {
             return Err(second_time().into());
         }
+        // This comes first, so that WHERE and SET see no hidden row.
+        let (checks, target) = (upsert.checks, (upsert.relation, &*rules.table));
+        self.check_row((checks, CheckedRow::Conflicting), target, &existing)
+            .await?;
         // A row that the WHERE clause excluded may conflict again.
         let shown = into.widen(Cow::Borrowed(&existing));
         let Some(mut new) = self
@@ -173,6 +179,8 @@ impl Evaluator<'_> {
                 .detail("The updated row would belong to another partition.")
                 .into());
         }
+        self.check_row((checks, CheckedRow::Upserted), target, &new)
+            .await?;
         rules.check(&new, &self.context)?;
         let changes = [(existing, Some(new.clone()))];
         self.write_changes(rules, &changes, &set, read_state)

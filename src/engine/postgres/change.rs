@@ -194,6 +194,7 @@ impl Step<'_> {
             | SchemaChange::PutTriggers { .. }
             | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
+            | SchemaChange::Rights(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }

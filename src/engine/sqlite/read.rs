@@ -264,7 +264,7 @@ impl Reader {
             gathered: Vec::new(),
             ended: false,
         };
-        let (user, unwanted) = (&request.context.user, stream.unwanted());
+        let (user, unwanted) = (&request.context.actor.login, stream.unwanted());
         let job = Box::new(move |turn: &Arc<Turn>| stream.run(&source, turn));
         slow.run(user, unwanted, job)
             .map_err(|_| ReadFailure::CannotServe("too many slow queries"))?;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use parking_lot::Mutex;
 
 use super::apply::Content;
+use crate::catalog::actor::Actor;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
 use crate::plan::context::{Context, FOLDING_UNITS, RandomState, Variables};
@@ -34,7 +35,7 @@ pub(in crate::engine::sqlite) fn context_of(schema: Arc<Schema>) -> Arc<Context>
         settings: Arc::new(Settings::default()),
         transaction_time: 0,
         statement_time: 0,
-        user: "u".into(),
+        actor: Actor::system(),
         database: "d".into(),
         database_oid: 0,
         schema,

@@ -7,7 +7,7 @@ use quick_cache::sync::Cache;
 
 use crate::plan::Plan;
 use crate::plan::pyql::Translation;
-use crate::types::id::ClusterId;
+use crate::types::id::{ClusterId, UserId};
 
 /// The maximum number of plans.
 const KEPT_PLANS: usize = 2048;
@@ -15,8 +15,8 @@ const KEPT_PLANS: usize = 2048;
 /// lists and are planned each time.
 const MAX_KEPT_BYTES: usize = 4096;
 
-/// The data cluster, statement text and parameter types of a plan.
-type Key = (ClusterId, String, Vec<u32>);
+/// The data cluster, user, statement text and parameter types of a plan.
+type Key = (ClusterId, UserId, String, Vec<u32>);
 
 /// The cached plans. A session checks whether a plan is still valid.
 pub(super) struct PlanCache(Cache<Key, Arc<Plan>>);
@@ -28,12 +28,12 @@ impl PlanCache {
 
     /// Returns the cache key of a statement, or `None` if it is too long to be
     /// cached.
-    pub(super) fn key(cluster: ClusterId, statement: &Translation) -> Option<Key> {
+    pub(super) fn key(cluster: ClusterId, user: UserId, statement: &Translation) -> Option<Key> {
         if statement.sql.len() > MAX_KEPT_BYTES {
             return None;
         }
         let types = statement.types.iter().flatten().map(|ty| ty.oid());
-        Some((cluster, statement.sql.clone(), types.collect()))
+        Some((cluster, user, statement.sql.clone(), types.collect()))
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Arc<Plan>> {

@@ -211,7 +211,8 @@ async fn check_password(http: &Http, name: &str, text: String) -> Result<Arc<Use
         .as_ref()
         .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
     http.passwords.check(known, text).await?;
-    user.ok_or_else(wrong_password)
+    user.filter(|it| !it.options.no_login)
+        .ok_or_else(wrong_password)
 }
 
 fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purpose), Failure> {
@@ -226,9 +227,12 @@ fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purp
 }
 
 /// Returns the key that signs a user's tokens, or `None` for a user without a
-/// password.
+/// password or with NOLOGIN.
 pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KEY_BYTES]> {
-    let key = catalog.token_key.as_ref()?;
+    let key = catalog
+        .token_key
+        .as_ref()
+        .filter(|_| !user.options.no_login)?;
     Some(token::key_of(&key.0, user.verifier.as_ref()?))
 }
 

@@ -72,7 +72,7 @@ pub(super) async fn start(
 /// Returns the cached plan of a statement if it is still valid, and otherwise
 /// plans it.
 fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<Arc<Plan>> {
-    let Some(key) = PlanCache::key(session.definition()?.id, statement) else {
+    let Some(key) = PlanCache::key(session.definition()?.id, session.user().id, statement) else {
         return session.plan(&statement.sql, &statement.types);
     };
     if let Some(plan) = http.plans.get(&key)

@@ -72,7 +72,13 @@ pub(super) async fn authenticate(
         Err(_) => return Err(malformed()),
     };
     wire.put(&Authentication::SASLFinal(Bytes::from(proof)))?;
-    user.ok_or_else(refused)
+    match user.ok_or_else(refused)? {
+        user if user.options.no_login => Err(Stop::Fatal(Error::new(
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+            format!("role \"{name}\" is not permitted to log in"),
+        ))),
+        user => Ok(user),
+    }
 }
 
 fn malformed() -> Stop {

@@ -42,6 +42,7 @@ impl Machine {
             }
             Command::CreateUser { .. } => self.create_user(command)?,
             Command::AlterUser { .. } => self.alter_user(command)?,
+            Command::Roles(change) => self.change_roles(change)?,
             Command::DropUser { id } => self.drop_user(*id)?,
             Command::CreateCluster { .. } => self.create_cluster(index, command)?,
             Command::DropCluster { id } => {
@@ -64,6 +65,9 @@ impl Machine {
                 let message = format!("{other:?} does not change the catalog");
                 return Err(Error::internal(message));
             }
+        }
+        if !matches!(command, Command::Replica { .. }) {
+            self.admit_guests();
         }
         Ok(Answer::default())
     }
@@ -176,6 +180,7 @@ impl Machine {
             email,
             kind,
             verifier,
+            options,
         } = command
         else {
             return Ok(());
@@ -195,6 +200,7 @@ impl Machine {
         if users.contains_key(id) || users.contains_key(service) || id == service {
             return duplicate(format!("role {id} already exists"));
         }
+        self.expect_users(&Vec::from_iter(options.member_of.keys().copied()))?;
         let user = User {
             id: *id,
             name: name.clone(),
@@ -202,6 +208,7 @@ impl Machine {
             kind: *kind,
             parent: None,
             verifier: verifier.clone(),
+            options: options.clone(),
         };
         let account = User {
             id: *service,
@@ -210,6 +217,7 @@ impl Machine {
             kind: UserKind::Service,
             parent: Some(*id),
             verifier: None,
+            options: Default::default(),
         };
         let users = Arc::make_mut(&mut Arc::make_mut(&mut self.catalog).users);
         users.insert(*id, Arc::new(user));
@@ -223,6 +231,7 @@ impl Machine {
             verifier,
             without_password,
             kind,
+            attributes,
         } = command
         else {
             return Ok(());
@@ -236,6 +245,7 @@ impl Machine {
                 user.verifier.clone_from(verifier);
             }
             user.kind = kind.unwrap_or(user.kind);
+            user.options = user.options.clone().with(*attributes);
         }
         Ok(())
     }
@@ -300,6 +310,8 @@ impl Machine {
                 ),
             ));
         }
+        self.expect_unnamed(user)?;
+        self.forget_role(id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters
@@ -351,6 +363,8 @@ impl Machine {
             name: name.clone(),
             owner: *owner,
             access: Vec::new(),
+            granted: BTreeMap::new(),
+            guests: BTreeSet::new(),
             created: created.clone(),
             created_by: created_by.clone(),
             schema: Arc::new(Schema::empty()),

@@ -10,6 +10,7 @@ mod nodes;
 mod prepared;
 mod receipts;
 mod recent;
+mod roles;
 mod signals;
 
 use std::collections::BTreeMap;

@@ -31,6 +31,7 @@ fn create_user(number: u128, name: &str, email: Option<&str>) -> Command {
         email: email.map(str::to_owned),
         kind: UserKind::User,
         verifier: None,
+        options: Default::default(),
     }
 }
 

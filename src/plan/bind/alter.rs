@@ -15,7 +15,8 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::statement::{ColumnFill, SchemaCheck};
 use crate::plan::syntax::{
     AlterAction, AlterTable, ColumnDefinition, Expr, Name, PartitionAction, Place,
-    TableConstraintKind, TypeName,
+    TableConstraintKind, TableRights,
+    TypeName,
 };
 use crate::types::id::TableId;
 use crate::types::{Type, Value};
@@ -31,7 +32,9 @@ impl Definer<'_> {
                 (Some(_), [AlterAction::RenameTable(name)]) => {
                     return self.rename_index(&alter.path, name, false).map(|_| TAG);
                 }
-                (Some(_), [AlterAction::Nothing]) => return Ok(TAG),
+                (Some(_), [AlterAction::Nothing | AlterAction::Rights(TableRights::Owner(_))]) => {
+                    return Ok(TAG);
+                }
                 (Some((_, index)), [AlterAction::Options(parameters, is_set)]) => {
                     self.relation_properties(index.0)
                         .change_parameters(parameters, *is_set);
@@ -52,6 +55,7 @@ impl Definer<'_> {
             }
             return Err(self.unknown_relation(&alter.path));
         };
+        self.expect_owner(table.id.0)?;
         self.enter(table.namespace);
         let mut actions: Vec<_> = alter.actions.iter().collect();
         actions.sort_by_key(|it| pass(it));
@@ -77,6 +81,7 @@ impl Definer<'_> {
         for action in &alter.actions {
             match action {
                 AlterAction::Nothing => {}
+                AlterAction::Rights(action) => self.alter_rights(sequence.id.0, action)?,
                 AlterAction::RenameTable(name) => {
                     self.alter_sequence(&alter.path, false, &[], Some(name))?;
                 }
@@ -156,6 +161,7 @@ impl Definer<'_> {
                     .change_parameters(parameters, *is_set);
                 Ok(())
             }
+            AlterAction::Rights(action) => self.alter_rights(id.0, action),
             AlterAction::Nothing => Ok(()),
         }
     }

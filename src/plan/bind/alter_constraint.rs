@@ -568,7 +568,7 @@ fn generates_value(part: &Expression) -> bool {
         return part.ty.is_integer() && generates_value(operand);
     }
     matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if matches!(function.name, "nextval" | "gen_random_uuid" | "pyql_random_uuid" | "uuid_generate_v4"))
+        if matches!(function.name, "nextval" | "pyql_next_key" | "gen_random_uuid" | "pyql_random_uuid" | "uuid_generate_v4"))
 }
 
 /// Fails unless a table has a constraint with this name.

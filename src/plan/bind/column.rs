@@ -47,6 +47,7 @@ impl Binder<'_> {
         place: Place,
         qualifier: Option<String>,
     ) -> Result<()> {
+        self.read_column(column)?;
         // A column of a view that is written to stands for its whole expression.
         self.count_copy(&column.expression)?;
         let scope = &mut self.scopes[level];

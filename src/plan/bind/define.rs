@@ -104,6 +104,7 @@ impl Binder<'_> {
         definer: &mut Definer<'_>,
         statement: &Statement,
     ) -> Result<&'static str> {
+        let is_allowed = definer.authorize_named(statement)?;
         let tag = match statement {
             Statement::CreateTable(create) => definer.create_table(create)?,
             Statement::CreateTableAs(create) => {
@@ -145,15 +146,18 @@ impl Binder<'_> {
             Statement::Extension(statement) => definer.extension_statement(statement)?,
             Statement::Comment(comment) => definer.comment(comment)?,
             Statement::Type(statement) => definer.type_statement(statement)?,
+            Statement::Rights(statement) => definer.rights_statement(statement)?,
             _ => return Err(Error::unsupported("this statement")),
         };
-        definer
-            .drop_routines_without_types(matches!(statement, Statement::Drop(it) if it.cascade))?;
+        definer.authorize_changes(is_allowed)?;
+        definer.own_new_objects()?;
+        definer.drop_routines_without_types(statement.cascades())?;
         definer.complete_partitions()?;
         definer.check_row_type_names()?;
         definer.rewrite_triggers()?;
         definer.rewrite_domains()?;
         definer.rewrite_views()?;
+        definer.rewrite_policies(statement.cascades())?;
         definer.count_cascades();
         definer.put_remarks()?;
         Ok(tag)

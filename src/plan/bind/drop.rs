@@ -29,6 +29,7 @@ impl Definer<'_> {
             }
             DropKind::Index => {
                 for path in &drop.paths {
+                    self.authorize_drop(drop.kind, path)?;
                     self.drop_index(path, drop)?;
                 }
                 "DROP INDEX"
@@ -36,6 +37,7 @@ impl Definer<'_> {
             DropKind::Type | DropKind::Domain => self.drop_types(drop)?,
             DropKind::Sequence => {
                 for path in &drop.paths {
+                    self.authorize_drop(drop.kind, path)?;
                     self.drop_sequence(path, drop)?;
                 }
                 "DROP SEQUENCE"

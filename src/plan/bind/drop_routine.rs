@@ -65,8 +65,16 @@ impl Definer<'_> {
                 }
             }
         }
+        self.drop_found_routines(&routines, cascade)
+    }
+
+    pub(super) fn drop_found_routines(
+        &mut self,
+        routines: &[Arc<Routine>],
+        cascade: bool,
+    ) -> Result<()> {
         let mut details = Vec::new();
-        for routine in &routines {
+        for routine in routines {
             let (earlier, what) = (self.notices.len(), self.shown_routine(routine));
             self.remove_routine(routine)?;
             let dropped = self.notices[earlier..]
@@ -74,7 +82,7 @@ impl Definer<'_> {
                 .filter_map(|it| it.strip_prefix(CASCADES));
             details.extend(dropped.map(|it| format!("{it} depends on function {what}")));
         }
-        match &routines[..] {
+        match routines {
             _ if cascade || details.is_empty() => Ok(()),
             [only] => Err(has_dependents(
                 &format!("function {}", self.shown_routine(only)),

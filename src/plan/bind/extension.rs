@@ -32,7 +32,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn finds_function(&self, qualifiers: &[Name], function: &Function) -> bool {
-        self.finds(qualifiers, function.extension)
+        self.finds(qualifiers, function.extension) && !function.is_internal()
             || match function.name {
                 "_pg_expandarray" => true,
                 // Earlier versions accepted its extension without recording it.

@@ -502,7 +502,7 @@ impl Binder<'_> {
             .flat_map(Item::visible)
             .filter(|column| column.name == name.text);
         match (found.next(), found.next()) {
-            (Some(column), None) => Ok(column.clone()),
+            (Some(column), None) => self.read_column(column).map(|()| column.clone()),
             (Some(_), Some(_)) => Err(Error::new(
                 SqlState::AMBIGUOUS_COLUMN,
                 format!(

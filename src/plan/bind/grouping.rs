@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Binder;
+use super::checked::Checked;
 use super::grouping_sets::Grouping;
 use crate::catalog::schema::{PrimaryKey, Table};
 use crate::error::{Result, SqlState};
@@ -25,6 +26,7 @@ struct Groups<'a> {
     /// The relations whose primary key is among the grouping keys, which
     /// determines all their columns.
     determined: Vec<RelationId>,
+    checked: &'a Checked,
 }
 
 impl Binder<'_> {
@@ -45,6 +47,7 @@ impl Binder<'_> {
             relations: &scope.relations,
             known: around.copied().collect(),
             determined: Vec::new(),
+            checked: &self.checked,
         };
         for from in &select.from {
             groups.determine(from);
@@ -143,6 +146,14 @@ impl Groups<'_> {
             From::Table {
                 relation, table, ..
             } if self.has_key(*relation, table) => self.determined.push(*relation),
+            From::Subquery {
+                relation, query, ..
+            } => {
+                let table = self.checked.table_behind(query);
+                if table.is_some_and(|it| self.has_key(*relation, it)) {
+                    self.determined.push(*relation);
+                }
+            }
             From::Join { left, right, .. } => {
                 self.determine(left);
                 self.determine(right);

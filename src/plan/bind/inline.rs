@@ -33,6 +33,8 @@ impl Binder<'_> {
         };
         let is_possible = routine.language == Language::Sql
             && routine.options.settings.is_empty()
+            && !routine.options.is_security_definer
+            && self.may_call(routine)
             && self.inlined < DEPTH_MAX
             && !result.is_record()
             && *result != Type::Void

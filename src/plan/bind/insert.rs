@@ -62,7 +62,7 @@ impl Binder<'_> {
                     defaults_last = volatile_defaults(&source, &targets);
                     source
                 }
-                None => self.insert_query(insert, &table, targets, query)?,
+                None => self.insert_query(insert, &table, targets.clone(), query)?,
             },
         };
         let table = written.table.clone();
@@ -77,6 +77,10 @@ impl Binder<'_> {
         };
         self.offer_xmax(relation, &table, on_conflict.is_some());
         let mut returning = self.returning(&insert.returning)?;
+        let assigned = &targets[..given(&source, first).min(targets.len())];
+        let mut checks =
+            self.secure_insert(&written, assigned, on_conflict.as_ref(), &returning)?;
+        checks.extend(self.view_checks(&written)?);
         self.query_returning(&mut returning, (relation, &table), &[], &with)?;
         self.scopes.pop();
         self.commons.truncate(outside);
@@ -87,7 +91,7 @@ impl Binder<'_> {
             relation,
             source,
             defaults_last,
-            checks: self.view_checks(&written)?,
+            checks,
             on_conflict,
             returning,
         };
@@ -206,6 +210,7 @@ impl Binder<'_> {
         query: &Query,
     ) -> Result<InsertSource> {
         let mut bound = self.query(query, false)?;
+        self.ease_barriers(&mut bound, false);
         let places = super::output::column_places(query, bound.columns.len());
         let extra = places.get(targets.len()).copied().unwrap_or(query.place);
         self.check_width(insert, targets.len(), bound.columns.len(), extra)?;
@@ -461,6 +466,15 @@ fn volatile_defaults(source: &InsertSource, targets: &[usize]) -> Vec<usize> {
     match defaults.is_empty() || !rows.iter().any(listed) {
         true => Vec::new(),
         false => defaults,
+    }
+}
+
+/// The number of values that an INSERT gives for each row. `first` is the first row of VALUES.
+fn given(source: &InsertSource, first: Option<&Vec<Expr>>) -> usize {
+    match (first, source) {
+        (Some(row), _) => row.len(),
+        (None, InsertSource::Query { query, .. }) => query.columns.len(),
+        (None, InsertSource::Values(_)) => 0,
     }
 }
 

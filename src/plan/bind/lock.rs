@@ -88,9 +88,17 @@ impl Binder<'_> {
             ))),
             From::Table { relation, .. } => {
                 relations.push(*relation);
+                self.check_lock(*relation, None).map(drop)
+            }
+            From::Subquery {
+                relation, query, ..
+            } => {
+                if !self.check_lock(*relation, Some(query))? {
+                    return self.lock_query(query, lock);
+                }
+                relations.push(*relation);
                 Ok(())
             }
-            From::Subquery { query, .. } => self.lock_query(query, lock),
             From::Join {
                 kind, left, right, ..
             } => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::define::Definer;
 use super::drop::has_dependents;
 use super::scope::Clause;
+use crate::catalog::actor::denied;
 use crate::catalog::change::{Remark, SchemaChange};
 use crate::catalog::schema::{CommentTarget, Namespace, Sequence, Table};
 use crate::error::{Error, Result, SqlState};
@@ -32,22 +33,21 @@ impl Definer<'_> {
             NamespaceStatement::Create {
                 name,
                 if_not_exists,
+                owner,
             } => {
-                let name = name.as_deref().unwrap_or(&self.binding.context.user);
+                let name = name.as_deref().unwrap_or(&self.binding.context.actor.name);
                 if *if_not_exists && self.schema.namespace_named(name).is_some() {
                     self.notices
                         .push(format!("schema \"{name}\" already exists, skipping"));
                 } else {
-                    let oid = self.object().0;
-                    self.create_namespace(Namespace::new(oid, name))?;
+                    let namespace = Namespace::new(self.object().0, name);
+                    self.create_namespace(namespace)?;
+                    self.own_new_namespace(namespace.oid(), owner.as_deref())?;
                 }
                 Ok("CREATE SCHEMA")
             }
             NamespaceStatement::Alter { name, rename } => {
-                let namespace = self.own_namespace(name)?;
-                if let Some(name) = rename {
-                    self.rename_namespace(namespace, name)?;
-                }
+                self.rename_namespace(self.own_namespace(name)?, rename)?;
                 Ok("ALTER SCHEMA")
             }
             NamespaceStatement::Move {
@@ -134,6 +134,7 @@ impl Definer<'_> {
             _ => Namespace::new(old.oid(), name),
         };
         self.create_namespace(new)?;
+        self.move_rights(old.oid(), new.oid())?;
         self.move_extensions(old, new)?;
         self.move_routines(old, new)?;
         for member in self.members(old) {
@@ -158,6 +159,10 @@ impl Definer<'_> {
 
     pub(super) fn drop_namespace(&mut self, namespace: Namespace, cascade: bool) -> Result<()> {
         self.own_namespace(namespace.name())?;
+        // Its members are dropped by their names.
+        if !self.actor().may_use(&self.schema, namespace) {
+            return Err(denied(&self.schema, namespace.oid()));
+        }
         let (members, what) = (
             self.members(namespace),
             format!("schema {}", namespace.name()),

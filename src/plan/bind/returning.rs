@@ -190,7 +190,7 @@ impl Binder<'_> {
     pub(super) fn next_value(&mut self, sequence: ObjectId) -> Result<Expression> {
         let oid = Value::Int(i64::from(sequence.0));
         let argument = Expression::constant(oid, Type::Regclass);
-        self.builtin("nextval", vec![argument], Place(0))
+        self.builtin("pyql_next_key", vec![argument], Place(0))
     }
 
     /// Fails if a value is specified for a GENERATED ALWAYS column.

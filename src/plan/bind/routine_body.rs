@@ -42,6 +42,8 @@ impl Definer<'_> {
             .filter(|it| it.1.mode.is_input());
         let names = parameter_names(routine, &inputs.map(|it| it.0).collect::<Vec<_>>());
         let names = names.into_iter().map(|it| it.0).collect();
+        // Privileges are checked when it runs.
+        let context = &context.unlimited(&self.schema);
         let (binding, mut columns) = (
             Binding {
                 schema: &self.schema,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use super::call::argument_places;
 use super::scope::Clause;
 use super::{Binder, dotted};
+use crate::catalog::actor::denied;
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::catalog::routine::{Routine, TRIGGER, stored_id};
 use crate::catalog::schema::{Namespace, Schema};
 use crate::error::{Error, Result, SqlState};
@@ -34,7 +36,9 @@ impl<'a> Binder<'a> {
             return Ok(Vec::new());
         };
         if let Some(id) = stored_id(&name.text) {
-            return Ok(Vec::from_iter(schema.routines.get(&id)));
+            let (found, actor) = (schema.routines.get(&id), &self.binding.context.actor);
+            let found = found.filter(|it| self.stored || actor.may_use(schema, it.namespace));
+            return Ok(Vec::from_iter(found));
         }
         let mut searched = self.searched(qualifiers)?;
         searched.retain(|it| *it != Namespace::Temporary || !qualifiers.is_empty());
@@ -196,6 +200,11 @@ impl<'a> Binder<'a> {
         Ok(complete)
     }
 
+    pub(super) fn may_call(&self, routine: &Routine) -> bool {
+        let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
+        actor.may(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)
+    }
+
     fn called(
         &mut self,
         routine: &Routine,
@@ -210,6 +219,10 @@ impl<'a> Binder<'a> {
             .map(|it| it.clause)
             .filter(|_| !self.stored);
         let is_key = matches!(clause, Some(Clause::Index | Clause::Predicate));
+        // Calls in definitions are checked when they are made.
+        if !(self.stored || self.as_written || self.notes.is_some() || self.may_call(routine)) {
+            return Err(denied(self.binding.schema, routine.id.0));
+        }
         let is_kept =
             self.stored || self.as_written || self.notes.is_some() || clause == Some(Clause::From);
         if reach == Reach::default()

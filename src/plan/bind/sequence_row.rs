@@ -1,6 +1,7 @@
 //! A sequence in FROM, which has a single row with its current state.
 
 use super::Binder;
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::Result;
 use crate::plan::parse;
 use crate::plan::syntax::{Alias, Path, Query};
@@ -17,6 +18,17 @@ impl Binder<'_> {
         let Some((name, id)) = named else {
             return Err(self.unknown_relation(path));
         };
+        // The row is shown by the rights of the current user, also inside a view.
+        for actor in [&self.checked.actor, &self.binding.context.actor] {
+            if self.notes.is_none() {
+                actor.expect(
+                    self.binding.schema,
+                    id.0,
+                    Kind::Sequence,
+                    Privileges::SELECT,
+                )?;
+            }
+        }
         let text = format!(
             "SELECT last_value, log_cnt, is_called FROM pyql.sequences WHERE oid = {}::oid",
             id.0

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::rights::RightsChange;
 use crate::catalog::routine::called_in;
 use crate::catalog::schema::{IndexKey, Namespace, Schema, Table};
 use crate::catalog::temporary::{OnCommit, names_temporary};
@@ -131,6 +132,10 @@ fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
                     .iter()
                     .flat_map(|it| &it.default)
                     .any(|it| names_temporary(it));
+        }
+        SchemaChange::Rights(RightsChange::Put(_, rights)) => {
+            let mut conditions = rights.policies.iter().flat_map(|it| it.conditions());
+            return conditions.any(|it| names_temporary(&it.query));
         }
         SchemaChange::PutTriggers { triggers, .. } => {
             return triggers.iter().any(|it| {

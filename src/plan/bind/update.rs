@@ -4,15 +4,19 @@ use std::sync::Arc;
 
 use super::Binder;
 use super::returning::not_generated;
+use super::row_security::{commands, returned};
 use super::scope::{Clause, Scope};
 use super::view::write::Written;
+use crate::catalog::privilege::Privileges;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::Strength;
 use crate::plan::evaluation::{of_select, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{From, OutputColumn, Query as Bound, RelationId};
-use crate::plan::statement::{Delete as PlannedDelete, Statement, Update as PlannedUpdate};
+use crate::plan::statement::{
+    CheckedRow, Delete as PlannedDelete, Statement, Update as PlannedUpdate,
+};
 use crate::plan::syntax::{Assignment, Delete, Expr, Name, Node, Path, Update};
 use crate::plan::visit;
 use crate::types::Type;
@@ -32,8 +36,21 @@ impl Binder<'_> {
             Some(cursor) => Some(self.current_of(cursor, &update.table, &written)?),
             None => self.filter(update.filter.as_ref())?,
         };
-        let filter = written.restricted(filter);
         let mut returning = self.returning(&update.returning)?;
+        let assigned: Vec<usize> = set.iter().map(|it| it.0).collect();
+        self.secure(&written, Privileges::UPDATE, &assigned)?;
+        let read = set
+            .iter()
+            .map(|it| &it.1)
+            .chain(&filter)
+            .chain(returned(&returning));
+        let commands = commands(Privileges::UPDATE, &written, read, &from);
+        let mut checks = self.policy_checks(&written, CheckedRow::New, &commands)?;
+        checks.extend(self.view_checks(&written)?);
+        let (visible, filter) = (
+            self.rows_to_change(&written, &commands)?,
+            written.restricted(filter),
+        );
         self.query_returning(&mut returning, (relation, &table), &from, &with)?;
         self.scopes.pop();
         self.commons.truncate(outside);
@@ -42,7 +59,8 @@ impl Binder<'_> {
             with,
             table,
             relation,
-            checks: self.view_checks(&written)?,
+            checks,
+            visible,
             alias: written.item.alias,
             set,
             from,
@@ -65,8 +83,14 @@ impl Binder<'_> {
             Some(cursor) => Some(self.current_of(cursor, &delete.table, &written)?),
             None => self.filter(delete.filter.as_ref())?,
         };
-        let filter = written.restricted(filter);
         let mut returning = self.returning(&delete.returning)?;
+        self.secure(&written, Privileges::DELETE, &[])?;
+        let read = filter.iter().chain(returned(&returning));
+        let commands = commands(Privileges::DELETE, &written, read, &using);
+        let (visible, filter) = (
+            self.rows_to_change(&written, &commands)?,
+            written.restricted(filter),
+        );
         self.query_returning(&mut returning, (relation, &table), &using, &with)?;
         self.scopes.pop();
         self.commons.truncate(outside);
@@ -76,6 +100,7 @@ impl Binder<'_> {
             table,
             relation,
             alias: written.item.alias,
+            visible,
             using,
             filter,
             returning,

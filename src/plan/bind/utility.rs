@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Binder;
 use super::scope::{Item, Scope};
+use crate::catalog::privilege::Privileges;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
@@ -64,7 +65,9 @@ impl Binder<'_> {
         let mut tables: Vec<TableId> = Vec::with_capacity(paths.len());
         for (path, only) in paths {
             self.refuse_view(path, |_, name| format!("\"{name}\" is not a table"))?;
-            let table = self.unplaced(path, Self::written_table)?;
+            let table = self.unplaced(path, |it, path| {
+                it.written_table(path, Privileges::TRUNCATE)
+            })?;
             if *only && self.binding.schema.is_partitioned(table.id) {
                 let error = Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
@@ -90,16 +93,33 @@ impl Binder<'_> {
                 if !cascade {
                     return Err(self.truncate_refused(parent, &child.name, &key.name));
                 }
+                self.need(&self.checked.open(child.id), Privileges::TRUNCATE)?;
                 self.uses(child);
                 tables.push(child.id);
             }
             at += 1;
+        }
+        if restart_identity {
+            self.expect_own_sequences(&tables)?;
         }
         let planned = PlannedStatement::Truncate {
             tables,
             restart_identity,
         };
         Ok((planned, Vec::new()))
+    }
+
+    fn expect_own_sequences(&self, tables: &[TableId]) -> Result<()> {
+        let schema = self.binding.schema;
+        let mut all = schema.sequences.values().filter(|it| !it.hidden);
+        let foreign = all.find(|it| {
+            it.owner.is_some_and(|it| tables.contains(&it.0))
+                && !self.checked.actor.owns(schema, it.id.0)
+        });
+        foreign.map_or(Ok(()), |it| {
+            let message = format!("must be owner of sequence {}", it.name);
+            Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+        })
     }
 
     /// Finds a table of a utility statement. If there is none, PostgreSQL's
@@ -133,9 +153,13 @@ impl Binder<'_> {
     }
 
     pub(super) fn lock(&mut self, paths: &[Path], exclusive: bool, no_wait: bool) -> Outcome {
+        let mut wanted = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
+        if !exclusive {
+            wanted |= Privileges::SELECT | Privileges::INSERT;
+        }
         for path in paths {
-            if !self.use_view(path)? {
-                let table = self.unplaced(path, Self::written_table)?;
+            if !self.use_view(path, wanted)? {
+                let table = self.unplaced(path, |it, path| it.written_table(path, wanted))?;
                 self.with_partitions(table);
             }
         }
@@ -196,7 +220,7 @@ impl Binder<'_> {
     pub(super) fn maintenance(&mut self, tag: &'static str, paths: &[Path]) -> Outcome {
         for path in paths {
             if self.find_view(path)?.is_none() {
-                self.unplaced(path, Self::table)?;
+                self.unplaced(path, Self::unchecked_table)?;
             }
         }
         self.tables.clear();
@@ -209,7 +233,8 @@ impl Binder<'_> {
             (CopySource::Table(path, names), true) => self.copy_in(path, names.as_deref())?,
             (CopySource::Table(path, names), false) => self.copy_table(path, names.as_deref())?,
             (CopySource::Query(query), _) => {
-                let query = self.query(query, true)?;
+                let mut query = self.query(query, true)?;
+                self.ease_barriers(&mut query, true);
                 let columns = query.columns.clone();
                 let query = Box::new(query);
                 (CopyDirection::Out { query }, columns)
@@ -284,9 +309,19 @@ impl Binder<'_> {
         self.refuse_view(path, |kind, name| {
             format!("cannot copy to {kind} \"{name}\"")
         })?;
-        let table = self.written_table(path)?;
+        let table = self.written_table(path, Privileges::INSERT)?;
         let table = self.with_partitions(table);
-        let columns = self.copied_columns(&table, names)?;
+        let (columns, opened) = (
+            self.copied_columns(&table, names)?,
+            self.checked.open(table.id),
+        );
+        let ids = columns.iter().map(|at| table.columns[*at].id);
+        self.need_on(&opened, ids, Privileges::INSERT)?;
+        if self.has_row_security(&opened)? {
+            let message = "COPY FROM not supported with row-level security";
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+            return Err(error.hint("Use INSERT statements instead."));
+        }
         let mut defaults = Vec::new();
         for place in 0..table.columns.len() {
             if !columns.contains(&place) {
@@ -333,7 +368,7 @@ impl Binder<'_> {
         self.refuse_view(path, |kind, name| {
             format!("cannot copy from {kind} \"{name}\"")
         })?;
-        let table = self.table(path)?;
+        let table = self.unchecked_table(path)?;
         if self.binding.schema.is_partitioned(table.id) {
             let message = format!("cannot copy from partitioned table \"{}\"", table.name);
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message)
@@ -341,12 +376,14 @@ impl Binder<'_> {
         }
         let places = self.copied_columns(&table, names)?;
         let relation = self.relation();
+        self.open(&table, relation)?;
         let item = Item::table(&table, relation, None);
         self.scopes.push(Scope::default());
         let mut columns = Vec::with_capacity(places.len());
         let mut projection = Vec::with_capacity(places.len());
         for place in places {
             let column = &item.columns[place];
+            self.read_column(column)?;
             columns.push(OutputColumn {
                 name: column.name.clone(),
                 ty: column.expression.ty.clone(),
@@ -363,11 +400,7 @@ impl Binder<'_> {
         let select = Select {
             distinct: Distinct::No,
             projection,
-            from: vec![From::Table {
-                relation,
-                alias: table.name.clone(),
-                table,
-            }],
+            from: vec![self.rows_to_read(table.clone(), relation, table.name.clone())?],
             filter: None,
             group_by: Vec::new(),
             grouped: false,

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use super::Binder;
 use super::notes::{NotedItem, place_of};
 use super::scope::Item;
+use crate::catalog::privilege::Privileges;
 use crate::catalog::schema::{Table, View};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::Strength;
 use crate::plan::expression::Expression;
 use crate::plan::query::{From, Query, RelationId};
 use crate::plan::syntax::{FromItem, Name, Path, Place};
-use crate::plan::{parse, visit};
+use crate::plan::{barrier, parse, visit};
 use crate::types::Type;
 
 impl<'a> Binder<'a> {
@@ -44,7 +45,7 @@ impl<'a> Binder<'a> {
     ) -> Result<Option<(From, Item)>> {
         let (table, view) = match self.find_table(path)? {
             Some(_) if only || self.notes.is_some() => (self.table(path)?, None),
-            Some(_) => (self.table(path).map(|it| self.with_partitions(it))?, None),
+            Some(_) => (self.unchecked_table(path).map(|it| self.with_partitions(it))?, None),
             None => match self.find_view(path)? {
                 Some((view, heading)) => (heading.clone(), Some(view)),
                 None => return Ok(None),
@@ -52,6 +53,9 @@ impl<'a> Binder<'a> {
         };
         let mut item = Item::table(&table, relation, alias);
         let (alias, is_read) = (item.alias.clone(), self.notes.is_none());
+        if is_read {
+            self.open(&table, relation)?;
+        }
         if is_read
             && self
                 .binding
@@ -68,28 +72,34 @@ impl<'a> Binder<'a> {
             return Err(error.hint("Use the REFRESH MATERIALIZED VIEW command."));
         }
         let Some(view) = view.filter(|_| is_read) else {
-            return Ok(Some((
-                From::Table {
-                    relation,
-                    table,
-                    alias,
-                },
-                item,
-            )));
+            return Ok(Some((self.rows_to_read(table, relation, alias)?, item)));
         };
-        let query = Box::new(self.view_query(view)?);
+        let mut query = Box::new(self.view_query(view)?);
         for (column, output) in item.columns.iter_mut().zip(&query.columns) {
             column.expression.ty = output.ty.clone();
         }
-        Ok(Some((
-            From::Subquery {
-                relation,
-                query,
-                alias,
-                lateral: false,
-            },
-            item,
-        )))
+        let is_barrier = view.has_option("security_barrier") && !barrier::seal_computed(&mut query);
+        let inner = if is_barrier {
+            self.behind_barrier(&table)
+        } else {
+            relation
+        };
+        let columns = query.columns.iter().enumerate();
+        let row = columns.map(|(at, it)| Expression::column(inner, at, it.ty.clone()));
+        let row = is_barrier.then(|| row.collect());
+        let rows = From::Subquery {
+            relation: inner,
+            query,
+            alias: alias.clone(),
+            lateral: false,
+        };
+        Ok(Some(match row {
+            Some(row) => (
+                barrier::around((rows, row), Vec::new(), relation, &alias),
+                item,
+            ),
+            None => (rows, item),
+        }))
     }
 
     fn view_query(&mut self, view: &'a View) -> Result<Query> {
@@ -98,7 +108,9 @@ impl<'a> Binder<'a> {
             self.text_bytes += view.query.len();
         }
         let query = parse::parse_query(&view.query)?;
-        self.apart(&view.query, |binder| binder.query(&query, true))
+        self.inside_view(view, |binder| {
+            binder.apart(&view.query, |binder| binder.query(&query, true))
+        })
     }
 
     /// Binds stored text, which sees no names of the statement.
@@ -133,13 +145,19 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Records that the statement uses the tables of a view. Returns whether it is one.
-    pub(super) fn use_view(&mut self, path: &Path) -> Result<bool> {
-        let view = self.find_view(path)?;
-        Ok(view
-            .map(|(view, _)| self.view_query(view))
-            .transpose()?
-            .is_some())
+    /// Records that the statement uses the tables of a view, with one of these privileges.
+    /// Returns whether it is one.
+    pub(super) fn use_view(&mut self, path: &Path, wanted: Privileges) -> Result<bool> {
+        let Some((view, _)) = self.find_view(path)? else {
+            return Ok(false);
+        };
+        self.need(&self.checked.open(view.id), wanted)?;
+        let earlier = self.checked.opened.len();
+        self.view_query(view)?;
+        let mut inner = self.checked.opened[earlier..].iter();
+        inner
+            .try_for_each(|it| self.need(&it.1, wanted))
+            .map(|()| true)
     }
 
     /// Builds parts of a plan that the text does not have, so that no notes are taken of them.

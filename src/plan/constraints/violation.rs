@@ -64,6 +64,25 @@ pub fn check_option(table: &Table, view: &str, row: &[Value], io: Io<'_>) -> Err
     Error::new(SqlState(*b"44000"), message).detail(failing_row(table, row, io))
 }
 
+/// The error 42501 for a row that policies refuse. `name` is that of a restrictive one, or empty.
+pub fn policy(table: &Table, name: &str, is_existing: bool) -> Error {
+    let name = if name.is_empty() {
+        String::new()
+    } else {
+        format!(" \"{name}\"")
+    };
+    let part = if is_existing {
+        " (USING expression)"
+    } else {
+        ""
+    };
+    let message = format!(
+        "new row violates row-level security policy{name}{part} for table \"{}\"",
+        table.name
+    );
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}
+
 /// The error 23505 for a unique key that another row has. `key` comes from
 /// [`key_text`].
 pub fn duplicate(table: &Table, constraint: &str, key: &str) -> Error {

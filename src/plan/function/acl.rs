@@ -7,6 +7,7 @@ use super::arguments::{array, int, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, rows, scalar};
 use super::{Call, names};
+use crate::catalog::privilege::PRIVILEGES;
 use crate::error::{Error, Result, SqlState};
 use crate::types::{Row, Type, Value};
 
@@ -24,25 +25,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         options,
     ),
 ]];
-
-/// The letter and the keyword of each privilege, in the order in which they are
-/// written.
-const PRIVILEGES: [(char, &str); 14] = [
-    ('a', "INSERT"),
-    ('r', "SELECT"),
-    ('w', "UPDATE"),
-    ('d', "DELETE"),
-    ('D', "TRUNCATE"),
-    ('x', "REFERENCES"),
-    ('t', "TRIGGER"),
-    ('X', "EXECUTE"),
-    ('U', "USAGE"),
-    ('C', "CREATE"),
-    ('T', "TEMPORARY"),
-    ('c', "CONNECT"),
-    ('s', "SET"),
-    ('A', "ALTER SYSTEM"),
-];
 
 /// Returns the default privileges of all users and of the owner for this kind
 /// of object.

@@ -90,6 +90,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
 fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (stored, oid) = (text(&arguments[0])?, int(&arguments[1])?);
     let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
+    if let Some(condition) = shown::policy_condition(stored, call.context, is_pretty) {
+        return Ok(Value::text(condition));
+    }
     let id = TableId(u32::try_from(oid).unwrap_or_default());
     if (stored.starts_with("FOR VALUES ") || &**stored == "DEFAULT")
         && let Some(bound) = bound_text(&call.context.schema, id, call.io())

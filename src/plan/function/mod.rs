@@ -54,6 +54,7 @@ mod reduce;
 mod regex;
 pub mod registry;
 pub mod resolve;
+pub mod roles;
 mod routine;
 pub mod routine_text;
 pub mod rows;
@@ -271,6 +272,11 @@ impl Function {
         self.name.starts_with("pyql_call")
     }
 
+    /// Whether only the binder may call it, since it skips a check of privileges.
+    pub fn is_internal(&self) -> bool {
+        self.calls_routine() || self.name == "pyql_next_key"
+    }
+
     /// Whether that routine runs in the session; see [`crate::plan::replay`].
     pub fn needs_session(&self) -> bool {
         self.name.starts_with("pyql_call_session")
@@ -279,7 +285,7 @@ impl Function {
     /// Whether a call too many would be noticed.
     pub fn changes(&self) -> bool {
         self.has_effects
-            || matches!(self.name, "nextval" | "setval")
+            || matches!(self.name, "nextval" | "setval" | "pyql_next_key")
             || self.needs_session() && self.name.ends_with("changing")
     }
 

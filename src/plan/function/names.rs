@@ -84,13 +84,13 @@ pub fn search_path(context: &Context) -> Vec<Namespace> {
     let mut found = Vec::new();
     let names = names.map(|name| {
         if name == "$user" {
-            &*context.user
+            &*context.actor.name
         } else {
             name
         }
     });
     for namespace in names.filter_map(|name| context.schema.namespace_named(name)) {
-        if !found.contains(&namespace) {
+        if !found.contains(&namespace) && context.actor.may_use(&context.schema, namespace) {
             found.push(namespace);
         }
     }

@@ -1,19 +1,19 @@
 //! `has_table_privilege`, `pg_has_role` and the other functions that return
 //! whether a role has a privilege.
 //!
-//! Access to a data cluster is the only right that can be granted. It includes
-//! all privileges on the database and on the objects in it. System relations,
-//! types and functions can be used by everybody.
+//! System relations, types and built-in functions can be used by everybody.
 
 use super::arguments::text;
 use super::definition::{Definition, scalar};
 use super::type_names;
-use super::{Call, names};
-use crate::catalog::schema::Table;
-use crate::catalog::{Catalog, Cluster, SYSTEM_NAMES, User, UserKind};
+use super::{Call, names, roles};
+use crate::catalog::SYSTEM_NAMES;
+use crate::catalog::actor::{Actor, Roles};
+use crate::catalog::privilege::{Kind, Privileges, Role};
+use crate::catalog::schema::{Namespace, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::types::Value;
-use crate::types::id::ObjectId;
+use crate::types::id::{ClusterId, ColumnId, ObjectId, TableId};
 
 /// Defines has_…_privilege(object, privilege), for the current user or for one
 /// that is specified by name or oid.
@@ -106,81 +106,56 @@ const ROLES: &[Definition] = &[
     scalar("pg_has_role", "name oid text -> bool", has_role).stable(),
     scalar("pg_has_role", "oid name text -> bool", has_role).stable(),
     scalar("pg_has_role", "oid oid text -> bool", has_role).stable(),
+    scalar("row_security_active", "text -> bool", has_row_security).stable(),
+    scalar("row_security_active", "oid -> bool", has_row_security).stable(),
 ];
 
 pub(super) const TABLES: &[&[Definition]] = &[OBJECTS, COLUMNS, ROLES];
 
-const TABLE: &[&str] = &[
-    "SELECT",
-    "INSERT",
-    "UPDATE",
-    "DELETE",
-    "TRUNCATE",
-    "REFERENCES",
-    "TRIGGER",
-];
-const COLUMN: &[&str] = &["SELECT", "INSERT", "UPDATE", "REFERENCES"];
-const SEQUENCE: &[&str] = &["USAGE", "SELECT", "UPDATE"];
-const SCHEMA: &[&str] = &["CREATE", "USAGE"];
-const DATABASE: &[&str] = &["CREATE", "TEMPORARY", "TEMP", "CONNECT"];
-const FUNCTION: &[&str] = &["EXECUTE"];
-const USAGE: &[&str] = &["USAGE"];
-const TABLESPACE: &[&str] = &["CREATE"];
+const NONE: Privileges = Privileges::NONE;
+const USAGE: Privileges = Privileges::USAGE;
 
 const GRANT_OPTION: &str = " WITH GRANT OPTION";
 const ADMIN_OPTION: &str = " WITH ADMIN OPTION";
 
-/// Who has privileges on an object.
-enum Holders<'a> {
-    /// Those with access to this data cluster have all privileges.
-    Users(&'a Cluster),
-    /// Everybody has these privileges, and nobody can grant them.
-    Everybody(&'static [&'static str]),
-}
+/// The privileges of a role on an object, and those that it may grant.
+type Held = (Privileges, Privileges);
 
-/// The user for whom a function is called, if the role is one.
-type Grantee<'a> = Option<&'a User>;
+/// What everybody has.
+fn open(privileges: Privileges) -> Held {
+    (privileges, Privileges::NONE)
+}
 
 /// Splits the arguments into the role, the object and the privileges. `parts`
 /// is the number of arguments that name the object.
-fn split<'a, 'v>(
-    call: &Call<'a>,
+fn split<'v>(
+    call: &Call<'_>,
     arguments: &'v [Value],
     parts: usize,
-) -> Result<(Grantee<'a>, &'v [Value], &'v str)> {
+) -> Result<(Actor, &'v [Value], &'v str)> {
     let Some((privileges, rest)) = arguments.split_last() else {
         return Err(Error::internal("no privilege to check"));
     };
-    let (role, object) = rest.split_at(rest.len().saturating_sub(parts));
-    let catalog = &call.context.catalog;
-    let grantee = match role {
-        [role] => user(catalog, role)?,
-        _ => catalog.user_named(&call.context.user).map(|user| &**user),
+    let (given, object) = rest.split_at(rest.len().saturating_sub(parts));
+    let own = &call.context.actor;
+    let grantee = match given {
+        [given] => Actor::new(&own.roles, role(call, given)?, true),
+        _ => Actor::clone(own),
     };
     Ok((grantee, object, text(privileges)?))
 }
 
-/// Finds the user that a name or oid stands for. Returns `None` for PUBLIC,
-/// system roles and unknown oids, which have no access to any data cluster.
-fn user<'a>(catalog: &'a Catalog, role: &Value) -> Result<Grantee<'a>> {
-    let name = match role {
+/// Finds the role that a name or oid stands for. The system's own and unknown oids have what
+/// PUBLIC has.
+fn role(call: &Call<'_>, role: &Value) -> Result<Role> {
+    match role {
         Value::Int(oid) => {
-            let mut users = catalog.users.values();
-            return Ok(users
-                .find(|user| i64::from(user.id.oid()) == *oid)
-                .map(|user| &**user));
+            Ok(roles::with_oid(*oid, &call.context.actor.roles).unwrap_or(Role::Public))
         }
-        name => &**text(name)?,
-    };
-    let system = [
-        "public",
-        names::SYSTEM_ROLE_NAME,
-        names::DATABASE_OWNER_NAME,
-    ];
-    match catalog.user_named(name) {
-        Some(user) => Ok(Some(user)),
-        None if system.contains(&name) => Ok(None),
-        None => Err(unknown("role", name)),
+        name => match &**text(name)? {
+            "public" | names::SYSTEM_ROLE_NAME => Ok(Role::Public),
+            name => roles::named(name, call.context),
+        },
     }
 }
 
@@ -191,50 +166,28 @@ fn unknown(kind: &str, name: &str) -> Error {
 
 /// Returns whether the role has one of the listed privileges. The result is
 /// NULL if there is no such object.
-fn answer(
-    grantee: Grantee<'_>,
-    holders: Option<Holders<'_>>,
-    privileges: &str,
-    known: &[&str],
-) -> Result<Value> {
+fn answer(held: Option<Held>, privileges: &str, known: Privileges) -> Result<Value> {
     let mut granted = false;
     for part in privileges.split(',') {
         let upper = part.trim().to_uppercase();
         let plain = upper.strip_suffix(GRANT_OPTION);
-        let (word, grantable) = (plain.unwrap_or(&upper), plain.is_some());
-        // PostgreSQL 8.2 and later accept RULE for tables, but nobody has it.
-        let obsolete = word == "RULE" && known == TABLE;
-        if !known.contains(&word) && !obsolete {
-            return Err(unrecognized(part));
-        }
-        granted |= !obsolete
-            && match (&holders, grantee) {
-                (Some(Holders::Everybody(open)), _) => !grantable && open.contains(&word),
-                (Some(Holders::Users(cluster)), Some(user)) => {
-                    cluster.admits(user.id) && (!grantable || cluster.is_administered_by(user))
-                }
-                _ => false,
-            };
+        let wanted = match plain.unwrap_or(&upper) {
+            // PostgreSQL 8.2 and later accept it for tables, but nobody has it.
+            "RULE" if known == Privileges::OF_TABLE => Some(Privileges::NONE),
+            word => Privileges::named(word).filter(|it| known.contains(*it)),
+        };
+        let (wanted, held) = (
+            wanted.ok_or_else(|| unrecognized(part))?,
+            held.unwrap_or_default(),
+        );
+        granted |= wanted.has_any(if plain.is_some() { held.1 } else { held.0 });
     }
-    Ok(match holders {
-        Some(_) => Value::Bool(granted),
-        None => Value::Null,
-    })
+    Ok(held.map_or(Value::Null, |_| Value::Bool(granted)))
 }
 
 fn unrecognized(privilege: &str) -> Error {
     let message = format!("unrecognized privilege type: \"{}\"", privilege.trim());
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-}
-
-/// Returns the holders of privileges on the objects that users have created in
-/// the session's data cluster.
-fn users_of_database<'a>(call: &Call<'a>) -> Holders<'a> {
-    let context = call.context;
-    match context.catalog.cluster_with_oid(context.database_oid) {
-        Some(cluster) => Holders::Users(cluster),
-        None => Holders::Everybody(&[]),
-    }
 }
 
 /// Returns the oid of the relation that an argument names.
@@ -250,109 +203,143 @@ fn relation(call: &Call<'_>, argument: &Value) -> Result<i64> {
     }
 }
 
-fn relation_holders<'a>(call: &Call<'a>, oid: i64) -> Option<Holders<'a>> {
-    Some(match names::relation_namespace(oid, call.context)? {
-        namespace if !namespace.is_system() => users_of_database(call),
-        _ => Holders::Everybody(&["SELECT"]),
-    })
+/// What a role has on a relation: `own` unless it is one of the system. `None` if there is none.
+fn on_relation(call: &Call<'_>, oid: i64, own: impl Fn(TableId) -> Held) -> Option<Held> {
+    Some(
+        match names::relation_namespace(oid, call.context)?.is_system() {
+            true => open(Privileges::SELECT),
+            false => own(TableId(u32::try_from(oid).ok()?)),
+        },
+    )
 }
 
 fn on_table(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let oid = relation(call, &object[0])?;
-    answer(grantee, relation_holders(call, oid), privileges, TABLE)
+    let schema = &call.context.schema;
+    let held = on_relation(call, relation(call, &object[0])?, |id| {
+        let kind = schema.privilege_kind(id.0);
+        let oid = kind.map_or_else(|| schema.whole_of(ObjectId(id.0)), |_| None);
+        grantee.privileges(schema, oid.unwrap_or(id.0), kind.unwrap_or(Kind::Table))
+    });
+    answer(held, privileges, Privileges::OF_TABLE)
 }
 
 fn on_any_column(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
     let oid = relation(call, &object[0])?;
-    answer(grantee, relation_holders(call, oid), privileges, COLUMN)
+    let held = on_relation(call, oid, |id| {
+        grantee.on_any_column(&call.context.schema, id)
+    });
+    answer(held, privileges, Privileges::OF_COLUMN)
 }
 
 fn on_column(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 2)?;
     let oid = relation(call, &object[0])?;
-    let schemas = call.context.schemas().into_iter();
-    let mut tables =
-        schemas.flat_map(|schema| schema.tables.values().chain(schema.view_headings()));
-    let table = tables.find(|table| i64::from(table.id.0) == oid);
-    let exists = match table {
-        Some(table) => has_column(table, &object[1])?,
-        None => false,
-    };
-    let holders = relation_holders(call, oid).filter(|_| exists);
-    answer(grantee, holders, privileges, COLUMN)
+    let mut schemas = call.context.schemas().into_iter();
+    let table = schemas.find_map(|schema| schema.heading(TableId(u32::try_from(oid).ok()?)));
+    let column = table
+        .map(|it| column(it, &object[1]))
+        .transpose()?
+        .flatten();
+    let held = column.and_then(|column| {
+        on_relation(call, oid, |id| {
+            grantee.on_column(&call.context.schema, id, column)
+        })
+    });
+    answer(held, privileges, Privileges::OF_COLUMN)
 }
 
-/// Whether the table has a column with this number or name. Fails if there is
-/// none with this name.
-fn has_column(table: &Table, column: &Value) -> Result<bool> {
-    let mut columns = table.columns.iter().filter(|column| !column.hidden);
+/// Finds the column with this number or name. Fails if there is none with this name.
+fn column(table: &Table, column: &Value) -> Result<Option<ColumnId>> {
+    let mut ids = table.visible().map(|it| it.1.id);
     let name = match column {
-        Value::Int(number) => return Ok(columns.any(|c| i64::from(c.id.0) == *number)),
+        Value::Int(number) => return Ok(ids.find(|it| i64::from(it.0) == *number)),
         name => text(name)?,
     };
-    if **name == *"tableoid" || columns.any(|column| column.name == **name) {
-        return Ok(true);
+    match table.column_named(name) {
+        Some((_, column)) => Ok(Some(column.id)),
+        None if **name == *"tableoid" => Ok(Some(ColumnId(0))),
+        None => {
+            let message = format!(
+                "column \"{name}\" of relation \"{}\" does not exist",
+                table.name
+            );
+            Err(Error::new(SqlState::UNDEFINED_COLUMN, message))
+        }
     }
-    let message = format!(
-        "column \"{name}\" of relation \"{}\" does not exist",
-        table.name
-    );
-    Err(Error::new(SqlState::UNDEFINED_COLUMN, message))
+}
+
+fn has_row_security(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (id, context) = (u32::try_from(relation(call, &arguments[0])?), call.context);
+    let applies = |id| context.actor.has_row_security(&context.schema, TableId(id));
+    Ok(Value::Bool(id.is_ok_and(applies)))
 }
 
 fn on_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let oid = relation(call, &object[0])?;
-    let holders = relation_holders(call, oid);
+    let (oid, schema) = (relation(call, &object[0])?, &call.context.schema);
+    let held = on_relation(call, oid, |id| {
+        grantee.privileges(schema, id.0, Kind::Sequence)
+    });
     let id = u32::try_from(oid).map(ObjectId);
-    let is_sequence = id.is_ok_and(|id| call.context.schema.sequences.contains_key(&id));
-    if holders.is_some() && !is_sequence {
+    if held.is_some() && !id.is_ok_and(|id| schema.sequences.contains_key(&id)) {
         let name = names::relation_name(oid, call.context);
         let message = format!("\"{name}\" is not a sequence");
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
-    answer(grantee, holders, privileges, SEQUENCE)
+    answer(held, privileges, Kind::Sequence.privileges())
 }
 
 fn on_schema(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
+    let (schema, all) = (&call.context.schema, Kind::Namespace.privileges());
     let namespace = match &object[0] {
         Value::Int(oid) => names::namespace_with(*oid, call.context),
         name => {
             let name = text(name)?;
-            let found = call.context.schema.namespace_named(name);
-            Some(found.ok_or_else(|| names::unknown_schema(name))?)
+            Some(
+                schema
+                    .namespace_named(name)
+                    .ok_or_else(|| names::unknown_schema(name))?,
+            )
         }
     };
-    let holders = namespace.map(|namespace| match namespace {
-        namespace if !namespace.is_system() => users_of_database(call),
-        _ => Holders::Everybody(USAGE),
+    let held = namespace.map(|namespace| match namespace {
+        Namespace::Temporary => open(all),
+        _ if namespace.is_system() => open(Privileges::USAGE),
+        _ => grantee.privileges(schema, namespace.oid(), Kind::Namespace),
     });
-    answer(grantee, holders, privileges, SCHEMA)
+    answer(held, privileges, all)
 }
 
 fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let context = call.context;
-    let catalog = &context.catalog;
-    let system = Holders::Everybody(&["CONNECT"]);
-    let holders = match &object[0] {
+    let catalog = &call.context.catalog;
+    let system = open(Privileges::CONNECT);
+    let on = |id: ClusterId| {
+        let Some((user, cluster)) = grantee.user.as_ref().zip(catalog.cluster(id)) else {
+            return Held::default();
+        };
+        let there = Actor::new(&Roles::of(catalog, id, user.id), Role::User(user.id), true);
+        match cluster.is_administered_by(user) {
+            true => (there.on_database(), there.on_database()),
+            false => open(there.on_database()),
+        }
+    };
+    let held = match &object[0] {
         Value::Int(oid) => {
             let oid = u32::try_from(*oid).unwrap_or_default();
             let is_system = catalog.system_cluster.is_some_and(|id| id.oid() == oid);
-            match catalog.cluster_with_oid(oid) {
-                Some(cluster) => Some(Holders::Users(cluster)),
-                None => is_system.then_some(system),
-            }
+            let cluster = catalog.cluster_with_oid(oid);
+            cluster.map(|it| on(it.id)).or(is_system.then_some(system))
         }
         name => {
             let name = &**text(name)?;
-            let own = catalog.user_named(&context.user);
+            let own = catalog.user_named(&call.context.actor.login);
             let found = own.map(|user| catalog.clusters_named(name, user));
             match found.unwrap_or_default().as_slice() {
-                [cluster] => Some(Holders::Users(cluster)),
+                [cluster] => Some(on(cluster.id)),
                 [] if SYSTEM_NAMES.contains(&name) => Some(system),
                 // A name that can mean several databases is not valid either
                 // when connecting.
@@ -363,30 +350,33 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             }
         }
     };
-    answer(grantee, holders, privileges, DATABASE)
+    answer(held, privileges, Privileges::OF_DATABASE)
 }
 
 fn on_function(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let exists = match &object[0] {
-        Value::Int(oid) => {
-            names::function_exists(*oid) || call.context.schema.routine_with(*oid).is_some()
-        }
-        name if super::routine_text::oid(text(name)?, call.context)?.is_some() => true,
-        name => names::procedure_oid(text(name)?).map(|_| true)?,
+    let schema = &call.context.schema;
+    let oid = match &object[0] {
+        Value::Int(oid) => *oid,
+        name => match super::routine_text::oid(text(name)?, call.context)? {
+            Some(oid) => oid.into(),
+            None => names::procedure_oid(text(name)?)?.into(),
+        },
     };
-    let holders = exists.then_some(Holders::Everybody(FUNCTION));
-    answer(grantee, holders, privileges, FUNCTION)
+    let held = match schema.routine_with(oid) {
+        Some(routine) => Some(grantee.privileges(schema, routine.id.0, Kind::Routine)),
+        None => names::function_exists(oid).then(|| open(Privileges::EXECUTE)),
+    };
+    answer(held, privileges, Privileges::EXECUTE)
 }
 
 fn on_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (grantee, object, privileges) = split(call, arguments, 1)?;
+    let (_, object, privileges) = split(call, arguments, 1)?;
     let exists = match &object[0] {
         Value::Int(oid) => type_names::with_oid(*oid, call.context).is_some(),
         name => type_names::oid(text(name)?, call.context).map(|_| true)?,
     };
-    let holders = exists.then_some(Holders::Everybody(USAGE));
-    answer(grantee, holders, privileges, USAGE)
+    answer(exists.then(|| open(USAGE)), privileges, USAGE)
 }
 
 /// Checks a privilege on an object of which there are only these, by oid and
@@ -395,9 +385,9 @@ fn on_listed(
     call: &Call<'_>,
     arguments: &[Value],
     (kind, listed): (&str, &[(i64, &str)]),
-    (open, known): (&'static [&'static str], &[&str]),
+    (common, known): (Privileges, Privileges),
 ) -> Result<Value> {
-    let (grantee, object, privileges) = split(call, arguments, 1)?;
+    let (_, object, privileges) = split(call, arguments, 1)?;
     let exists = match &object[0] {
         Value::Int(oid) => listed.iter().any(|(listed, _)| listed == oid),
         name => {
@@ -408,8 +398,7 @@ fn on_listed(
             true
         }
     };
-    let holders = exists.then_some(Holders::Everybody(open));
-    answer(grantee, holders, privileges, known)
+    answer(exists.then(|| open(common)), privileges, known)
 }
 
 fn on_language(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -419,43 +408,46 @@ fn on_language(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn on_tablespace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let spaces = &names::TABLESPACES.map(|(oid, name)| (i64::from(oid), name));
-    on_listed(call, arguments, ("tablespace", spaces), (&[], TABLESPACE))
+    on_listed(
+        call,
+        arguments,
+        ("tablespace", spaces),
+        (NONE, Privileges::CREATE),
+    )
 }
 
 fn on_server(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    on_listed(call, arguments, ("server", &[]), (&[], USAGE))
+    on_listed(call, arguments, ("server", &[]), (NONE, USAGE))
 }
 
 fn on_wrapper(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    on_listed(call, arguments, ("foreign-data wrapper", &[]), (&[], USAGE))
+    on_listed(
+        call,
+        arguments,
+        ("foreign-data wrapper", &[]),
+        (NONE, USAGE),
+    )
 }
 
-/// Whether a role has the rights of another. Roles have no members, except that
-/// the owner of the session's data cluster is one of `pg_database_owner`.
+/// Whether a role is a member of another, has its privileges, or may grant it.
 fn has_role(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (grantee, object, privileges) = split(call, arguments, 1)?;
-    let context = call.context;
-    let role = user(&context.catalog, &object[0])?;
-    let owners = match &object[0] {
-        Value::Int(oid) => *oid == i64::from(names::DATABASE_OWNER_ROLE),
-        name => **text(name)? == *names::DATABASE_OWNER_NAME,
+    let role = role(call, &object[0])?;
+    let user = match role {
+        Role::User(id) => grantee.roles.users.get(&id),
+        _ => None,
     };
     let mut granted = false;
     for part in privileges.split(',') {
         let upper = part.trim().to_uppercase();
         let options = [GRANT_OPTION, ADMIN_OPTION];
         let plain = options.iter().find_map(|option| upper.strip_suffix(option));
-        if !["USAGE", "MEMBER"].contains(&plain.unwrap_or(&upper)) {
-            return Err(unrecognized(part));
-        }
-        let Some(grantee) = grantee else { continue };
-        let database = context.catalog.cluster_with_oid(context.database_oid);
-        let owns = owners && database.is_some_and(|it| it.owner == grantee.id);
-        let is_itself = role.is_some_and(|role| role.id == grantee.id);
-        granted |= match plain {
-            // Only admins change other users.
-            Some(_) => role.is_some() && grantee.kind == UserKind::Admin,
-            None => is_itself || owns,
+        let inherits = grantee.is_superuser || role != Role::Public && grantee.acts_as(role);
+        granted |= match (plain.unwrap_or(&upper), plain) {
+            ("USAGE" | "MEMBER", Some(_)) => user.is_some_and(|it| grantee.administers(it)),
+            ("USAGE", _) => inherits,
+            ("MEMBER", _) => inherits || user.is_some_and(|it| grantee.is_member_of(it.id)),
+            _ => return Err(unrecognized(part)),
         };
     }
     Ok(Value::Bool(granted))

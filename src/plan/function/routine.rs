@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Call;
 use super::arguments::int;
 use super::definition::{Definition, rows, scalar};
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::invocation::Invocation;
 use crate::plan::replay::Repetition::{self, Changing, Harmless, Same};
@@ -100,6 +101,8 @@ fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>
         )
     };
     let routine = routine.ok_or_else(missing)?;
+    let (actor, schema) = (&call.context.actor, &call.context.schema);
+    actor.expect(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)?;
     if routine.options.is_strict && values.iter().any(Value::is_null) {
         return Ok(None);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Call;
 use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar};
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Sequences;
 use crate::types::Value;
@@ -12,12 +13,18 @@ use crate::types::id::ObjectId;
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar("nextval", "regclass -> int8", |call, a| {
+        let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::UPDATE)?;
+        counters(call)?.next(sequence).map(Value::Int)
+    })
+    .volatile(),
+    // For identity columns and hidden keys, which need no privilege on their sequences.
+    scalar("pyql_next_key", "regclass -> int8", |call, a| {
         let sequence = sequence(call, &a[0])?;
         counters(call)?.next(sequence).map(Value::Int)
     })
     .volatile(),
     scalar("currval", "regclass -> int8", |call, a| {
-        let sequence = sequence(call, &a[0])?;
+        let sequence = allowed(call, &a[0], Privileges::USAGE | Privileges::SELECT)?;
         counters(call)?.current(sequence).map(Value::Int)
     })
     .volatile(),
@@ -50,6 +57,15 @@ fn sequence(call: &Call<'_>, value: &Value) -> Result<ObjectId> {
     }
 }
 
+/// Also fails unless the user has one of these privileges on the sequence.
+fn allowed(call: &Call<'_>, value: &Value, wanted: Privileges) -> Result<ObjectId> {
+    let (id, context) = (sequence(call, value)?, call.context);
+    let checked = context
+        .actor
+        .expect(&context.schema, id.0, Kind::Sequence, wanted);
+    checked.map(|()| id)
+}
+
 fn not_a_sequence(call: &Call<'_>, oid: i64) -> Error {
     let mut tables = call.context.schema.tables.values();
     match tables.find(|table| i64::from(table.id.0) == oid) {
@@ -65,7 +81,7 @@ fn not_a_sequence(call: &Call<'_>, oid: i64) -> Error {
 }
 
 fn set(call: &Call<'_>, arguments: &[Value], called: bool) -> Result<Value> {
-    let id = sequence(call, &arguments[0])?;
+    let id = allowed(call, &arguments[0], Privileges::UPDATE)?;
     let value = int(&arguments[1])?;
     if let Some(sequence) = call.context.schema.sequences.get(&id)
         && !(sequence.min..=sequence.max).contains(&value)

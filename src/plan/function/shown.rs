@@ -9,7 +9,7 @@ mod clause;
 mod operator;
 mod query;
 
-pub use query::{stored_expression, stored_query, view_query};
+pub use query::{policy_condition, stored_expression, stored_query, view_query};
 
 use super::string::quote_identifier;
 use super::{Parameter, names, registry};
@@ -160,8 +160,11 @@ impl Printer<'_> {
                 self.push("VALUE")
             }
             Node::Column(path) => {
+                // A policy names its columns without their table, except in subqueries.
+                let is_bare = self.form == Form::Query && self.table.is_some();
                 let names: Vec<_> = path
                     .iter()
+                    .skip(usize::from(is_bare && path.len() > 1))
                     .map(|name| quote_identifier(&name.text))
                     .collect();
                 self.push(&names.join("."));

@@ -28,7 +28,10 @@ const SESSION: &[Definition] = &[
     })
     .stable(),
     scalar("current_user", "-> name", user).stable(),
-    scalar("session_user", "-> name", user).stable(),
+    scalar("session_user", "-> name", |call, _| {
+        Ok(Value::text(super::roles::session_user(call.context)))
+    })
+    .stable(),
     scalar("current_role", "-> name", user).stable(),
     scalar("user", "-> name", user).stable(),
     scalar("getpgusername", "-> name", user).stable(),
@@ -211,7 +214,7 @@ const SIZES: &[Definition] = &[
 ];
 
 fn user(call: &Call<'_>, _: &[Value]) -> Result<Value> {
-    Ok(Value::Text(Arc::clone(&call.context.user)))
+    Ok(Value::Text(Arc::clone(&call.context.actor.name)))
 }
 
 fn database(call: &Call<'_>, _: &[Value]) -> Result<Value> {

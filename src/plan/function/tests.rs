@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::rows::all_rows;
 use super::{ArgumentTypes, Call, FunctionBody, resolve, signature};
+use crate::catalog::actor::Actor;
 use crate::catalog::schema::Schema;
 use crate::error::{Error, Result};
 use crate::plan::coerce::{Strength, coerce};
@@ -38,7 +39,7 @@ pub(crate) fn context() -> Context {
         settings: Arc::new(Settings::default()),
         transaction_time: 0,
         statement_time: 0,
-        user: "ada".into(),
+        actor: Arc::new(Actor::nobody(&Actor::system().roles, "ada").unlimited()),
         database: "company".into(),
         database_oid: 0,
         schema: Arc::new(Schema::empty()),

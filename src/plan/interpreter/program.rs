@@ -59,6 +59,7 @@ impl Plans {
         } = plans.get(sql)?;
         let is_valid = schema.as_ptr() == Arc::as_ptr(&context.schema)
             && (Arc::ptr_eq(settings, &context.settings) || *settings == context.settings)
+            && plan.is_for(&context.actor)
             && plan
                 .variables
                 .as_ref()

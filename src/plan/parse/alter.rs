@@ -3,7 +3,7 @@
 use super::Parser;
 use crate::error::Result;
 use crate::plan::syntax::{
-    AlterAction, AlterTable, Drop, DropKind, PartitionAction, SequenceOption, Statement,
+    AlterAction, AlterTable, Drop, DropKind, Owned, PartitionAction, SequenceOption, Statement,
     StorageAction,
 };
 
@@ -53,6 +53,9 @@ impl Parser<'_> {
         if let Some(action) = self.storage_action()? {
             return Ok(AlterAction::Storage(action));
         }
+        if let Some(action) = self.table_rights()? {
+            return Ok(AlterAction::Rights(action));
+        }
         if let Some(action) = self.trigger_switch()? {
             return Ok(action);
         }
@@ -80,11 +83,6 @@ impl Parser<'_> {
                 self.expect_keywords(&["validate", "constraint"])?;
                 Ok(AlterAction::ValidateConstraint(self.name()?))
             }
-            Some("owner") => {
-                self.expect_keywords(&["owner", "to"])?;
-                self.label()?;
-                Ok(AlterAction::Nothing)
-            }
             Some("set") => {
                 self.advance();
                 if self.is_mark("(") {
@@ -102,19 +100,11 @@ impl Parser<'_> {
                 self.advance();
                 Ok(AlterAction::Options(self.parameters()?, false))
             }
-            _ if self.alters_nothing() => Ok(AlterAction::Nothing),
             Some("enable" | "disable" | "inherit" | "no" | "force" | "of" | "not") => {
                 self.unsupported("this form of ALTER TABLE")
             }
             _ => self.unexpected(),
         }
-    }
-
-    /// Accepts forms of ALTER TABLE that have no effect here, since there is
-    /// no row-level security.
-    fn alters_nothing(&mut self) -> bool {
-        self.take_keywords(&["disable", "row", "level", "security"])
-            || self.take_keywords(&["no", "force", "row", "level", "security"])
     }
 
     fn alter_add(&mut self) -> Result<AlterAction> {
@@ -264,7 +254,7 @@ impl Parser<'_> {
         match actions.iter().all(|it| {
             matches!(
                 it,
-                AlterAction::Nothing | AlterAction::Options(..) | AlterAction::Partition(_)
+                AlterAction::Nothing | AlterAction::Options(..) | AlterAction::Partition(_) | AlterAction::Rights(_)
             )
         }) {
             true => Ok(Statement::AlterIndex(Box::new(AlterTable {
@@ -288,7 +278,7 @@ impl Parser<'_> {
         if self.take_keywords(&["rename", "to"]) {
             rename = Some(self.name()?);
         } else if self.take_keywords(&["owner", "to"]) {
-            self.label()?;
+            return self.owner_to(Owned::Sequence(path, if_exists));
         } else if let Some(is_unlogged) = self.set_unlogged() {
             options.push(SequenceOption::Unlogged(is_unlogged));
         } else {

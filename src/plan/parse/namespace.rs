@@ -1,9 +1,9 @@
-//! CREATE and ALTER SCHEMA, and SET SCHEMA. Owners are ignored, as those of tables are.
+//! CREATE and ALTER SCHEMA, and SET SCHEMA.
 
 use super::Parser;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::SessionStatement;
-use crate::plan::syntax::{NamespaceStatement, Path, Statement};
+use crate::plan::syntax::{NamespaceStatement, Owned, Path, Statement};
 
 /// The kinds of statements inside CREATE SCHEMA, in the order in which they run.
 const ELEMENTS: &[&str] = &["sequence", "table", "view", "index", "trigger", "grant"];
@@ -16,13 +16,11 @@ impl Parser<'_> {
         if !self.is_keyword("authorization") {
             name = Some(self.name()?.text);
         }
-        if self.take_keyword("authorization")
-            && self
-                .take_one_of(&["current_user", "current_role", "session_user"])
-                .is_none()
-        {
-            name.get_or_insert(self.label()?.text);
-        }
+        let owner = self.take_keyword("authorization").then(|| self.label());
+        let owner = owner.transpose()?.map(|it| it.text);
+        let is_own =
+            |it: &String| matches!(&**it, "current_user" | "current_role" | "session_user");
+        let name = name.or_else(|| owner.clone().filter(|it| !is_own(it)));
         if matches!(self.word(0), Some("create" | "grant")) {
             if if_not_exists {
                 let message = "CREATE SCHEMA IF NOT EXISTS cannot include schema elements";
@@ -36,12 +34,13 @@ impl Parser<'_> {
             inside.sort_by_key(|(kind, _)| ELEMENTS.iter().position(|it| it == kind));
             let inside = inside.into_iter().map(|it| it.1).collect();
             return Ok(Statement::Session(SessionStatement::CreateSchema(
-                name, inside,
+                name, inside, owner,
             )));
         }
         Ok(Statement::Namespace(NamespaceStatement::Create {
             name,
             if_not_exists,
+            owner,
         }))
     }
 
@@ -84,13 +83,12 @@ impl Parser<'_> {
 
     pub(super) fn alter_schema(&mut self) -> Result<Statement> {
         self.advance();
-        let (name, mut rename) = (self.name()?.text, None);
+        let name = self.name()?.text;
         if self.take_keywords(&["owner", "to"]) {
-            self.label()?;
-        } else {
-            self.expect_keywords(&["rename", "to"])?;
-            rename = Some(self.name()?.text);
+            return self.owner_to(Owned::Schema(name));
         }
+        self.expect_keywords(&["rename", "to"])?;
+        let rename = self.name()?.text;
         Ok(Statement::Namespace(NamespaceStatement::Alter {
             name,
             rename,

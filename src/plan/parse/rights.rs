@@ -1,150 +1,195 @@
-//! GRANT and REVOKE, and changes of the names and owners of users and
-//! databases.
+//! GRANT and REVOKE, and changes of owners and of the names of databases.
 
 use super::Parser;
-use crate::error::Result;
+use crate::catalog::privilege::{Kind, Privileges};
+use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::AdminStatement;
-use crate::plan::syntax::{Name, Path, Statement};
-
-/// The objects of a GRANT.
-enum On {
-    Database(String),
-    Relations(Vec<Path>),
-    /// Schemas, or all their objects of one kind.
-    Schemas(Vec<Name>),
-}
+use crate::plan::syntax::{Grant, Objects, Owned, RightsStatement, Statement};
 
 impl Parser<'_> {
-    /// Parses GRANT or REVOKE. Privileges on tables and schemas are not
-    /// supported on their own; the session accepts those that a user already
-    /// has.
-    pub(super) fn grant(&mut self, revoke: bool) -> Result<Statement> {
-        self.grant_for(revoke, None)
+    /// Parses GRANT or REVOKE.
+    pub(super) fn grant(&mut self, is_revoke: bool) -> Result<Statement> {
+        self.advance();
+        let for_admins = is_revoke && self.take_keywords(&["admin", "option", "for"]);
+        let mut grant = self.granted(is_revoke)?;
+        if for_admins || !self.take_keyword("on") {
+            self.grantees(&mut grant, "admin")?;
+            return Ok(Statement::Admin(AdminStatement::GrantRoles {
+                roles: grant.privileges.into_iter().map(|it| it.0).collect(),
+                members: grant.grantees,
+                is_option: for_admins || grant.is_option,
+                revoke: is_revoke,
+            }));
+        }
+        if self.take_kind("database") {
+            return self.grant_on_database(grant);
+        }
+        let objects = self.granted_on(grant.tag())?;
+        self.grantees(&mut grant, "grant")?;
+        Ok(rights(RightsStatement::Grant(objects, grant)))
     }
 
-    /// Parses the rest of ALTER DEFAULT PRIVILEGES. Future objects have the same privileges as
-    /// present ones, whoever creates them.
+    /// Parses the rest of ALTER DEFAULT PRIVILEGES.
     pub(super) fn alter_default_privileges(&mut self) -> Result<Statement> {
         self.expect_keywords(&["default", "privileges"])?;
-        let mut schemas = Vec::new();
-        loop {
+        let (mut owners, mut schemas) = (Vec::new(), Vec::new());
+        let verb = loop {
             if self.take_keywords(&["in", "schema"]) {
-                schemas = self.list(Self::name)?;
+                schemas = self.names()?;
             } else if self.take_keywords(&["for", "role"]) || self.take_keywords(&["for", "user"]) {
-                self.list(Self::label)?;
-            } else if let Some(verb @ ("grant" | "revoke")) = self.word(0) {
-                return self.grant_for(verb == "revoke", Some(schemas));
+                owners = self.role_names()?;
+            } else if let Some(verb) = self.take_one_of(&["grant", "revoke"]) {
+                break verb;
             } else {
                 return self.unexpected();
             }
-        }
-    }
-
-    /// `future` has the schemas of ALTER DEFAULT PRIVILEGES.
-    fn grant_for(&mut self, revoke: bool, future: Option<Vec<Name>>) -> Result<Statement> {
-        self.advance();
-        if self.are_keywords(&["grant", "option", "for"]) {
-            return self.unsupported("GRANT OPTION");
-        }
-        let verb = if revoke { "REVOKE" } else { "GRANT" };
-        let rights = self.list(|parser| {
-            let right = parser.label()?.text;
-            if parser.is_mark("(") {
-                parser.parenthesized(Self::name)?;
-            }
-            Ok(right)
-        })?;
-        self.take_keyword("privileges");
-        if !self.is_keyword("on") {
-            return self.unsupported(&format!("{verb} of a role"));
-        }
-        let (on, tag) = match future {
-            None => (self.granted_on(verb)?, verb),
-            Some(schemas) => {
-                self.advance();
-                let kinds = [
-                    "tables",
-                    "sequences",
-                    "functions",
-                    "routines",
-                    "types",
-                    "schemas",
-                ];
-                if self.take_one_of(&kinds).is_none() {
-                    return self.unexpected();
-                }
-                (On::Schemas(schemas), "ALTER DEFAULT PRIVILEGES")
-            }
         };
-        self.expect_keyword(if revoke { "from" } else { "to" })?;
-        let users = self.list(|parser| {
-            parser.take_keyword("group");
-            Ok(parser.label()?.text)
-        })?;
-        self.cascade();
-        if self.are_keywords(&["with", "grant", "option"]) {
-            return self.unsupported("GRANT OPTION");
-        }
-        let (relations, schemas) = match on {
-            On::Database(database) => {
-                let whole = |right: &String| matches!(right.as_str(), "connect" | "all");
-                if !rights.iter().any(whole) {
-                    return self.unsupported(&format!("{verb} other than CONNECT ON DATABASE"));
-                }
-                return Ok(Statement::Admin(AdminStatement::Grant {
-                    database,
-                    users,
-                    revoke,
-                }));
-            }
-            On::Relations(paths) => (paths.iter().map(dotted).collect(), Vec::new()),
-            On::Schemas(names) => (Vec::new(), names.into_iter().map(|it| it.text).collect()),
+        let mut grant = self.granted(verb == "revoke")?;
+        self.expect_keyword("on")?;
+        let kind = match self.take_one_of(&["types", "schemas"]) {
+            Some("types") if grant.is_revoke => return self.unsupported("REVOKE on types"),
+            // Everybody may use all types.
+            Some("types") => None,
+            Some(_) => Some(Kind::Namespace),
+            None => Some(self.plural_kind()?),
         };
-        Ok(Statement::Admin(AdminStatement::GrantOnObjects {
-            tag,
-            schemas,
-            relations,
-            users,
-            revoke,
+        self.grantees(&mut grant, "grant")?;
+        let tag = "ALTER DEFAULT PRIVILEGES";
+        Ok(kind.map_or(Statement::Nothing { tag }, |kind| {
+            rights(RightsStatement::Defaults {
+                owners,
+                schemas,
+                kind,
+                grant,
+            })
         }))
     }
 
-    fn granted_on(&mut self, verb: &str) -> Result<On> {
-        self.expect_keyword("on")?;
-        if self.take_keyword("database") {
-            let database = self.name()?.text;
-            if self.is_mark(",") {
-                return self.unsupported(&format!("{verb} on several databases at once"));
-            }
-            return Ok(On::Database(database));
+    fn plural_kind(&mut self) -> Result<Kind> {
+        match self.take_one_of(&["tables", "sequences", "functions", "routines"]) {
+            Some("tables") => Ok(Kind::Table),
+            Some("sequences") => Ok(Kind::Sequence),
+            Some(_) => Ok(Kind::Routine),
+            None if self.is_keyword("procedures") => self.unsupported("a privilege on procedures"),
+            None => self.unexpected(),
         }
+    }
+
+    /// Parses the privileges or roles.
+    fn granted(&mut self, is_revoke: bool) -> Result<Grant> {
+        let is_option = is_revoke && self.take_keywords(&["grant", "option", "for"]);
+        let privileges = self.list(|parser| {
+            let word = parser.label()?.text;
+            if word == "all" {
+                parser.take_keyword("privileges");
+            }
+            let columns = parser
+                .is_mark("(")
+                .then(|| parser.parenthesized(Self::name));
+            Ok((word, columns.transpose()?.unwrap_or_default()))
+        })?;
+        Ok(Grant {
+            is_revoke,
+            privileges,
+            grantees: Vec::new(),
+            is_option,
+            granted_by: None,
+            cascade: false,
+        })
+    }
+
+    /// Parses the statement from TO or FROM on. `option` is the word in WITH … OPTION.
+    fn grantees(&mut self, grant: &mut Grant, option: &str) -> Result<()> {
+        self.expect_keyword(if grant.is_revoke { "from" } else { "to" })?;
+        grant.grantees = self.role_names()?;
+        grant.is_option |= !grant.is_revoke && self.take_keywords(&["with", option, "option"]);
+        if self.take_keywords(&["granted", "by"]) {
+            grant.granted_by = Some(self.label()?.text);
+        }
+        grant.cascade = grant.is_revoke && self.cascade();
+        Ok(())
+    }
+
+    /// Consumes the word for a kind of object, unless it is the name of a table.
+    fn take_kind(&mut self, word: &str) -> bool {
+        let is_name = self.mark_ahead(1, ",")
+            || self.mark_ahead(1, ".")
+            || matches!(self.word(1), Some("to" | "from"));
+        !is_name && self.take_keyword(word)
+    }
+
+    fn granted_on(&mut self, verb: &str) -> Result<Objects> {
+        const OTHERS: [&str; 8] = [
+            "procedure",
+            "type",
+            "domain",
+            "language",
+            "tablespace",
+            "foreign",
+            "large",
+            "parameter",
+        ];
         if self.take_keyword("all") {
-            let objects = ["tables", "sequences", "functions", "routines", "procedures"];
-            if self.take_one_of(&objects).is_none() || !self.take_keywords(&["in", "schema"]) {
-                return self.unexpected();
-            }
-            return Ok(On::Schemas(self.list(Self::name)?));
+            let kind = self.plural_kind()?;
+            self.expect_keywords(&["in", "schema"])?;
+            return Ok(Objects::AllIn(kind, self.names()?));
         }
-        match self.word(0) {
-            Some("schema") => {
-                self.advance();
-                return Ok(On::Schemas(self.list(Self::name)?));
-            }
-            Some("table" | "sequence") => self.advance(),
-            Some("function" | "routine") if !self.mark_ahead(1, ",") => {
-                self.advance();
-                self.list(Self::signature)?;
-                return Ok(On::Relations(Vec::new()));
-            }
-            Some(
-                "procedure" | "type" | "domain" | "language" | "tablespace" | "foreign" | "large"
-                | "parameter",
-            ) if !self.mark_ahead(1, ",") => {
-                return self.unsupported(&format!("{verb} other than CONNECT ON DATABASE"));
-            }
-            _ => {}
+        if OTHERS.into_iter().any(|it| self.take_kind(it)) {
+            self.at -= 1;
+            return self.unsupported(&format!("{verb} on this kind of object"));
         }
-        Ok(On::Relations(self.list(Self::path)?))
+        Ok(if self.take_kind("schema") {
+            Objects::Schemas(self.names()?)
+        } else if self.take_kind("sequence") {
+            Objects::Sequences(self.paths()?)
+        } else if self.take_kind("function") || self.take_kind("routine") {
+            Objects::Routines(self.list(Self::signature)?)
+        } else {
+            self.take_keyword("table");
+            Objects::Relations(self.paths()?)
+        })
+    }
+
+    fn grant_on_database(&mut self, mut grant: Grant) -> Result<Statement> {
+        let database = self.name()?.text;
+        if self.is_mark(",") {
+            return self.unsupported(&format!("{} on several databases at once", grant.tag()));
+        }
+        self.grantees(&mut grant, "grant")?;
+        if grant.is_option {
+            return self.unsupported("GRANT OPTION on a database");
+        }
+        let mut privileges = Some(Privileges::NONE);
+        for (word, _) in &grant.privileges {
+            let named = match Privileges::named(word) {
+                None if word == "share" && grant.privileges.len() == 1 => None,
+                None if word == "all" => Some(Privileges::OF_DATABASE),
+                Some(it) if Privileges::OF_DATABASE.contains(it) => Some(it),
+                _ => {
+                    let message = format!(
+                        "invalid privilege type {} for database",
+                        word.to_uppercase()
+                    );
+                    return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
+                }
+            };
+            privileges = privileges.zip(named).map(|(all, one)| all | one);
+        }
+        Ok(Statement::Admin(AdminStatement::Grant {
+            database,
+            privileges,
+            users: grant.grantees,
+            revoke: grant.is_revoke,
+        }))
+    }
+
+    fn names(&mut self) -> Result<Vec<String>> {
+        self.list(|parser| Ok(parser.name()?.text))
+    }
+
+    /// Parses the role after OWNER TO.
+    pub(super) fn owner_to(&mut self, object: Owned) -> Result<Statement> {
+        Ok(rights(RightsStatement::Owner(object, self.label()?.text)))
     }
 
     /// Parses the rest of ALTER DATABASE.
@@ -186,14 +231,14 @@ impl Parser<'_> {
         self.advance();
         self.expect_keyword("by")?;
         let users = self.list(|parser| Ok(parser.label()?.text))?;
-        self.cascade();
-        Ok(Statement::Admin(AdminStatement::DropOwned { users }))
+        let cascade = self.cascade();
+        Ok(Statement::Admin(AdminStatement::DropOwned {
+            users,
+            cascade,
+        }))
     }
 }
 
-/// The text of a path, as in a `regclass` literal.
-fn dotted(path: &Path) -> String {
-    let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-    let names: Vec<String> = path.iter().map(|name| quoted(&name.text)).collect();
-    names.join(".")
+fn rights(statement: RightsStatement) -> Statement {
+    Statement::Rights(Box::new(statement))
 }

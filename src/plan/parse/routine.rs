@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP FUNCTION. Owners are ignored, as those of tables are.
+//! CREATE, ALTER and DROP FUNCTION.
 //!
 //! Not handled: procedures, BEGIN ATOMIC, and SET … FROM CURRENT.
 
@@ -252,8 +252,7 @@ impl Parser<'_> {
         } else if self.take_keywords(&["set", "schema"]) {
             RoutineAction::Move(self.name()?.text)
         } else if self.take_keywords(&["owner", "to"]) {
-            self.label()?;
-            RoutineAction::Options(Vec::new())
+            return self.owner_to(crate::plan::syntax::Owned::Routine(signature));
         } else {
             let mut options = vec![self.routine_option()?];
             while !self.at_end() && !self.take_keyword("restrict") {

@@ -1,4 +1,4 @@
-//! CREATE and ALTER for types and domains. Owners are ignored, as those of tables are.
+//! CREATE and ALTER for types and domains.
 
 use super::Parser;
 use crate::error::Result;
@@ -61,8 +61,7 @@ impl Parser<'_> {
         self.advance();
         let path = self.path()?;
         let actions = if self.take_keywords(&["owner", "to"]) {
-            self.label()?;
-            Vec::new()
+            return self.owner_to(crate::plan::syntax::Owned::Type(path, is_domain));
         } else if self.take_keywords(&["rename", "to"]) {
             vec![TypeAction::Rename(self.name()?)]
         } else if self.take_keywords(&["set", "schema"]) {

@@ -6,7 +6,7 @@ use super::keywords::Class;
 use super::lexer::Token;
 use crate::error::Result;
 use crate::plan::statement::{
-    AdminStatement, ChannelStatement, ExplainFormat, NewPassword, SessionStatement, SettingValue,
+    AdminStatement, ChannelStatement, ExplainFormat, SessionStatement, SettingValue,
 };
 use crate::plan::syntax::{DropKind, Statement};
 
@@ -226,10 +226,8 @@ impl Parser<'_> {
                 self.advance();
                 self.create_database()
             }
-            Some("user" | "role") => {
-                self.advance();
-                self.create_user()
-            }
+            Some("user" | "role") => self.create_user(),
+            Some("policy") => self.policy("create"),
             Some("extension") => self.create_extension(),
             Some("schema") => self.create_schema(),
             Some("type") => self.create_type(),
@@ -250,7 +248,7 @@ impl Parser<'_> {
             Some("text") => "TEXT SEARCH",
             Some(
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
-                | "domain" | "extension" | "rule" | "policy" | "operator" | "cast"
+                | "domain" | "extension" | "rule" | "operator" | "cast"
                 | "collation" | "conversion" | "language" | "publication" | "subscription"
                 | "server" | "tablespace" | "statistics" | "access" | "transform"
                 | "recursive" | "constraint" | "system" | "group" | "owned" | "large"
@@ -314,59 +312,6 @@ impl Parser<'_> {
         }))
     }
 
-    fn create_user(&mut self) -> Result<Statement> {
-        let name = self.name()?.text;
-        let (password, admin) = self.user_options()?;
-        Ok(Statement::Admin(AdminStatement::CreateUser {
-            name,
-            password,
-            admin: admin.unwrap_or(false),
-        }))
-    }
-
-    /// Parses the options of a user. Returns the password and whether the user
-    /// is an administrator, if specified.
-    fn user_options(&mut self) -> Result<(Option<NewPassword>, Option<bool>)> {
-        self.take_keyword("with");
-        let mut password = None;
-        let mut admin = None;
-        while let Some(word) = self.word(0) {
-            self.advance();
-            match word {
-                "encrypted" => {}
-                "password" => {
-                    password = Some(match self.take_keyword("null") {
-                        true => NewPassword::Null,
-                        false => NewPassword::Text(self.string()?),
-                    });
-                }
-                "superuser" => admin = Some(true),
-                "nosuperuser" => admin = Some(false),
-                "login" | "createdb" | "inherit" | "nocreatedb" | "nocreaterole"
-                | "noreplication" | "nobypassrls" => {}
-                "connection" => {
-                    self.expect_keyword("limit")?;
-                    if self.signed_integer()? != -1 {
-                        self.at -= 1;
-                        return self.unsupported("a connection limit of a role");
-                    }
-                }
-                "nologin" | "createrole" | "noinherit" | "replication" | "bypassrls" | "valid"
-                | "in" | "role" | "admin" | "user" | "sysid" => {
-                    self.at -= 1;
-                    return self.unsupported(&format!("role option {}", word.to_uppercase()));
-                }
-                _ => {
-                    self.at -= 1;
-                    return Err(
-                        self.failure(self.place(), format!("unrecognized role option \"{word}\""))
-                    );
-                }
-            }
-        }
-        Ok((password, admin))
-    }
-
     fn alter(&mut self) -> Result<Statement> {
         self.expect_keyword("alter")?;
         match self.word(0) {
@@ -382,31 +327,8 @@ impl Parser<'_> {
                 self.advance();
                 self.alter_sequence()
             }
-            Some("user" | "role") => {
-                self.advance();
-                let own = self.take_one_of(&["current_user", "current_role", "session_user"]);
-                let name = match own {
-                    Some(_) => None,
-                    None => Some(self.label()?.text),
-                };
-                if let Some(name) = &name
-                    && self.take_keywords(&["rename", "to"])
-                {
-                    return Ok(Statement::Admin(AdminStatement::RenameUser {
-                        name: name.clone(),
-                        to: self.name()?.text,
-                    }));
-                }
-                if matches!(self.word(0), Some("set" | "reset" | "rename" | "in")) {
-                    return self.unsupported("this form of ALTER ROLE");
-                }
-                let (password, admin) = self.user_options()?;
-                Ok(Statement::Admin(AdminStatement::AlterUser {
-                    name,
-                    password,
-                    admin,
-                }))
-            }
+            Some("user" | "role") => self.alter_user(),
+            Some("policy") => self.policy("alter"),
             Some("extension") => self.alter_extension(),
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
@@ -442,15 +364,12 @@ impl Parser<'_> {
             Some("user" | "role") => {
                 self.advance();
                 let if_exists = self.if_exists();
-                let name = self.name()?.text;
-                if self.is_mark(",") {
-                    return self.unsupported("dropping several users at once");
-                }
-                return Ok(Statement::Admin(AdminStatement::DropUser {
-                    name,
+                return Ok(Statement::Admin(AdminStatement::DropUsers {
+                    names: self.list(|it| Ok(it.name()?.text))?,
                     if_exists,
                 }));
             }
+            Some("policy") => return self.policy("drop"),
             Some("owned") => return self.drop_owned(),
             Some("function" | "aggregate" | "routine") => return self.drop_routines(),
             Some("trigger") => return self.drop_trigger(),

@@ -149,7 +149,7 @@ fn planned(schema: &Arc<Schema>, translation: &Translation) -> Result<Plan> {
         settings: Arc::new(Settings::default()),
         transaction_time: 0,
         statement_time: 0,
-        user: "demo".into(),
+        actor: crate::catalog::actor::Actor::system(),
         database: "company".into(),
         database_oid: 0,
         schema: schema.clone(),

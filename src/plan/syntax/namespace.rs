@@ -8,10 +8,11 @@ pub enum NamespaceStatement {
     Create {
         name: Option<String>,
         if_not_exists: bool,
+        owner: Option<String>,
     },
     Alter {
         name: String,
-        rename: Option<String>,
+        rename: String,
     },
     /// ALTER … SET SCHEMA, with its command tag.
     Move {

@@ -52,7 +52,8 @@ const COLUMNS: &[&str] = &[
 pub(crate) fn columns(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
-        for column in shown.columns() {
+        let columns = shown.columns();
+        for column in columns.filter(|it| view.is_accessible(shown.table, Some(it.id))) {
             let domain = column
                 .domain
                 .as_ref()

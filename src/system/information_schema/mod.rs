@@ -1,9 +1,11 @@
 //! The schema `information_schema`.
 //!
-//! Not included: the built-in functions among the routines, and privileges on columns.
+//! Not included: the built-in functions among the routines, and USAGE of other objects than
+//! sequences.
 
 mod column;
 mod constraint;
+mod privilege;
 mod routine;
 mod table;
 mod user_type;
@@ -17,13 +19,19 @@ use crate::types::Value;
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because
 /// they describe objects that do not exist here:
-/// foreign tables, role memberships.
+/// foreign tables.
 const SOURCES: &[(&str, Source)] = &[
+    (
+        "administrable_role_authorizations",
+        privilege::administrable_roles,
+    ),
+    ("applicable_roles", privilege::applicable_roles),
     ("attributes", user_type::attributes),
     ("character_sets", table::character_sets),
     ("check_constraints", constraint::checks),
     ("collations", table::collations),
     ("column_domain_usage", user_type::column_usage),
+    ("column_privileges", privilege::on_columns::<true>),
     ("columns", column::columns),
     ("constraint_column_usage", constraint::column_usage),
     ("constraint_table_usage", constraint::table_usage),
@@ -31,20 +39,25 @@ const SOURCES: &[(&str, Source)] = &[
     ("domain_udt_usage", user_type::bases),
     ("domains", user_type::domains),
     ("element_types", user_type::elements),
-    ("enabled_roles", table::enabled_roles),
+    ("enabled_roles", privilege::enabled_roles),
     ("information_schema_catalog_name", table::catalog_name),
     ("key_column_usage", constraint::key_columns),
     ("parameters", routine::parameters),
     ("referential_constraints", constraint::referential),
-    ("role_table_grants", table::privileges),
+    ("role_column_grants", privilege::on_columns::<false>),
+    ("role_routine_grants", privilege::on_routines::<false>),
+    ("role_table_grants", privilege::on_tables::<false>),
+    ("role_usage_grants", privilege::on_sequences::<false>),
+    ("routine_privileges", privilege::on_routines::<true>),
     ("routines", routine::routines),
     ("schemata", table::schemata),
     ("sequences", table::sequences),
     ("table_constraints", constraint::table_constraints),
-    ("table_privileges", table::privileges),
+    ("table_privileges", privilege::on_tables::<true>),
     ("tables", table::tables),
     ("triggered_update_columns", routine::update_columns),
     ("triggers", routine::triggers),
+    ("usage_privileges", privilege::on_sequences::<true>),
     ("view_column_usage", view::column_usage),
     ("view_table_usage", view::table_usage),
     ("views", view::views),
@@ -62,7 +75,7 @@ pub(crate) fn relations() -> Vec<Relation> {
 
 /// The name of the data cluster, which the standard calls the catalog.
 fn catalog(view: &CatalogView) -> Value {
-    Value::text(&*view.context.database)
+    view.catalog_name()
 }
 
 #[cfg(test)]

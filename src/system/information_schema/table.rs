@@ -12,13 +12,6 @@ pub(crate) fn catalog_name(view: &CatalogView) -> Rows {
     Rows::new(&["catalog_name"], vec![vec![catalog(view)]])
 }
 
-pub(crate) fn enabled_roles(view: &CatalogView) -> Rows {
-    Rows::new(
-        &["role_name"],
-        vec![vec![Value::text(view.user.name.as_str())]],
-    )
-}
-
 pub(crate) fn schemata(view: &CatalogView) -> Rows {
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
@@ -61,7 +54,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
     Rows::new(
         COLUMNS,
         object::relations(view)
-            .filter(|shown| shown.kind != 'm')
+            .filter(|shown| shown.kind != 'm' && view.is_accessible(shown.table, None))
             .map(row)
             .collect(),
     )
@@ -111,51 +104,6 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
     };
     let shown = object::sequences(&view.schema).filter(|sequence| !is_identity(sequence.id));
     Rows::new(COLUMNS, shown.map(row).collect())
-}
-
-/// Users who may see a data cluster have all privileges in it.
-pub(crate) fn privileges(view: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "grantor",
-        "grantee",
-        "table_catalog",
-        "table_schema",
-        "table_name",
-        "privilege_type",
-        "is_grantable",
-        "with_hierarchy",
-    ];
-    const ALL: [&str; 7] = [
-        "INSERT",
-        "SELECT",
-        "UPDATE",
-        "DELETE",
-        "TRUNCATE",
-        "REFERENCES",
-        "TRIGGER",
-    ];
-    let mut rows = Vec::new();
-    for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
-        let granted: &[&str] = if shown.is_system() { &["SELECT"] } else { &ALL };
-        let grantee = if shown.is_system() {
-            "PUBLIC"
-        } else {
-            view.user.name.as_str()
-        };
-        for privilege in granted {
-            rows.push(vec![
-                Value::text(view.role_name(shown.owner)),
-                Value::text(grantee),
-                catalog(view),
-                Value::text(shown.table.namespace.name()),
-                Value::text(shown.table.name.as_str()),
-                Value::text(*privilege),
-                yes_or_no(view.user.id == view.cluster.owner && !shown.is_system()),
-                yes_or_no(*privilege == "SELECT"),
-            ]);
-        }
-    }
-    Rows::new(COLUMNS, rows)
 }
 
 pub(crate) fn character_sets(view: &CatalogView) -> Rows {

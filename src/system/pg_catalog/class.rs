@@ -23,7 +23,9 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view) {
         let mut row = with_properties(view, table_row(view, shown), shown.oid(), shown.oid());
-        row.extend(shown.table.row_type_oid().map(oid));
+        let rights = view.schema.rights_of(shown.oid());
+        row.push(oid(shown.table.row_type_oid().unwrap_or(0)));
+        row.extend([rights.has_row_security, rights.is_forced].map(Value::Bool));
         rows.push(row);
         for index in object::indexes(shown.table) {
             let natts = index.columns.len() as i64;
@@ -38,7 +40,6 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
             rows.push(with_properties(view, row, index.id.0, shown.oid()));
         }
     }
-    let sequence_access = access::relation(view, 'S');
     for sequence in object::sequences(&view.schema) {
         let what = Class {
             oid: sequence.id.0,
@@ -49,9 +50,9 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
         };
         let row = what.row(
             sequence.namespace.oid(),
-            view.owner(),
+            view.owner_of(what.oid),
             1.0,
-            sequence_access.clone(),
+            access::object(view, what.oid),
         );
         rows.push(with_properties(view, row, what.oid, what.oid));
     }
@@ -83,7 +84,7 @@ fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with:
         no,
         options(&properties.parameters),
     ];
-    let present = rest.len() + row.len() + 1 - CLASS_COLUMNS.len();
+    let present = rest.len() + row.len() + 3 - CLASS_COLUMNS.len();
     row.extend(rest.into_iter().skip(present));
     row
 }
@@ -110,7 +111,7 @@ fn composite_row(view: &CatalogView, user: &UserType) -> Option<Row> {
     };
     let row = what.row(
         user.namespace.oid(),
-        view.owner(),
+        view.owner_of(user.defined.oid),
         NEVER_ANALYZED,
         Value::Null,
     );
@@ -139,6 +140,8 @@ const CLASS_COLUMNS: &[&str] = &[
     "relhasrules",
     "reloptions",
     "reltype",
+    "relrowsecurity",
+    "relforcerowsecurity",
 ];
 
 struct Class<'a> {
@@ -196,10 +199,7 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
     } else {
         0.0
     };
-    let access = match shown.is_system() {
-        true => Value::Null,
-        false => access::relation(view, shown.kind),
-    };
+    let access = access::object(view, shown.oid());
     let mut row = what.row(shown.namespace(), shown.owner, tuples, access);
     // PostgreSQL implements foreign keys by triggers on both tables; psql looks
     // for foreign keys only if there are triggers.
@@ -241,6 +241,7 @@ const ATTRIBUTE_COLUMNS: &[&str] = &[
     "attgenerated",
     "attcompression",
     "attoptions",
+    "attacl",
 ];
 
 pub(crate) fn attributes(view: &CatalogView) -> Rows {
@@ -308,6 +309,7 @@ fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row
     row[14] = Value::Int(properties.statistics_target.unwrap_or(-1));
     row.push(properties.compression.map_or(Value::text(""), letter));
     row.push(options(&properties.parameters));
+    row.push(access::column(view, table, column.id));
 }
 
 fn attribute(relation: u32, name: &str, ty: &Type, number: u16) -> Row {
@@ -521,10 +523,7 @@ pub(crate) fn namespaces(view: &CatalogView) -> Rows {
             oid(namespace.oid()),
             Value::text(namespace.name()),
             oid(owner),
-            match namespace {
-                Namespace::Public => access::schema_public(view),
-                _ => Value::Null,
-            },
+            access::object(view, namespace.oid()),
         ]
     };
     let columns = &["oid", "nspname", "nspowner", "nspacl"];

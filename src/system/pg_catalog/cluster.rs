@@ -1,7 +1,7 @@
 //! Databases, roles and settings.
 //!
 //! A data cluster is a database and a user is a role. Users see their own and
-//! shared data clusters, themselves and the owners of these data clusters;
+//! shared data clusters, the owners of these, their own roles and those that the schema names;
 //! admins see everything. No relation contains passwords or their verifiers.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,9 @@ use super::super::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use super::super::relation::Rows;
 use super::super::value::{letter, oid};
 use super::super::{CatalogView, Setting};
-use crate::catalog::{Cluster, User, UserKind};
+use crate::catalog::privilege::Role;
+use crate::catalog::role::RoleOptions;
+use crate::catalog::{Cluster, User, UserKind, actor};
 use crate::plan::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
 use crate::types::{Array, Row, Type, Value};
 
@@ -69,7 +71,15 @@ pub(crate) fn databases(view: &CatalogView) -> Rows {
 /// The users that the current user may see, without service accounts.
 fn visible_users(view: &CatalogView) -> Vec<&User> {
     let mut ids: BTreeSet<_> = view.clusters().map(|cluster| cluster.owner).collect();
-    ids.insert(view.user.id);
+    ids.extend(actor::memberships(&view.catalog.users, view.user.id, false));
+    let named = view
+        .schema
+        .named_roles()
+        .chain(view.context.actor.held().iter().copied());
+    ids.extend(named.filter_map(|it| match it {
+        Role::User(id) => Some(id),
+        _ => None,
+    }));
     let admin = view.user.kind == UserKind::Admin;
     let users = view.catalog.users.values().map(|user| &**user);
     users
@@ -93,25 +103,25 @@ pub(crate) fn roles(view: &CatalogView) -> Rows {
         "rolbypassrls",
         "oid",
     ];
-    let role = |name: &str, number: u32, admin: bool, login: bool| {
+    let role = |name: &str, number: u32, admin: bool, options: Option<&RoleOptions>| {
         vec![
             Value::text(name),
             Value::Bool(admin),
-            Value::Bool(true),
+            Value::Bool(options.is_none_or(|it| !it.no_inherit)),
             Value::Bool(admin),
             // All users may create data clusters.
-            Value::Bool(login),
-            Value::Bool(login),
+            Value::Bool(options.is_some_and(|it| !it.no_login)),
+            Value::Bool(options.is_some_and(|it| !it.no_login)),
             Value::Bool(false),
             Value::Int(-1),
             Value::text(HIDDEN_PASSWORD),
-            Value::Bool(false),
+            Value::Bool(options.is_some_and(|it| it.bypasses_row_security)),
             oid(number),
         ]
     };
     let system = [
-        role(SYSTEM_ROLE_NAME, SYSTEM_ROLE, true, false),
-        role(DATABASE_OWNER_NAME, DATABASE_OWNER_ROLE, false, false),
+        role(SYSTEM_ROLE_NAME, SYSTEM_ROLE, true, None),
+        role(DATABASE_OWNER_NAME, DATABASE_OWNER_ROLE, false, None),
     ];
     let users = visible_users(view).into_iter();
     let users = users.map(|user| {
@@ -119,7 +129,7 @@ pub(crate) fn roles(view: &CatalogView) -> Rows {
             &user.name,
             user.id.oid(),
             user.kind == UserKind::Admin,
-            true,
+            Some(&user.options),
         )
     });
     Rows::new(COLUMNS, system.into_iter().chain(users).collect())
@@ -143,16 +153,29 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
             Value::Bool(true),
             Value::Bool(admin),
             Value::Bool(false),
-            Value::Bool(false),
+            Value::Bool(user.options.bypasses_row_security),
             Value::text(HIDDEN_PASSWORD),
         ]
     };
-    Rows::new(COLUMNS, visible_users(view).into_iter().map(row).collect())
+    let users = visible_users(view).into_iter();
+    Rows::new(
+        COLUMNS,
+        users.filter(|it| !it.options.no_login).map(row).collect(),
+    )
 }
 
-/// Roles cannot be members of other roles.
-pub(crate) fn memberships(_: &CatalogView) -> Rows {
-    Rows::NONE
+/// The memberships among the visible users. Who has granted them is not recorded.
+pub(crate) fn memberships(view: &CatalogView) -> Rows {
+    let (users, mut rows) = (visible_users(view), Vec::new());
+    let visible: BTreeSet<_> = users.iter().map(|it| it.id).collect();
+    for member in users {
+        let roles = member.options.member_of.iter();
+        for (role, option) in roles.filter(|it| visible.contains(it.0)) {
+            let oids = [role.oid(), member.id.oid(), SYSTEM_ROLE].map(oid);
+            rows.push(oids.into_iter().chain([Value::Bool(*option)]).collect());
+        }
+    }
+    Rows::new(&["roleid", "member", "grantor", "admin_option"], rows)
 }
 
 pub(crate) fn settings(view: &CatalogView) -> Rows {

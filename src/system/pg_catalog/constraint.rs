@@ -66,7 +66,7 @@ pub(crate) fn constraints(view: &CatalogView) -> Rows {
         let shown = Shown {
             table: &domain.value_table(),
             kind: 'r',
-            owner: view.owner(),
+            owner: view.owner_of(domain.id().0),
         };
         for check in &domain.checks {
             let mut row = constraint(shown, check.id.0, &check.name, 'c');

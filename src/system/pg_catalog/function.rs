@@ -47,6 +47,7 @@ const COLUMNS: &[&str] = &[
     "pronargdefaults",
     "proargdefaults",
     "proconfig",
+    "proacl",
 ];
 
 struct Described<'a> {

@@ -31,7 +31,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
             Value::Bool(!object::indexes(shown.table).is_empty()),
             Value::Bool(false),
             Value::Bool(keyed),
-            Value::Bool(false),
+            Value::Bool(view.schema.rights_of(shown.oid()).has_row_security),
         ]
     };
     Rows::new(COLUMNS, tables.map(row).collect())
@@ -161,11 +161,11 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
     ];
     let row = |sequence: &crate::catalog::schema::Sequence| {
         let counter = view.cluster.counters.get(&sequence.id);
-        let called = counter.filter(|counter| counter.is_called);
+        let called = counter.filter(|it| it.is_called && view.may_see_position(sequence.id));
         vec![
             Value::text(sequence.namespace.name()),
             Value::text(sequence.name.as_str()),
-            Value::text(view.role_name(view.owner())),
+            Value::text(view.role_name(view.owner_of(sequence.id.0))),
             Value::Int(sequence.ty.oid().into()),
             Value::Int(sequence.start),
             Value::Int(sequence.min),

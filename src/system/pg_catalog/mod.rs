@@ -15,6 +15,7 @@ mod function;
 mod listing;
 mod partition;
 mod packed;
+mod rights;
 mod routine;
 mod session;
 pub(super) mod statistics;
@@ -28,7 +29,7 @@ use crate::catalog::schema::Namespace;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they
-/// describe objects that do not exist here: policies, publications…
+/// describe objects that do not exist here: publications…
 const SOURCES: &[(&str, Source)] = &[
     ("pg_aggregate", aggregate::aggregates),
     ("pg_am", support::access_methods),
@@ -45,6 +46,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_constraint", constraint::constraints),
     ("pg_cursors", session::cursors),
     ("pg_database", cluster::databases),
+    ("pg_default_acl", rights::default_privileges),
     ("pg_depend", constraint::dependencies),
     ("pg_description", listing::descriptions),
     ("pg_enum", user_type::labels),
@@ -60,6 +62,8 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_operator", function::operators),
     ("pg_opfamily", pg_type::operator_families),
     ("pg_partitioned_table", partition::tables),
+    ("pg_policies", rights::listed_policies),
+    ("pg_policy", rights::policies),
     ("pg_prepared_statements", session::prepared_statements),
     ("pg_prepared_xacts", activity::prepared_transactions),
     ("pg_proc", function::functions),

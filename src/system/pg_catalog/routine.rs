@@ -49,7 +49,7 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         oid(routine.id.0),
         Value::text(routine.name.as_str()),
         oid(routine.namespace.oid()),
-        oid(view.owner()),
+        oid(view.owner_of(routine.id.0)),
         oid(language),
         Value::Float(options.cost.into()),
         Value::Float(options.rows.into()),
@@ -77,6 +77,7 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         int(defaults.len() as u64),
         only_if(!defaults.is_empty(), Value::text(defaults.join(", "))),
         only_if(!options.settings.is_empty(), list(Type::Text, settings)),
+        super::super::access::object(view, routine.id.0),
     ]
 }
 

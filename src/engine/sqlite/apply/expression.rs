@@ -103,7 +103,7 @@ pub(crate) fn constant_context(schema: &Arc<Schema>) -> Context {
         settings: Arc::new(Settings::default()),
         transaction_time: 0,
         statement_time: 0,
-        user: Arc::from(""),
+        actor: crate::catalog::actor::Actor::system(),
         database: Arc::from(""),
         database_oid: 0,
         schema: Arc::clone(schema),

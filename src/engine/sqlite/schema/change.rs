@@ -120,6 +120,7 @@ impl Step<'_> {
             | SchemaChange::PutTriggers { .. }
             | SchemaChange::PutPartitioning { .. }
             | SchemaChange::PutRoutine(_)
+            | SchemaChange::Rights(_)
             | SchemaChange::DropRoutine(_)
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }

@@ -25,6 +25,7 @@ fn user(id: u128, name: &str, kind: UserKind, parent: Option<u128>) -> Arc<User>
         kind,
         parent: parent.map(|parent| UserId(Uuid::from_u128(parent))),
         verifier: Some(verifier("secret password", b"salt")),
+        options: Default::default(),
     })
 }
 
@@ -74,6 +75,8 @@ fn catalog(last: ReplicaState) -> Catalog {
         name: "company".to_owned(),
         owner: UserId(Uuid::from_u128(DEMO)),
         access: Vec::new(),
+        granted: Default::default(),
+        guests: Default::default(),
         created: "2026-11-22".to_owned(),
         created_by: "node".to_owned(),
         schema: Arc::new(Schema::empty()),

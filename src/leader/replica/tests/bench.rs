@@ -421,6 +421,7 @@ pub(super) async fn make_cluster(log: &Log, count: usize) {
         email: None,
         kind: UserKind::User,
         verifier: None,
+        options: Default::default(),
     };
     let place = |number| (uuid::Uuid::from_u128(number), Place::Embedded(NodeId(1)));
     let cluster = Command::CreateCluster {

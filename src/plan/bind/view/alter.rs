@@ -46,6 +46,9 @@ impl Definer<'_> {
         let Some(mut view) = self.schema.views.get(&id).map(|it| View::clone(it)) else {
             return Ok(false);
         };
+        if let AlterAction::Rights(action) = action {
+            return self.alter_rights(id.0, action).map(|()| true);
+        }
         let ViewKind::Plain(heading) = &mut view.kind else {
             return match action {
                 AlterAction::Nothing

@@ -191,7 +191,7 @@ impl Definer<'_> {
     }
 
     /// Whether the statement may have changed something of a relation that queries rely on.
-    fn has_changed(&self, oid: u32) -> bool {
+    pub(in crate::plan::bind) fn has_changed(&self, oid: u32) -> bool {
         let [old, new] = [self.binding.schema, &self.schema].map(|schema| {
             let heading = schema.heading(TableId(oid));
             (

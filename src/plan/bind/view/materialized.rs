@@ -52,6 +52,7 @@ impl Definer<'_> {
         let id = self.view_of_kind(path, "materialized view")?;
         let view = id.and_then(|id| binder.binding.schema.views.get(&id));
         let view = view.ok_or_else(|| self.unknown_relation(path))?;
+        self.expect_owner(view.id.0)?;
         if concurrently {
             self.check_concurrent(view, with_data)?;
         }
@@ -59,7 +60,7 @@ impl Definer<'_> {
             self.fill = Some(Box::new(binder.view_query(view)?));
         }
         self.emptied = Some(view.id);
-        binder.table(path)?;
+        binder.unchecked_table(path)?;
         self.put_view(View {
             kind: ViewKind::Materialized {
                 is_populated: with_data,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use crate::catalog::schema::{Table, View};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::arbiter::truth;
+use crate::plan::bind::checked::Level;
 use crate::plan::bind::expression::boolean;
 use crate::plan::bind::scope::{Item, ItemColumn, Scope};
 use crate::plan::bind::{Binder, MAX_DEPTH, too_complex};
 use crate::plan::evaluate::is_evaluable;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
-use crate::plan::statement::ViewCheck;
+use crate::plan::statement::{CheckedRow, ViewCheck};
 use crate::plan::syntax::{FromItem, Name, Path, QueryBody, Select};
 use crate::plan::{memory_table, parse};
 
@@ -26,7 +27,9 @@ pub(in crate::plan::bind) struct Written {
     /// The columns as the statement sees them.
     pub item: Item,
     /// The views from the innermost one, each with its name and WHERE.
-    conditions: Vec<Condition>,
+    pub conditions: Vec<Condition>,
+    /// The table, and then the views from the innermost one.
+    pub levels: Vec<Level>,
     is_view: bool,
     /// How deep the expressions of the views can nest, when each is put into the next.
     depth: usize,
@@ -34,9 +37,9 @@ pub(in crate::plan::bind) struct Written {
     verb: &'static str,
 }
 
-struct Condition {
+pub(in crate::plan::bind) struct Condition {
     view: String,
-    filter: Expression,
+    pub filter: Expression,
     is_checked: bool,
 }
 
@@ -51,7 +54,7 @@ impl Binder<'_> {
     ) -> Result<Written> {
         let alias = alias.map(|it| it.text.as_str());
         let Some((view, heading)) = self.find_view(path)? else {
-            let table = self.written_table(path)?;
+            let table = self.changeable_table(path)?;
             let table = self.with_partitions(table);
             if self.binding.schema.views.contains_key(&table.id) {
                 self.refuse_view(path, |kind, name| {
@@ -61,6 +64,7 @@ impl Binder<'_> {
             let item = Item::table(&table, relation, alias);
             return Ok(Written {
                 named: table.clone(),
+                levels: vec![self.level(table.id, &item, None)],
                 table,
                 relation,
                 item,
@@ -87,7 +91,7 @@ impl Binder<'_> {
                 },
             ] = select.from.as_slice()
         {
-            return self.apart(&view.query, |binder| {
+            let bind = |binder: &mut Self| {
                 let mut written =
                     binder.written(path, inner.as_ref().map(|it| &it.name), relation, verb)?;
                 written.leave_out_partitions(*only);
@@ -95,7 +99,15 @@ impl Binder<'_> {
                 let item = Item::table(heading, relation, alias);
                 binder.put_over(&mut written, (view, heading), &select, item)?;
                 Ok(written)
-            });
+            };
+            let mut written = self.inside_view(view, |it| it.apart(&view.query, bind))?;
+            let barrier = view
+                .has_option("security_barrier")
+                .then_some(written.conditions.len());
+            written
+                .levels
+                .push(self.level(view.id, &written.item, barrier));
+            return Ok(written);
         }
         Err(Error::internal("a simple view without a table"))
     }
@@ -158,24 +170,33 @@ impl Binder<'_> {
         &mut self,
         written: &Written,
     ) -> Result<Vec<ViewCheck>> {
-        let mut checks = Vec::new();
-        for Condition { view, filter, .. } in written.conditions.iter().filter(|it| it.is_checked) {
-            let query = (!is_evaluable(filter)).then(|| {
-                let row = (self.new_memory_table(), written.relation, &*written.table);
-                memory_table::over(&[row], Vec::new(), vec![filter.clone()], &[])
-            });
-            if query.is_some() && self.system {
-                return Err(Error::unsupported(
-                    "WITH CHECK OPTION over a subquery beside system relations",
-                ));
-            }
-            checks.push(ViewCheck {
-                view: view.clone(),
-                condition: filter.clone(),
-                query,
-            });
+        let checked = written.conditions.iter().filter(|it| it.is_checked);
+        checked
+            .map(|it| self.check_of(written, (CheckedRow::OfView, &it.view), it.filter.clone()))
+            .collect()
+    }
+
+    pub(in crate::plan::bind) fn check_of(
+        &mut self,
+        written: &Written,
+        (row, name): (CheckedRow, &str),
+        condition: Expression,
+    ) -> Result<ViewCheck> {
+        let query = (!is_evaluable(&condition)).then(|| {
+            let row = (self.new_memory_table(), written.relation, &*written.table);
+            memory_table::over(&[row], Vec::new(), vec![condition.clone()], &[])
+        });
+        if query.is_some() && self.system {
+            return Err(Error::unsupported(
+                "WITH CHECK OPTION or a policy's check over a subquery beside system relations",
+            ));
         }
-        Ok(checks)
+        Ok(ViewCheck {
+            row,
+            name: name.to_owned(),
+            condition,
+            query,
+        })
     }
 }
 

@@ -29,6 +29,18 @@ pub fn view_query(view: &View, context: &Context, pretty: bool, width: usize) ->
     text.unwrap_or_else(|_| view.query.clone()) + ";"
 }
 
+/// Returns the condition of a policy as the session's user sees it. `None` if the text is none.
+pub fn policy_condition(stored: &str, context: &Context, pretty: bool) -> Option<String> {
+    let (from, condition) = parse::parse_condition(stored).ok()?;
+    let mut printer = Printer {
+        pretty,
+        ..Printer::of(Form::Query, context)
+    };
+    printer.note_sources(&from);
+    printer.table = printer.sources.first().map(|it| it.1);
+    printer.finish(|it| it.expression(&condition)).ok()
+}
+
 /// Returns the text of a query with all names and constants as they are.
 pub fn stored_query(query: &Query, context: &Context) -> Result<String> {
     Printer::of(Form::Stored, context).finish(|it| it.query(query))
@@ -85,6 +97,7 @@ impl<'a> Printer<'a> {
 
     fn query(&mut self, query: &Query) {
         let (indent, commons, sources) = (self.indent, self.commons.len(), self.sources.len());
+        let table = self.table.take();
         query.with.iter().for_each(|with| self.with(with));
         match &query.body {
             QueryBody::Select(select) => self.select(select),
@@ -128,7 +141,7 @@ impl<'a> Printer<'a> {
                 LockWait::SkipLocked => " SKIP LOCKED",
             });
         }
-        self.indent = indent;
+        (self.indent, self.table) = (indent, table);
         self.commons.truncate(commons);
         self.sources.truncate(sources);
     }

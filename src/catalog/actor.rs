@@ -1,0 +1,325 @@
+//! The role with whose rights a statement runs, and what it may do in its data cluster.
+//!
+//! The users with whom the data cluster is shared have the privileges of its owner. An admin
+//! among these is a superuser in it; any other admin has what was granted, like everybody.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
+
+use super::privilege::{Grants, Kind, Privileges, Role};
+use super::schema::{Namespace, Schema};
+use super::{Catalog, Cluster, User, UserKind};
+use crate::error::{Error, Result, SqlState};
+use crate::types::id::{ClusterId, ColumnId, TableId, UserId};
+
+type Users = BTreeMap<UserId, Arc<User>>;
+
+/// The part of the catalog on which rights in one data cluster depend.
+#[derive(Debug)]
+pub struct Roles {
+    pub users: Arc<Users>,
+    pub owner: UserId,
+    sharers: Vec<UserId>,
+    granted: BTreeMap<UserId, Privileges>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Actor {
+    pub roles: Arc<Roles>,
+    /// `None` for the system itself, and for one who has no rights.
+    pub user: Option<Arc<User>>,
+    pub name: Arc<str>,
+    /// The user who has logged in, whose share of the node's resources it uses.
+    pub login: Arc<str>,
+    /// The setting `row_security`. If it is off, a statement fails instead of losing rows.
+    pub filters_rows: bool,
+    pub is_superuser: bool,
+    /// The roles whose privileges it has, itself first.
+    held: Vec<Role>,
+}
+
+/// A user and the roles of which it is a member, directly or not, the nearest first. With
+/// `inherited`, only those whose privileges it has without SET ROLE.
+pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> {
+    let (mut found, mut seen, mut at) = (vec![user], BTreeSet::from([user]), 0);
+    while let Some(id) = found.get(at) {
+        let options = users.get(id).map(|it| &it.options);
+        let options = options.filter(|it| !(inherited && it.no_inherit));
+        let roles = options.into_iter().flat_map(|it| it.member_of.keys());
+        found.extend(roles.filter(|it| seen.insert(**it)));
+        at += 1;
+    }
+    found
+}
+
+impl Roles {
+    /// Those for the session of a user. The system cluster has no objects, and counts as its own.
+    pub fn of(catalog: &Catalog, cluster: ClusterId, user: UserId) -> Arc<Roles> {
+        let cluster = catalog.cluster(cluster);
+        Arc::new(Roles {
+            users: catalog.users.clone(),
+            owner: cluster.map_or(user, |it| it.owner),
+            sharers: cluster.map(|it| it.access.clone()).unwrap_or_default(),
+            granted: cluster.map(|it| it.granted.clone()).unwrap_or_default(),
+        })
+    }
+
+    pub fn is_current(&self, catalog: &Catalog, cluster: Option<&Cluster>) -> bool {
+        Arc::ptr_eq(&self.users, &catalog.users)
+            && cluster.is_none_or(|it| {
+                (self.owner, &self.sharers, &self.granted) == (it.owner, &it.access, &it.granted)
+            })
+    }
+
+    /// Whether the user owns or shares the data cluster.
+    pub fn is_sharer(&self, user: UserId) -> bool {
+        user == self.owner || self.sharers.contains(&user)
+    }
+
+    /// The role that a stored owner stands for.
+    pub fn owning(&self, owner: Option<Role>) -> Role {
+        owner.unwrap_or(Role::User(self.owner))
+    }
+
+    /// The inverse of [`Roles::owning`].
+    pub fn as_owner(&self, role: Role) -> Option<Role> {
+        Some(role).filter(|it| *it != Role::User(self.owner))
+    }
+
+    /// The stored owner of the objects that a role creates. Those of users who share the data
+    /// cluster belong to its owner.
+    pub fn creator(&self, role: Role) -> Option<Role> {
+        Some(role).filter(|it| !matches!(it, Role::User(id) if self.is_sharer(*id)))
+    }
+}
+
+impl PartialEq for Roles {
+    fn eq(&self, other: &Roles) -> bool {
+        Arc::ptr_eq(&self.users, &other.users)
+            && (self.owner, &self.sharers, &self.granted)
+                == (other.owner, &other.sharers, &other.granted)
+    }
+}
+
+impl PartialEq for Actor {
+    fn eq(&self, other: &Actor) -> bool {
+        std::ptr::eq(self, other)
+            || (self.held.first(), self.filters_rows, self.is_superuser)
+                == (other.held.first(), other.filters_rows, other.is_superuser)
+                && self.roles == other.roles
+    }
+}
+
+impl Actor {
+    pub fn new(roles: &Arc<Roles>, role: Role, filters_rows: bool) -> Actor {
+        let (user, mut ids) = match role {
+            Role::User(id) => (
+                roles.users.get(&id).cloned(),
+                memberships(&roles.users, id, true),
+            ),
+            _ => (None, Vec::new()),
+        };
+        let is_sharer = ids.iter().any(|it| roles.is_sharer(*it));
+        if is_sharer && !ids.contains(&roles.owner) {
+            ids.extend(memberships(&roles.users, roles.owner, true));
+        }
+        let mut held = vec![role];
+        held.extend(ids.into_iter().skip(1).map(Role::User));
+        held.extend(is_sharer.then_some(Role::DatabaseOwner));
+        held.push(Role::Public);
+        let name: Arc<str> = Arc::from(user.as_ref().map_or("", |it| it.name.as_str()));
+        Actor {
+            roles: roles.clone(),
+            login: name.clone(),
+            name,
+            filters_rows,
+            is_superuser: is_sharer && user.as_ref().is_some_and(|it| it.kind == UserKind::Admin),
+            user,
+            held,
+        }
+    }
+
+    /// One who has no rights, not even those of PUBLIC.
+    pub fn nobody(roles: &Arc<Roles>, name: &str) -> Actor {
+        Actor {
+            name: Arc::from(name),
+            held: Vec::new(),
+            ..Actor::new(roles, Role::Public, true)
+        }
+    }
+
+    /// The system itself, which may do everything.
+    pub fn system() -> Arc<Actor> {
+        static SYSTEM: LazyLock<Arc<Actor>> = LazyLock::new(|| {
+            let nil = uuid::Uuid::nil();
+            let roles = Roles::of(&Catalog::default(), ClusterId(nil), UserId(nil));
+            Arc::new(Actor::nobody(&roles, "").unlimited())
+        });
+        SYSTEM.clone()
+    }
+
+    /// The system under the names of this one.
+    pub fn unlimited(&self) -> Actor {
+        Actor {
+            user: None,
+            is_superuser: true,
+            held: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// The owner of a view or routine, with whose rights it runs.
+    pub fn owner_of(self: &Arc<Self>, schema: &Schema, oid: u32) -> Arc<Actor> {
+        let owner = self.roles.owning(schema.owner_of(oid));
+        match self.role() == Some(owner) || self.is_system() {
+            true => self.clone(),
+            false => Arc::new(Actor {
+                login: self.login.clone(),
+                ..Actor::new(&self.roles, owner, self.filters_rows)
+            }),
+        }
+    }
+
+    pub fn is_system(&self) -> bool {
+        self.is_superuser && self.user.is_none()
+    }
+
+    pub fn role(&self) -> Option<Role> {
+        self.held.first().copied()
+    }
+
+    /// The roles whose privileges it has, itself first.
+    pub fn held(&self) -> &[Role] {
+        &self.held
+    }
+
+    /// Whether it has the privileges of a role.
+    pub fn acts_as(&self, role: Role) -> bool {
+        self.is_superuser || self.held.contains(&role)
+    }
+
+    /// Whether it may take on a role by SET ROLE.
+    pub fn is_member_of(&self, role: UserId) -> bool {
+        let mut own = self.user.iter();
+        self.is_superuser
+            || own.any(|it| memberships(&self.roles.users, it.id, false).contains(&role))
+    }
+
+    /// Whether it may grant a role to others.
+    pub fn administers(&self, role: &User) -> bool {
+        let users = &self.roles.users;
+        let has_option = |id: &UserId| {
+            let member = users.get(id);
+            member.is_some_and(|it| it.options.member_of.get(&role.id) == Some(&true))
+        };
+        self.user.as_ref().is_some_and(|user| {
+            user.kind == UserKind::Admin
+                || role.kind != UserKind::Admin
+                    && memberships(users, user.id, false).iter().any(has_option)
+        })
+    }
+
+    pub fn owns(&self, schema: &Schema, oid: u32) -> bool {
+        self.acts_as(self.roles.owning(schema.owner_of(oid)))
+    }
+
+    /// Its privileges on the data cluster itself.
+    pub fn on_database(&self) -> Privileges {
+        if self.acts_as(Role::DatabaseOwner) {
+            return Privileges::OF_DATABASE;
+        }
+        let granted = self.roles.granted.iter();
+        let own = granted.filter(|(id, _)| self.acts_as(Role::User(**id)));
+        let own = own.fold(Privileges::NONE, |all, (_, it)| all | *it);
+        match own.contains(Privileges::CONNECT) {
+            true => own | Privileges::TEMPORARY,
+            false => own,
+        }
+    }
+
+    /// Its privileges on an object as a whole, and those that it may grant.
+    pub fn privileges(&self, schema: &Schema, oid: u32, kind: Kind) -> (Privileges, Privileges) {
+        let (all, owns) = (kind.privileges(), self.owns(schema, oid));
+        let (privileges, options) = match &schema.rights_of(oid).grants {
+            _ if self.is_superuser => (all, all),
+            Some(grants) => self.among(grants, owns),
+            None if owns || kind == Kind::Routine => (all, Privileges::NONE),
+            None => Default::default(),
+        };
+        (privileges, if owns { all } else { options })
+    }
+
+    /// The same for a column, including what it has on the whole table.
+    pub fn on_column(
+        &self,
+        schema: &Schema,
+        table: TableId,
+        column: ColumnId,
+    ) -> (Privileges, Privileges) {
+        let whole = self.privileges(schema, table.0, Kind::Table);
+        let grants = schema.rights_of(table.0).columns.get(&column);
+        let own = grants.map(|it| self.among(it, self.owns(schema, table.0)));
+        let own = own.unwrap_or_default();
+        (whole.0 | own.0, whole.1 | own.1)
+    }
+
+    /// The same for any of the columns.
+    pub fn on_any_column(&self, schema: &Schema, table: TableId) -> (Privileges, Privileges) {
+        let columns = schema.rights_of(table.0).columns.keys();
+        let whole = self.privileges(schema, table.0, Kind::Table);
+        columns.fold(whole, |all, id| {
+            let own = self.on_column(schema, table, *id);
+            (all.0 | own.0, all.1 | own.1)
+        })
+    }
+
+    fn among(&self, grants: &Grants, owns: bool) -> (Privileges, Privileges) {
+        grants.held_by(|it| match it {
+            Role::Owner => owns,
+            other => self.held.contains(&other),
+        })
+    }
+
+    /// Whether it has at least one of these privileges on an object as a whole.
+    pub fn may(&self, schema: &Schema, oid: u32, kind: Kind, wanted: Privileges) -> bool {
+        self.privileges(schema, oid, kind).0.has_any(wanted)
+    }
+
+    /// Fails with 42501 unless [`Actor::may`].
+    pub fn expect(&self, schema: &Schema, oid: u32, kind: Kind, wanted: Privileges) -> Result<()> {
+        match self.may(schema, oid, kind, wanted) {
+            true => Ok(()),
+            false => Err(denied(schema, oid)),
+        }
+    }
+
+    /// Whether it may look up names in a namespace.
+    pub fn may_use(&self, schema: &Schema, namespace: Namespace) -> bool {
+        namespace.is_system()
+            || namespace == Namespace::Temporary
+            || self.may(schema, namespace.oid(), Kind::Namespace, Privileges::USAGE)
+    }
+
+    /// Whether the policies of a table apply to it.
+    pub fn has_row_security(&self, schema: &Schema, table: TableId) -> bool {
+        let rights = schema.rights_of(table.0);
+        let mut own = self.user.iter();
+        rights.has_row_security
+            && !self.is_superuser
+            && !own.any(|it| it.options.bypasses_row_security)
+            && (rights.is_forced || !self.owns(schema, table.0))
+    }
+
+    /// Whether it may read all rows and columns of a table.
+    pub fn sees_all_of(&self, schema: &Schema, table: TableId) -> bool {
+        self.may(schema, table.0, Kind::Table, Privileges::SELECT)
+            && !self.has_row_security(schema, table)
+    }
+}
+
+/// The error for a missing privilege on an object.
+pub fn denied(schema: &Schema, oid: u32) -> Error {
+    let (kind, name, _) = schema.describe(oid);
+    let message = format!("permission denied for {kind} {name}");
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}

@@ -1,0 +1,306 @@
+//! Privileges, and the lists that say who has granted which to whom.
+
+use std::ops::{BitAnd, BitOr, BitOrAssign, Sub};
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::UserId;
+
+/// The letter and the keyword of each privilege, in the order of their bits.
+pub const PRIVILEGES: [(char, &str); 14] = [
+    ('a', "INSERT"),
+    ('r', "SELECT"),
+    ('w', "UPDATE"),
+    ('d', "DELETE"),
+    ('D', "TRUNCATE"),
+    ('x', "REFERENCES"),
+    ('t', "TRIGGER"),
+    ('X', "EXECUTE"),
+    ('U', "USAGE"),
+    ('C', "CREATE"),
+    ('T', "TEMPORARY"),
+    ('c', "CONNECT"),
+    ('s', "SET"),
+    ('A', "ALTER SYSTEM"),
+];
+
+/// A set of privileges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Privileges(u16);
+
+/// Who can own an object or hold a privilege.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    Public,
+    /// In a stored list, the owner of its object. The list then follows a change of the owner.
+    Owner,
+    /// `pg_database_owner`.
+    DatabaseOwner,
+    User(UserId),
+}
+
+/// The kinds of objects that have privileges, with their letters in `pg_default_acl`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[repr(u8)]
+pub enum Kind {
+    Table = b'r',
+    Sequence = b'S',
+    Routine = b'f',
+    Namespace = b'n',
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub grantee: Role,
+    pub grantor: Role,
+    pub privileges: Privileges,
+    /// Those of the privileges that the grantee may grant to others.
+    pub options: Privileges,
+}
+
+/// At most one grant for each grantee and grantor, in the order in which they were first made.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Grants(pub Vec<Grant>);
+
+impl Privileges {
+    pub const NONE: Privileges = Privileges(0);
+    pub const INSERT: Privileges = Privileges(1);
+    pub const SELECT: Privileges = Privileges(1 << 1);
+    pub const UPDATE: Privileges = Privileges(1 << 2);
+    pub const DELETE: Privileges = Privileges(1 << 3);
+    pub const TRUNCATE: Privileges = Privileges(1 << 4);
+    pub const REFERENCES: Privileges = Privileges(1 << 5);
+    pub const TRIGGER: Privileges = Privileges(1 << 6);
+    pub const EXECUTE: Privileges = Privileges(1 << 7);
+    pub const USAGE: Privileges = Privileges(1 << 8);
+    pub const CREATE: Privileges = Privileges(1 << 9);
+    pub const TEMPORARY: Privileges = Privileges(1 << 10);
+    pub const CONNECT: Privileges = Privileges(1 << 11);
+
+    pub const OF_TABLE: Privileges = Privileges((Self::TRIGGER.0 << 1) - 1);
+    pub const OF_COLUMN: Privileges =
+        Privileges(Self::INSERT.0 | Self::SELECT.0 | Self::UPDATE.0 | Self::REFERENCES.0);
+    pub const OF_DATABASE: Privileges =
+        Privileges(Self::CREATE.0 | Self::TEMPORARY.0 | Self::CONNECT.0);
+
+    /// Finds a privilege by its keyword, in any case.
+    pub fn named(word: &str) -> Option<Privileges> {
+        if word.eq_ignore_ascii_case("temp") {
+            return Some(Privileges::TEMPORARY);
+        }
+        let mut all = PRIVILEGES.iter();
+        let bit = all.position(|it| it.1.eq_ignore_ascii_case(word))?;
+        Some(Privileges(1 << bit))
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub fn contains(self, other: Privileges) -> bool {
+        (other - self).is_empty()
+    }
+
+    pub fn has_any(self, other: Privileges) -> bool {
+        !(self & other).is_empty()
+    }
+
+    /// Each of them with its letter and keyword.
+    pub fn each(self) -> impl Iterator<Item = (Privileges, char, &'static str)> {
+        let all = PRIVILEGES.into_iter().enumerate();
+        all.map(|(bit, (letter, word))| (Privileges(1 << bit), letter, word))
+            .filter(move |it| self.contains(it.0))
+    }
+}
+
+impl BitOr for Privileges {
+    type Output = Privileges;
+
+    fn bitor(self, other: Privileges) -> Privileges {
+        Privileges(self.0 | other.0)
+    }
+}
+
+impl BitOrAssign for Privileges {
+    fn bitor_assign(&mut self, other: Privileges) {
+        self.0 |= other.0;
+    }
+}
+
+impl BitAnd for Privileges {
+    type Output = Privileges;
+
+    fn bitand(self, other: Privileges) -> Privileges {
+        Privileges(self.0 & other.0)
+    }
+}
+
+impl Sub for Privileges {
+    type Output = Privileges;
+
+    fn sub(self, other: Privileges) -> Privileges {
+        Privileges(self.0 & !other.0)
+    }
+}
+
+impl Kind {
+    pub fn privileges(self) -> Privileges {
+        match self {
+            Kind::Table => Privileges::OF_TABLE,
+            Kind::Sequence => Privileges::SELECT | Privileges::UPDATE | Privileges::USAGE,
+            Kind::Routine => Privileges::EXECUTE,
+            Kind::Namespace => Privileges::USAGE | Privileges::CREATE,
+        }
+    }
+
+    /// Its name in messages.
+    pub fn word(self) -> &'static str {
+        match self {
+            Kind::Table => "table",
+            Kind::Sequence => "sequence",
+            Kind::Routine => "function",
+            Kind::Namespace => "schema",
+        }
+    }
+
+    /// The grants of an object for which none were made.
+    pub fn usual_grants(self) -> Grants {
+        let public = (self == Kind::Routine).then_some(Role::Public);
+        let holders = public.into_iter().chain([Role::Owner]);
+        Grants(Vec::from_iter(
+            holders.map(|it| Grant::by_owner(it, self.privileges())),
+        ))
+    }
+}
+
+impl Grant {
+    pub fn by_owner(grantee: Role, privileges: Privileges) -> Grant {
+        Grant {
+            grantee,
+            grantor: Role::Owner,
+            privileges,
+            options: Privileges::NONE,
+        }
+    }
+}
+
+impl Grants {
+    pub fn add(&mut self, new: Grant) {
+        match self.find(&new) {
+            Some(old) => {
+                old.privileges |= new.privileges;
+                old.options |= new.options;
+            }
+            None if new.privileges.is_empty() => {}
+            None => self.0.push(new),
+        }
+    }
+
+    /// Takes away the privileges of a grant with their options, and its further options.
+    pub fn remove(&mut self, taken: Grant) {
+        if let Some(old) = self.find(&taken) {
+            old.privileges = old.privileges - taken.privileges;
+            old.options = old.options - taken.privileges - taken.options;
+        }
+        self.0.retain(|it| !it.privileges.is_empty());
+    }
+
+    fn find(&mut self, like: &Grant) -> Option<&mut Grant> {
+        let mut all = self.0.iter_mut();
+        all.find(|it| (it.grantee, it.grantor) == (like.grantee, like.grantor))
+    }
+
+    /// The same with one role in the place of another.
+    pub fn replacing(&self, old: Role, new: Role) -> Grants {
+        let (mut replaced, of) = (Grants::default(), |it| if it == old { new } else { it });
+        for grant in &self.0 {
+            replaced.add(Grant {
+                grantee: of(grant.grantee),
+                grantor: of(grant.grantor),
+                ..*grant
+            });
+        }
+        replaced
+    }
+
+    /// The privileges of these grantees, and their options.
+    pub fn held_by(&self, is_meant: impl Fn(Role) -> bool) -> (Privileges, Privileges) {
+        let own = self.0.iter().filter(|it| is_meant(it.grantee));
+        own.fold(Default::default(), |(privileges, options), it| {
+            (privileges | it.privileges, options | it.options)
+        })
+    }
+
+    /// The grants to which a chain of grant options leads from the owner. For a column, `above`
+    /// has the grants of its table.
+    pub fn supported(&self, above: &Grants) -> Grants {
+        let mut kept = self.clone();
+        for grant in &mut kept.0 {
+            (grant.privileges, grant.options) = Default::default();
+        }
+        // Each round but the last adds a privilege.
+        loop {
+            let before = kept.clone();
+            for (kept, all) in kept.0.iter_mut().zip(&self.0) {
+                let options = |of: &Grants| of.held_by(|it| it == all.grantor).1;
+                let allowed = match all.grantor {
+                    Role::Owner => all.privileges,
+                    _ => options(&before) | options(above),
+                };
+                (kept.privileges, kept.options) = (all.privileges & allowed, all.options & allowed);
+            }
+            if kept == before {
+                kept.0.retain(|it| !it.privileges.is_empty());
+                return kept;
+            }
+        }
+    }
+
+    /// As in PostgreSQL's lists of default privileges.
+    pub fn put_public_first(&mut self) {
+        self.0.sort_by_key(|it| it.grantee != Role::Public);
+    }
+
+    /// Whether both have the same grants in any order.
+    pub fn is_like(&self, other: &Grants) -> bool {
+        self.0.len() == other.0.len() && self.0.iter().all(|it| other.0.contains(it))
+    }
+
+    /// The grantees and grantors.
+    pub fn roles(&self) -> impl Iterator<Item = Role> {
+        self.0.iter().flat_map(|it| [it.grantee, it.grantor])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passed_on(grantor: Role, grantee: Role) -> Grant {
+        Grant {
+            grantee,
+            grantor,
+            privileges: Privileges::SELECT,
+            options: Privileges::SELECT,
+        }
+    }
+
+    #[test]
+    fn the_bits_follow_the_keywords() {
+        assert_eq!(Privileges::named("connect"), Some(Privileges::CONNECT));
+        let letters: String = Privileges::OF_TABLE.each().map(|it| it.1).collect();
+        assert_eq!(letters, "arwdDxt");
+    }
+
+    #[test]
+    fn a_circle_of_grants_does_not_support_itself() {
+        let [ann, ben] = [1, 2].map(|it| Role::User(UserId(uuid::Uuid::from_u128(it))));
+        let first = passed_on(Role::Owner, ann);
+        let mut grants = Grants(vec![passed_on(ben, ann), passed_on(ann, ben), first]);
+        assert_eq!(grants.supported(&Grants::default()), grants);
+        grants.remove(first);
+        assert_eq!(grants.supported(&Grants::default()), Grants::default());
+    }
+}

@@ -1,0 +1,121 @@
+//! What a schema records about the owner, the privileges and the policies of its objects.
+//! Nodes act on it when they plan a statement; replicas never do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::privilege::{Grants, Kind, Privileges, Role};
+use crate::types::id::{ColumnId, ObjectId};
+
+/// The rights on a table, view, sequence, routine, type or namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rights {
+    /// `None` stands for the user who owns the data cluster, whoever that is.
+    pub owner: Option<Role>,
+    /// `None` stands for [`Kind::usual_grants`].
+    pub grants: Option<Grants>,
+    pub columns: BTreeMap<ColumnId, Grants>,
+    pub has_row_security: bool,
+    /// Whether row security also applies to the owner.
+    pub is_forced: bool,
+    /// In the order of their names.
+    pub policies: Vec<Policy>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Policy {
+    pub id: ObjectId,
+    pub name: String,
+    pub is_permissive: bool,
+    /// The privilege of the command to which it applies; `None` stands for ALL.
+    pub command: Option<Privileges>,
+    pub roles: Vec<Role>,
+    pub using: Option<Condition>,
+    pub check: Option<Condition>,
+}
+
+/// The expression of a policy. It is stored like a view, so that it may have subqueries.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The canonical text of `SELECT 1 FROM table WHERE expression`.
+    pub query: String,
+    /// The users' relations that it names, each with the used columns.
+    pub uses: BTreeMap<u32, BTreeSet<ColumnId>>,
+    /// The oids of the users' types in it.
+    pub types: BTreeSet<u32>,
+}
+
+/// The grants that new objects get: ALTER DEFAULT PRIVILEGES.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DefaultGrants {
+    /// The owner of the new objects, as in [`Rights::owner`].
+    pub owner: Option<Role>,
+    /// The oid of their namespace. With one, the grants are added to those without.
+    pub namespace: Option<u32>,
+    pub kind: Kind,
+    pub grants: Grants,
+}
+
+/// The part of a schema change that concerns rights.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RightsChange {
+    /// Replaces the rights on the object with this oid.
+    Put(u32, Box<Rights>),
+    /// Replaces the default grants with this id; `None` removes them.
+    Defaults(ObjectId, Option<DefaultGrants>),
+}
+
+impl Rights {
+    /// The roles that have made or got a grant, or that a policy names.
+    pub fn holders(&self) -> impl Iterator<Item = Role> {
+        let lists = self.grants.iter().chain(self.columns.values());
+        let of_policies = self.policies.iter().flat_map(|it| it.roles.iter().copied());
+        lists.flat_map(Grants::roles).chain(of_policies)
+    }
+
+    /// Changes the grants of the object and of its columns.
+    pub fn map_grants(&mut self, change: impl Fn(&Grants) -> Grants) {
+        for grants in self.grants.iter_mut().chain(self.columns.values_mut()) {
+            *grants = change(grants);
+        }
+        self.columns.retain(|_, it| !it.0.is_empty());
+    }
+}
+
+impl DefaultGrants {
+    /// Those that change nothing.
+    pub fn initial(owner: Option<Role>, namespace: Option<u32>, kind: Kind) -> DefaultGrants {
+        DefaultGrants {
+            owner,
+            namespace,
+            kind,
+            grants: namespace.map_or_else(|| kind.usual_grants(), |_| Grants::default()),
+        }
+    }
+}
+
+impl Policy {
+    /// One for PUBLIC, without conditions.
+    pub fn new(
+        id: ObjectId,
+        name: &str,
+        is_permissive: bool,
+        command: Option<Privileges>,
+    ) -> Policy {
+        Policy {
+            id,
+            name: name.to_owned(),
+            is_permissive,
+            command,
+            roles: vec![Role::Public],
+            using: None,
+            check: None,
+        }
+    }
+
+    pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.using.iter().chain(&self.check)
+    }
+}

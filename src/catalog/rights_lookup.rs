@@ -1,0 +1,147 @@
+//! Finds the rights on the objects of a schema, and applies changes to them.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
+
+use super::privilege::{Grant, Kind, Privileges, Role};
+use super::rights::{Rights, RightsChange};
+use super::schema::{Namespace, Schema};
+use crate::types::id::{ObjectId, TableId};
+
+static USUAL: LazyLock<Rights> = LazyLock::new(Rights::default);
+
+/// The rights on the schema `public` of a new data cluster.
+static OF_PUBLIC: LazyLock<Rights> = LazyLock::new(|| {
+    let mut grants = Kind::Namespace.usual_grants();
+    grants.add(Grant::by_owner(Role::Public, Privileges::USAGE));
+    Rights {
+        owner: Some(Role::DatabaseOwner),
+        grants: Some(grants),
+        ..Rights::default()
+    }
+});
+
+/// The rights on an object for which none are recorded.
+fn initial(oid: u32) -> &'static Rights {
+    match oid == Namespace::Public.oid() {
+        true => &OF_PUBLIC,
+        false => &USUAL,
+    }
+}
+
+impl Schema {
+    pub fn rights_of(&self, oid: u32) -> &Rights {
+        self.rights.get(&oid).map_or_else(|| initial(oid), |it| it)
+    }
+
+    /// The owner of an object, as in [`Rights::owner`]. The sequence of a column belongs to the
+    /// owner of its table.
+    pub fn owner_of(&self, oid: u32) -> Option<Role> {
+        let column = self.sequences.get(&ObjectId(oid)).and_then(|it| it.owner);
+        self.rights_of(column.map_or(oid, |it| it.0.0)).owner
+    }
+
+    /// `None` for types, which have an owner but no privileges, and for unknown oids.
+    pub fn privilege_kind(&self, oid: u32) -> Option<Kind> {
+        let id = ObjectId(oid);
+        Some(match () {
+            () if self.heading(TableId(oid)).is_some() => Kind::Table,
+            () if self.sequences.contains_key(&id) => Kind::Sequence,
+            () if self.routines.contains_key(&id) => Kind::Routine,
+            () if self.namespaces().any(|it| it.oid() == oid) => Kind::Namespace,
+            () => return None,
+        })
+    }
+
+    /// Whether an object that can have an owner has this oid.
+    pub fn has_object(&self, oid: u32) -> bool {
+        self.privilege_kind(oid).is_some() || self.types.contains_key(&ObjectId(oid))
+    }
+
+    /// The oid of the table or type of which an index, a constraint or the relation of a
+    /// composite type is a part.
+    pub fn whole_of(&self, part: ObjectId) -> Option<u32> {
+        let mut tables = self.tables.values();
+        let table = tables.find(|it| it.objects().any(|it| it == part));
+        table.map(|it| it.id.0).or_else(|| {
+            let mut types = self.types.values();
+            let found = types.find(|it| {
+                it.relation() == Some(part.0) || it.checks.iter().any(|it| it.id == part)
+            });
+            found.map(|it| it.id().0)
+        })
+    }
+
+    /// The oids of all objects that can have an owner, without temporary ones.
+    pub fn stored_objects(&self) -> BTreeSet<u32> {
+        let relations = self.tables.keys().chain(self.views.keys()).map(|it| it.0);
+        let others = self.sequences.keys().chain(self.routines.keys());
+        let namespaces = self
+            .namespaces()
+            .filter(|it| !it.is_system() && *it != Namespace::Temporary);
+        let all = relations.chain(others.chain(self.types.keys()).map(|it| it.0));
+        all.chain(namespaces.map(|it| it.oid()))
+            .filter(|it| !ObjectId(*it).is_temporary())
+            .collect()
+    }
+
+    /// The kind and the name of an object in messages, and its namespace unless it is one.
+    pub fn describe(&self, oid: u32) -> (&'static str, String, Option<Namespace>) {
+        let id = ObjectId(oid);
+        if let Some(it) = self.routines.get(&id) {
+            return ("function", it.name.clone(), Some(it.namespace));
+        }
+        if let Some(it) = self.types.get(&id) {
+            return ("type", it.defined.name.clone(), Some(it.namespace));
+        }
+        if let Some(it) = self.namespaces().find(|it| it.oid() == oid) {
+            return ("schema", it.name().to_owned(), None);
+        }
+        let relation = self.relations().find(|it| it.oid == oid);
+        let name = relation.map_or("", |it| it.name).to_owned();
+        (self.kind_of(oid), name, relation.map(|it| *it.namespace))
+    }
+
+    /// The roles that own something, or that a grant or policy names. Some may be repeated.
+    pub fn named_roles(&self) -> impl Iterator<Item = Role> {
+        let of_objects = self.rights.iter();
+        let of_objects = of_objects.flat_map(|(oid, it)| it.holders().chain(self.owner_of(*oid)));
+        let defaults = self.default_grants.values();
+        of_objects.chain(defaults.flat_map(|it| it.grants.roles().chain(it.owner)))
+    }
+
+    pub(super) fn change_rights(&mut self, change: &RightsChange) {
+        match change {
+            RightsChange::Put(oid, rights) if **rights == *initial(*oid) => {
+                self.rights.remove(oid);
+            }
+            RightsChange::Put(oid, rights) => {
+                rights.policies.iter().for_each(|it| self.use_object(it.id));
+                self.rights.insert(*oid, Arc::new(Rights::clone(rights)));
+            }
+            RightsChange::Defaults(id, Some(defaults)) => {
+                self.use_object(*id);
+                self.default_grants.insert(*id, defaults.clone());
+            }
+            RightsChange::Defaults(id, None) => drop(self.default_grants.remove(id)),
+        }
+    }
+
+    /// Removes the rights on objects and columns that no longer exist.
+    pub(super) fn remove_orphaned_rights(&mut self) {
+        let (mut all, mut defaults) = (
+            std::mem::take(&mut self.rights),
+            std::mem::take(&mut self.default_grants),
+        );
+        all.retain(|oid, rights| {
+            let heading = self.heading(TableId(*oid));
+            let exists = |id: &_| heading.is_some_and(|it| it.column(*id).is_some());
+            if !rights.columns.keys().all(exists) {
+                Arc::make_mut(rights).columns.retain(|id, _| exists(id));
+            }
+            self.has_object(*oid) && **rights != *initial(*oid)
+        });
+        defaults.retain(|_, it| it.namespace.is_none_or(|oid| self.has_object(oid)));
+        (self.rights, self.default_grants) = (all, defaults);
+    }
+}

@@ -1,0 +1,66 @@
+//! What makes a user a role: its attributes, its memberships, and its privileges on data
+//! clusters.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::privilege::Privileges;
+use crate::types::id::{ClusterId, UserId};
+
+/// The default is what users had before there were roles.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoleOptions {
+    pub no_login: bool,
+    /// Whether it has the privileges of its roles only after SET ROLE.
+    pub no_inherit: bool,
+    pub bypasses_row_security: bool,
+    /// The roles that were granted to it, each with whether it may grant it to others.
+    pub member_of: BTreeMap<UserId, bool>,
+}
+
+/// The attributes that CREATE ROLE or ALTER ROLE specifies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attributes {
+    pub login: Option<bool>,
+    pub inherit: Option<bool>,
+    pub bypass_row_security: Option<bool>,
+}
+
+/// A GRANT or REVOKE that the catalog records, as opposed to the schema of a data cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RoleChange {
+    pub granted: Granted,
+    pub grantees: Vec<UserId>,
+    pub is_revoke: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Granted {
+    /// Roles, and whether ADMIN OPTION was specified.
+    Roles(Vec<UserId>, bool),
+    /// To revoke CONNECT also ends the sharing of the data cluster.
+    OnCluster(ClusterId, Privileges),
+}
+
+impl RoleOptions {
+    pub fn is_default(&self) -> bool {
+        *self == RoleOptions::default()
+    }
+
+    pub fn with(mut self, attributes: Attributes) -> RoleOptions {
+        self.no_login = attributes.login.map_or(self.no_login, |it| !it);
+        self.no_inherit = attributes.inherit.map_or(self.no_inherit, |it| !it);
+        let bypasses = attributes.bypass_row_security;
+        self.bypasses_row_security = bypasses.unwrap_or(self.bypasses_row_security);
+        self
+    }
+}
+
+impl Attributes {
+    pub fn is_empty(&self) -> bool {
+        *self == Attributes::default()
+    }
+}

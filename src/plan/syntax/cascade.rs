@@ -1,0 +1,17 @@
+//! Which statements may drop the objects that depend on theirs.
+
+use super::{AlterAction, RightsStatement, RoutineStatement, Statement};
+
+impl Statement {
+    /// Whether it drops something with CASCADE.
+    pub fn cascades(&self) -> bool {
+        let drops = |it: &AlterAction| matches!(it, AlterAction::DropColumn { cascade: true, .. });
+        match self {
+            Statement::Drop(it) => it.cascade,
+            Statement::AlterTable(it) => it.actions.iter().any(drops),
+            Statement::Routine(it) => matches!(**it, RoutineStatement::Drop { cascade: true, .. }),
+            Statement::Rights(it) => matches!(**it, RightsStatement::DropOwned(_, true)),
+            _ => false,
+        }
+    }
+}

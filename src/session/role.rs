@@ -1,0 +1,123 @@
+//! The role with whose rights the session's statements run: its user's, the one of SET ROLE, or
+//! the owner's inside a function with SECURITY DEFINER.
+
+use std::sync::Arc;
+
+use super::Session;
+use super::variables::{AUTHORIZATION, ROLE};
+use crate::catalog::actor::{Actor, Roles};
+use crate::catalog::privilege::Role;
+use crate::catalog::schema::Table;
+use crate::error::{Error, Result, SqlState};
+
+impl Session {
+    /// Computes [`Session::actor`] from the settings. If these name a role that the user may not
+    /// have (any more), the session has no rights until it chooses another.
+    pub(super) fn choose_actor(&mut self, roles: &Arc<Roles>) {
+        let filters_rows = self.variables.flag("row_security");
+        let mut actor = match self.definer {
+            _ if self.hiding.sees_all => {
+                Actor::new(roles, Role::User(self.user.id), true).unlimited()
+            }
+            Some(owner) => Actor::new(roles, owner, filters_rows),
+            None => self
+                .authorized(roles, self.variables.other_authorization())
+                .and_then(|it| taking(it, self.variables.role()))
+                .unwrap_or_else(|_| Actor::nobody(roles, self.variables.role())),
+        };
+        actor.filters_rows = filters_rows;
+        if actor.roles != self.actor.roles || actor.filters_rows != self.actor.filters_rows {
+            self.plans.clear();
+        }
+        if actor != *self.actor || actor.name != self.actor.name {
+            actor.login = Arc::from(self.user.name.as_str());
+            self.actor = Arc::new(actor);
+        }
+        self.plans.choose_role(self.actor.role());
+    }
+
+    /// The session user, who is the one that has logged in unless a superuser has chosen another.
+    fn authorized(&self, roles: &Arc<Roles>, other: Option<&str>) -> Result<Actor> {
+        let own = Actor::new(roles, Role::User(self.user.id), true);
+        match other.filter(|it| *it != &*own.name) {
+            None => Ok(own),
+            Some(name) if own.is_superuser => found(roles, name),
+            Some(_) => Err(refused(
+                "permission denied to set session authorization".to_owned(),
+            )),
+        }
+    }
+
+    /// Fails if a setting is about to get a role that the session may not have.
+    pub(super) fn check_role(&self, setting: &str, value: Option<&str>) -> Result<()> {
+        let roles = &self.actor.roles;
+        match (setting, value) {
+            (ROLE | AUTHORIZATION, _) if self.definer.is_some() => Err(refused(format!(
+                "cannot set parameter \"{setting}\" within security-definer function"
+            ))),
+            (ROLE, Some(name)) if name != "none" => {
+                let own = self.authorized(roles, self.variables.other_authorization())?;
+                taking(own, name).map(drop)
+            }
+            (AUTHORIZATION, _) => self.authorized(roles, value).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets the following statements run as a role, or as the settings say. Returns the previous
+    /// choice.
+    pub(super) fn act_as(&mut self, role: Option<Role>) -> Option<Role> {
+        let outside = std::mem::replace(&mut self.definer, role);
+        if outside != role {
+            self.choose_actor(&self.actor.roles.clone());
+        }
+        outside
+    }
+
+    /// Removes the values of rows from the error of a constraint, unless the role could read them.
+    pub(super) fn discreet(&self, error: Error) -> Error {
+        let report = error.report();
+        if report.detail.is_none() || !matches!(&error.state().class(), b"23" | b"44") {
+            return error;
+        }
+        let Ok(schema) = self.schema() else {
+            return error.without_detail();
+        };
+        let is_meant = |it: &&Arc<Table>| report.table.as_ref().is_none_or(|name| it.name == *name);
+        let mut tables = schema.tables.values().filter(is_meant).flat_map(|table| {
+            let keys = table.foreign_keys.iter();
+            let violated = keys.filter(|it| report.constraint.as_ref() == Some(&it.name));
+            violated.map(|it| it.parent).chain([table.id])
+        });
+        match tables.all(|it| self.actor.sees_all_of(&schema, it)) {
+            true => error.clone(),
+            false => error.clone().without_detail(),
+        }
+    }
+}
+
+/// The role that a session user has after SET ROLE.
+fn taking(own: Actor, name: &str) -> Result<Actor> {
+    if name == "none" {
+        return Ok(own);
+    }
+    let other = found(&own.roles, name)?;
+    match other.user.iter().any(|it| own.is_member_of(it.id)) {
+        true => Ok(other),
+        false => Err(refused(format!("permission denied to set role \"{name}\""))),
+    }
+}
+
+fn found(roles: &Arc<Roles>, name: &str) -> Result<Actor> {
+    let mut users = roles.users.values();
+    let user = users.find(|it| it.name == name && it.parent.is_none());
+    user.map(|it| Actor::new(roles, Role::User(it.id), true))
+        .ok_or_else(|| {
+            let message = format!("role \"{name}\" does not exist");
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })
+}
+
+fn refused(message: String) -> Error {
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+}

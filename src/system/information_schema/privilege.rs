@@ -1,0 +1,169 @@
+//! The roles of the current user, and the grants that these have made or got.
+
+use super::super::CatalogView;
+use super::super::object::{self, Shown};
+use super::super::relation::Rows;
+use super::super::value::yes_or_no;
+use crate::catalog::actor::{Actor, memberships};
+use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use crate::plan::function::names::SYSTEM_ROLE_NAME;
+use crate::plan::function::roles;
+use crate::types::{Row, Value};
+
+fn name(view: &CatalogView, role: Role) -> Value {
+    match role {
+        Role::Public => Value::text("PUBLIC"),
+        Role::Owner => Value::text(SYSTEM_ROLE_NAME),
+        role => Value::text(view.role_name(roles::oid(role))),
+    }
+}
+
+pub(crate) fn enabled_roles(view: &CatalogView) -> Rows {
+    let users = view.catalog.users.values().filter(|it| it.parent.is_none());
+    let all = users
+        .map(|it| Role::User(it.id))
+        .chain([Role::DatabaseOwner]);
+    let enabled = all.filter(|it| view.context.actor.acts_as(*it));
+    Rows::new(
+        &["role_name"],
+        enabled.map(|it| vec![name(view, it)]).collect(),
+    )
+}
+
+pub(crate) fn applicable_roles(view: &CatalogView) -> Rows {
+    granted_roles(view, false)
+}
+
+pub(crate) fn administrable_roles(view: &CatalogView) -> Rows {
+    granted_roles(view, true)
+}
+
+fn granted_roles(view: &CatalogView, needs_option: bool) -> Rows {
+    let (users, actor) = (&view.catalog.users, &view.context.actor);
+    let own = actor
+        .user
+        .iter()
+        .flat_map(|it| memberships(users, it.id, true));
+    let members = own.filter_map(|it| users.get(&it));
+    let rows = members.flat_map(|member| {
+        let roles = member.options.member_of.iter();
+        roles
+            .filter(|it| *it.1 || !needs_option)
+            .map(|(role, option)| {
+                let member = Value::text(member.name.as_str());
+                vec![member, name(view, Role::User(*role)), yes_or_no(*option)]
+            })
+    });
+    Rows::new(&["grantee", "role_name", "is_grantable"], rows.collect())
+}
+
+/// The grants on an object. Those of the system have [`Role::Owner`] as their grantor.
+fn grants_on(view: &CatalogView, oid: u32, kind: Kind) -> Grants {
+    let (own, usual) = (
+        view.schema.rights_of(oid).grants.as_ref(),
+        kind.usual_grants(),
+    );
+    match view.schema.has_object(oid) {
+        true => view.resolved(oid, own.unwrap_or(&usual)),
+        false => Grants(vec![Grant::by_owner(Role::Public, Privileges::SELECT)]),
+    }
+}
+
+/// One row for each privilege: the grantor, the grantee, `object`, the privilege, and whether it
+/// can be granted. `with_public` also lists what PUBLIC has got from the roles of others.
+fn rows(
+    view: &CatalogView,
+    (oid, object): (u32, &[Value]),
+    grants: &Grants,
+    with_public: bool,
+) -> Vec<Row> {
+    let (actor, mut rows) = (&view.context.actor, Vec::new());
+    let is_enabled =
+        |role| matches!(role, Role::User(_) | Role::DatabaseOwner) && actor.acts_as(role);
+    for grant in &grants.0 {
+        let is_public = grant.grantee == Role::Public;
+        if !(is_enabled(grant.grantor) || is_enabled(grant.grantee) || with_public && is_public) {
+            continue;
+        }
+        let owns =
+            !is_public && Actor::new(&actor.roles, grant.grantee, true).owns(&view.schema, oid);
+        for (one, _, word) in grant.privileges.each() {
+            let roles = [grant.grantor, grant.grantee].map(|it| name(view, it));
+            let rest = [
+                Value::text(word),
+                yes_or_no(owns || grant.options.contains(one)),
+            ];
+            rows.push([&roles[..], object, &rest].concat());
+        }
+    }
+    rows
+}
+
+fn relations(view: &CatalogView) -> impl Iterator<Item = (Shown<'_>, Row)> {
+    let all = object::relations(view).filter(|it| it.kind != 'm');
+    all.map(|it| {
+        let names = [it.table.namespace.name(), &it.table.name].map(Value::text);
+        (it, [view.catalog_name()].into_iter().chain(names).collect())
+    })
+}
+
+/// `table_privileges` and `role_table_grants`.
+pub(crate) fn on_tables<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+    let mut all = Vec::new();
+    for (shown, object) in relations(view) {
+        let grants = grants_on(view, shown.oid(), Kind::Table);
+        for mut row in rows(view, (shown.oid(), &object), &grants, WITH_PUBLIC) {
+            row.push(yes_or_no(row[5] == Value::text("SELECT")));
+            all.push(row);
+        }
+    }
+    Rows::new(&[], all)
+}
+
+/// `column_privileges` and `role_column_grants`.
+pub(crate) fn on_columns<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+    let mut all = Vec::new();
+    for (shown, object) in relations(view) {
+        let (oid, mut whole) = (shown.oid(), grants_on(view, shown.oid(), Kind::Table));
+        for grant in &mut whole.0 {
+            grant.privileges = grant.privileges & Privileges::OF_COLUMN;
+        }
+        for column in shown.columns() {
+            let (own, mut grants) = (
+                view.schema.rights_of(oid).columns.get(&column.id),
+                whole.clone(),
+            );
+            let own = own.into_iter().flat_map(|it| view.resolved(oid, it).0);
+            own.for_each(|it| grants.add(it));
+            let object = [&object[..], &[Value::text(column.name.as_str())]].concat();
+            all.extend(rows(view, (oid, &object), &grants, WITH_PUBLIC));
+        }
+    }
+    Rows::new(&[], all)
+}
+
+/// `routine_privileges` and `role_routine_grants`.
+pub(crate) fn on_routines<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+    let all = view.schema.routines.values().flat_map(|routine| {
+        let (oid, schema) = (routine.id.0, Value::text(routine.namespace.name()));
+        let names = [format!("{}_{oid}", routine.name), routine.name.clone()];
+        let object = names.map(|name| [view.catalog_name(), schema.clone(), Value::text(name)]);
+        let grants = grants_on(view, oid, Kind::Routine);
+        rows(view, (oid, &object.concat()), &grants, WITH_PUBLIC)
+    });
+    Rows::new(&[], all.collect())
+}
+
+/// `usage_privileges` and `role_usage_grants`, for sequences.
+pub(crate) fn on_sequences<const WITH_PUBLIC: bool>(view: &CatalogView) -> Rows {
+    let all = object::sequences(&view.schema).flat_map(|sequence| {
+        let names = [sequence.namespace.name(), &sequence.name, "SEQUENCE"].map(Value::text);
+        let object = [&[view.catalog_name()], &names[..]].concat();
+        let grants = grants_on(view, sequence.id.0, Kind::Sequence);
+        rows(view, (sequence.id.0, &object), &grants, WITH_PUBLIC)
+    });
+    Rows::new(
+        &[],
+        all.filter(|it| it[6] == Value::text("USAGE")).collect(),
+    )
+}

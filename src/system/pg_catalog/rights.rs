@@ -1,0 +1,119 @@
+//! Policies and default privileges.
+
+use super::super::relation::Rows;
+use super::super::value::{letter, list, oid, optional};
+use super::super::{CatalogView, access};
+use crate::catalog::privilege::{Privileges, Role};
+use crate::catalog::rights::{Condition, DefaultGrants, Policy};
+use crate::catalog::schema::Table;
+use crate::plan::function::{roles, shown};
+use crate::types::id::{ObjectId, TableId};
+use crate::types::{Type, Value};
+
+fn all(view: &CatalogView) -> impl Iterator<Item = (&Table, &Policy)> {
+    let tables = view.schema.rights.iter();
+    let tables = tables.filter_map(|(id, it)| Some((view.schema.table(TableId(*id))?, it)));
+    tables.flat_map(|(table, rights)| rights.policies.iter().map(move |it| (&**table, it)))
+}
+
+/// The letter and the keyword of the command to which a policy applies.
+fn command(policy: &Policy) -> (char, &'static str) {
+    let one = policy.command.into_iter().flat_map(Privileges::each).next();
+    one.map_or(('*', "ALL"), |it| (it.1, it.2))
+}
+
+pub(crate) fn policies(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "polname",
+        "polrelid",
+        "polcmd",
+        "polpermissive",
+        "polroles",
+        "polqual",
+        "polwithcheck",
+    ];
+    let stored = |it: &Option<Condition>| optional(it.as_ref().map(|it| it.query.as_str()));
+    let row = |(table, policy): (&Table, &Policy)| {
+        vec![
+            oid(policy.id.0),
+            Value::text(policy.name.as_str()),
+            oid(table.id.0),
+            letter(command(policy).0),
+            Value::Bool(policy.is_permissive),
+            list(
+                Type::Oid,
+                policy.roles.iter().map(|it| oid(roles::oid(*it))),
+            ),
+            stored(&policy.using),
+            stored(&policy.check),
+        ]
+    };
+    // psql lists them in the order in which they were created.
+    let mut all: Vec<_> = all(view).collect();
+    all.sort_by_key(|it| it.1.id);
+    Rows::new(COLUMNS, all.into_iter().map(row).collect())
+}
+
+pub(crate) fn listed_policies(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "schemaname",
+        "tablename",
+        "policyname",
+        "permissive",
+        "roles",
+        "cmd",
+        "qual",
+        "with_check",
+    ];
+    let printed = |condition: &Option<Condition>| {
+        let text = |it: &Condition| shown::policy_condition(&it.query, &view.context, false);
+        optional(condition.as_ref().and_then(text).as_deref())
+    };
+    let name = |role: &Role| match role {
+        Role::Public => "public".to_owned(),
+        role => view.role_name(roles::oid(*role)),
+    };
+    let row = |(table, policy): (&Table, &Policy)| {
+        let names: std::collections::BTreeSet<_> = policy.roles.iter().map(name).collect();
+        vec![
+            Value::text(table.namespace.name()),
+            Value::text(table.name.as_str()),
+            Value::text(policy.name.as_str()),
+            Value::text(if policy.is_permissive {
+                "PERMISSIVE"
+            } else {
+                "RESTRICTIVE"
+            }),
+            list(Type::Name, names.into_iter().map(Value::text)),
+            Value::text(command(policy).1),
+            printed(&policy.using),
+            printed(&policy.check),
+        ]
+    };
+    Rows::new(COLUMNS, all(view).map(row).collect())
+}
+
+pub(crate) fn default_privileges(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "defaclrole",
+        "defaclnamespace",
+        "defaclobjtype",
+        "defaclacl",
+    ];
+    let row = |(id, defaults): (&ObjectId, &DefaultGrants)| {
+        let owner = view.owning(defaults.owner);
+        vec![
+            oid(id.0),
+            oid(roles::oid(owner)),
+            oid(defaults.namespace.unwrap_or(0)),
+            letter(char::from(defaults.kind as u8)),
+            access::items(view, &defaults.grants.replacing(Role::Owner, owner)),
+        ]
+    };
+    Rows::new(
+        COLUMNS,
+        view.schema.default_grants.iter().map(row).collect(),
+    )
+}
