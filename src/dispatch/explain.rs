@@ -160,7 +160,7 @@ impl Dispatch {
             let is_action = compound.merge.is_some();
             let (name, query) = match &step.plan.statement {
                 Statement::Compound(merge) => {
-                    Box::pin(self.explain_steps(cluster, merge, lines)).await?;
+                    Box::pin(self.explain_steps(cluster, call, merge, lines)).await?;
                     continue;
                 }
                 Statement::Update(_) if is_action => ("Update", None),

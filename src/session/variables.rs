@@ -18,8 +18,8 @@ use crate::plan::context::Variables;
 use crate::plan::statement::Isolation;
 use crate::system::Setting;
 use crate::types::datetime::zone;
-use crate::types::packed::configuration::Configuration;
 use crate::types::encoding::Encoding;
+use crate::types::packed::configuration::Configuration;
 use crate::types::settings::Settings;
 
 /// The maximum number of settings that differ from their defaults, custom ones

@@ -13,6 +13,7 @@ use crate::leader::claim::Mode;
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::Rules;
 use crate::plan::query::Query;
+use crate::plan::statement::CheckedRow;
 use crate::types::{Row, Value, row_bytes};
 
 /// What has become of a row.
@@ -124,6 +125,11 @@ impl Evaluator<'_> {
         let whole = source
             .widen(Cow::Borrowed(new.as_ref().unwrap_or(&old)))
             .into_owned();
+        let (checks, target) = (change.checks, (change.relation, &**change.table));
+        if new.is_some() && stays {
+            self.check_row((checks, CheckedRow::New), target, &whole)
+                .await?;
+        }
         match &new {
             Some(new) if stays => rules.check(new, &self.context)?,
             Some(_)
@@ -138,23 +144,32 @@ impl Evaluator<'_> {
             .await?;
         let shown = match stays {
             true => Some(whole),
-            false => self.insert_moved(named, whole).await?,
+            false => self.insert_moved(change, named, whole).await?,
         };
         if let Some(row) = &shown {
-            for check in change.checks {
-                self.check_view(check, (change.relation, change.table), row)
-                    .await?;
-            }
+            self.check_row((checks, CheckedRow::OfView), target, row)
+                .await?;
         }
         Ok(Some(Changed { stored, shown }))
     }
 
     /// Inserts a row that has left its partition, and returns it as it is now.
-    async fn insert_moved(&mut self, named: &Arc<Rules>, row: Row) -> Attempt<Option<Row>> {
+    async fn insert_moved(
+        &mut self,
+        change: &Change<'_>,
+        named: &Arc<Rules>,
+        row: Row,
+    ) -> Attempt<Option<Row>> {
         let (target, mut row) = self.route(named, row).await?;
         if !self.before_insert(&target, &mut row).await? {
             return Ok(None);
         }
+        let (checks, whole) = (
+            (change.checks, CheckedRow::New),
+            target.widen(Cow::Borrowed(&row)),
+        );
+        self.check_row(checks, (change.relation, change.table), &whole)
+            .await?;
         let row = self.insert_row(&target.rules, row).await?;
         self.after_row(&target.rules, RowEvent::insert(&row))
             .await?;

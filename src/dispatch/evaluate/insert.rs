@@ -122,9 +122,12 @@ impl Evaluator<'_> {
             return Ok(());
         }
         let rules = &target.rules;
-        let (checks, target) = (&insert.checks[..], (insert.relation, &*insert.table));
-        self.check_row((checks, CheckedRow::New), target, &row)
-            .await?;
+        let (checks, named) = (&insert.checks[..], (insert.relation, &*insert.table));
+        if !checks.is_empty() {
+            let whole = target.widen(Cow::Borrowed(&row));
+            self.check_row((checks, CheckedRow::New), named, &whole)
+                .await?;
+        }
         let inserted = match &insert.on_conflict {
             None => Some((self.insert_row(rules, row).await?, false)),
             Some(conflict) => {
@@ -138,7 +141,8 @@ impl Evaluator<'_> {
                 self.after_row(rules, RowEvent::insert(&row)).await?;
             }
             let mut row = target.widen(Cow::Owned(row)).into_owned();
-            self.check_row((checks, CheckedRow::OfView), named, &row).await?;
+            self.check_row((checks, CheckedRow::OfView), named, &row)
+                .await?;
             done.rows += 1;
             let returning = insert.returning.as_ref();
             if returning.is_some() {

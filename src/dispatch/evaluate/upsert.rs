@@ -7,6 +7,7 @@ use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::scope::Relations;
 use super::target::Target;
 use super::writing::places;
+use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
 use crate::leader::transaction::{ReadState, concurrent_update};
@@ -20,6 +21,8 @@ use crate::types::{Row, Value, encode};
 /// An INSERT whose row conflicts with an existing one.
 struct Upsert<'a> {
     into: &'a Target,
+    /// The table that the statement names, which may be partitioned.
+    named: &'a Table,
     relation: RelationId,
     update: &'a ConflictUpdate,
     checks: &'a [ViewCheck],
@@ -67,6 +70,7 @@ impl Evaluator<'_> {
             };
             let upsert = Upsert {
                 into,
+                named: &insert.table,
                 relation: insert.relation,
                 update,
                 checks: &insert.checks,
@@ -150,11 +154,11 @@ impl Evaluator<'_> {
             return Err(second_time().into());
         }
         // This comes first, so that WHERE and SET see no hidden row.
-        let (checks, target) = (upsert.checks, (upsert.relation, &*rules.table));
-        self.check_row((checks, CheckedRow::Conflicting), target, &existing)
+        let (checks, target) = (upsert.checks, (upsert.relation, upsert.named));
+        let shown = into.widen(Cow::Borrowed(&existing));
+        self.check_row((checks, CheckedRow::Conflicting), target, &shown)
             .await?;
         // A row that the WHERE clause excluded may conflict again.
-        let shown = into.widen(Cow::Borrowed(&existing));
         let Some(mut new) = self
             .upserted(&upsert, &shown)
             .await?
@@ -179,7 +183,8 @@ impl Evaluator<'_> {
                 .detail("The updated row would belong to another partition.")
                 .into());
         }
-        self.check_row((checks, CheckedRow::Upserted), target, &new)
+        let whole = into.widen(Cow::Borrowed(&new));
+        self.check_row((checks, CheckedRow::Upserted), target, &whole)
             .await?;
         rules.check(&new, &self.context)?;
         let changes = [(existing, Some(new.clone()))];

@@ -15,8 +15,7 @@ use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::statement::{ColumnFill, SchemaCheck};
 use crate::plan::syntax::{
     AlterAction, AlterTable, ColumnDefinition, Expr, Name, PartitionAction, Place,
-    TableConstraintKind, TableRights,
-    TypeName,
+    TableConstraintKind, TableRights, TypeName,
 };
 use crate::types::id::TableId;
 use crate::types::{Type, Value};

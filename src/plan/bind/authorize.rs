@@ -179,6 +179,16 @@ impl<'a> Definer<'a> {
             C::PutTypes(all) => all.iter().try_for_each(|it| self.expect_owner(it.id().0)),
             C::DropSequence(id) | C::DropType(id) | C::DropRoutine(id) => self.expect_owner(id.0),
             C::PutTriggers { table, triggers } => self.authorize_triggers(*table, triggers),
+            // A partition gets the rows that others write to its parent.
+            C::PutPartitioning {
+                table,
+                partitioning,
+            } => {
+                let old = self.binding.schema.partition_parent(*table).map(|it| it.0);
+                let new = partitioning.parent.as_ref().map(|it| it.0);
+                let mut tables = [old, new].into_iter().flatten().chain([*table]);
+                tables.try_for_each(|it| self.expect_owner(it.0))
+            }
             C::Comment { on, .. } => self.authorize_remark(*on),
             C::Extension { name, .. } if !self.binding.schema.extensions.contains_key(name) => {
                 self.expect_create_on_database()

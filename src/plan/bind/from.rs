@@ -70,7 +70,9 @@ impl Binder<'_> {
 
     fn bind_item(&mut self, item: &FromItem) -> Result<Bound> {
         let mut bound = self.nested(|binder| match item {
-            FromItem::Table { path, only, alias, .. } => binder.bind_table(path, *only, alias.as_ref()),
+            FromItem::Table {
+                path, only, alias, ..
+            } => binder.bind_table(path, *only, alias.as_ref()),
             FromItem::Subquery {
                 query,
                 alias,

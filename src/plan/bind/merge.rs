@@ -9,6 +9,7 @@ use super::expression::boolean;
 use super::row_by_row::over_results;
 use super::scope::{Clause, Scope, clashes};
 use super::view::write::Written;
+use crate::catalog::privilege::Privileges;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::is_evaluable;
 use crate::plan::evaluation::{of_select, plain, whole_row};
@@ -81,6 +82,15 @@ impl Binder<'_> {
         }
         let relation = self.relation();
         let written = self.written(&merge.table, merge.alias.as_ref(), relation, "merge into")?;
+        let opened = &written.levels[0].opened;
+        // The join reads whole rows, and applies no policies.
+        self.need(opened, Privileges::SELECT)?;
+        if self.has_row_security(opened)? {
+            return Err(Error::unsupported("MERGE into a table with row security"));
+        }
+        if schema.is_partitioned(written.table.id) {
+            return Err(Error::unsupported("MERGE into a partitioned table"));
+        }
         self.scopes.push(Scope {
             items: vec![written.item.clone()],
             relations: vec![relation],

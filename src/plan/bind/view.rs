@@ -44,8 +44,12 @@ impl<'a> Binder<'a> {
         alias: Option<&str>,
     ) -> Result<Option<(From, Item)>> {
         let (table, view) = match self.find_table(path)? {
-            Some(_) if only || self.notes.is_some() => (self.table(path)?, None),
-            Some(_) => (self.unchecked_table(path).map(|it| self.with_partitions(it))?, None),
+            Some(_) if only || self.notes.is_some() => (self.unchecked_table(path)?, None),
+            Some(_) => (
+                self.unchecked_table(path)
+                    .map(|it| self.with_partitions(it))?,
+                None,
+            ),
             None => match self.find_view(path)? {
                 Some((view, heading)) => (heading.clone(), Some(view)),
                 None => return Ok(None),

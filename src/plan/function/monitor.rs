@@ -137,7 +137,7 @@ fn database_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let catalog = &context.catalog;
     let system = catalog.system_definition();
     let all = catalog.clusters.values().map(|it| &**it).chain(&system);
-    let user = catalog.user_named(&context.user);
+    let user = catalog.user_named(&context.actor.login);
     let is_named = |it: &&_| user.is_some_and(|user| catalog.name_for(it, user) == **name);
     match all.into_iter().find(is_named) {
         Some(cluster) => sum(call, [Stored::Database(cluster.id.oid())]),

@@ -254,7 +254,10 @@ impl Parser<'_> {
         match actions.iter().all(|it| {
             matches!(
                 it,
-                AlterAction::Nothing | AlterAction::Options(..) | AlterAction::Partition(_) | AlterAction::Rights(_)
+                AlterAction::Nothing
+                    | AlterAction::Options(..)
+                    | AlterAction::Partition(_)
+                    | AlterAction::Rights(_)
             )
         }) {
             true => Ok(Statement::AlterIndex(Box::new(AlterTable {

@@ -179,7 +179,8 @@ impl Parser<'_> {
         self.take_operator("*");
         let alias = self.alias()?;
         Ok(FromItem::Table {
-            path, only,
+            path,
+            only,
             alias,
             sample: self.sample()?,
         })

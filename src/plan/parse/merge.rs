@@ -9,6 +9,8 @@ use crate::plan::syntax::{
 impl Parser<'_> {
     pub(super) fn merge(&mut self, with: Option<With>) -> Result<Statement> {
         self.expect_keywords(&["merge", "into"])?;
+        // Only a partitioned table has others below it, and MERGE refuses that.
+        self.take_keyword("only");
         let (table, alias) = self.written_table("using")?;
         self.expect_keyword("using")?;
         let source = self.relation_item()?;
@@ -43,6 +45,7 @@ impl Parser<'_> {
             MergeAction::Update(Box::new(Update {
                 with: None,
                 table,
+                only: false,
                 alias,
                 set: self.assignments()?,
                 from: Vec::new(),
@@ -54,6 +57,7 @@ impl Parser<'_> {
             MergeAction::Delete(Box::new(Delete {
                 with: None,
                 table,
+                only: false,
                 alias,
                 using: Vec::new(),
                 filter: None,

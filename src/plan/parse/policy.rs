@@ -77,7 +77,9 @@ impl Parser<'_> {
             targets: vec![Target { expr, alias: None }],
             from: vec![FromItem::Table {
                 path: table.clone(),
+                only: false,
                 alias: None,
+                sample: None,
             }],
             filter,
             group_by: Default::default(),
@@ -90,6 +92,7 @@ impl Parser<'_> {
             body: QueryBody::Select(Box::new(select)),
             order_by: Vec::new(),
             limit: None,
+            with_ties: false,
             offset: None,
             locks: Vec::new(),
         })))

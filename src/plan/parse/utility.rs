@@ -248,11 +248,11 @@ impl Parser<'_> {
             Some("text") => "TEXT SEARCH",
             Some(
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
-                | "domain" | "extension" | "rule" | "operator" | "cast"
-                | "collation" | "conversion" | "language" | "publication" | "subscription"
-                | "server" | "tablespace" | "statistics" | "access" | "transform"
-                | "recursive" | "constraint" | "system" | "group" | "owned" | "large"
-                | "routine" | "trusted"),
+                | "domain" | "extension" | "rule" | "operator" | "cast" | "collation"
+                | "conversion" | "language" | "publication" | "subscription" | "server"
+                | "tablespace" | "statistics" | "access" | "transform" | "recursive"
+                | "constraint" | "system" | "group" | "owned" | "large" | "routine"
+                | "trusted"),
             ) => {
                 let construct = format!("{verb} {}", word.to_ascii_uppercase());
                 return self.unsupported(&construct);

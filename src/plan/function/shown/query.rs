@@ -361,7 +361,9 @@ impl<'a> Printer<'a> {
 
     fn item(&mut self, item: &FromItem) {
         let alias = match item {
-            FromItem::Table { path, only, alias, .. } => {
+            FromItem::Table {
+                path, only, alias, ..
+            } => {
                 self.push(if *only { "ONLY " } else { "" });
                 match path.as_slice() {
                     [schema, name] if self.finds(schema, name) => self.name(name),
