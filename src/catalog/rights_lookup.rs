@@ -31,7 +31,9 @@ fn initial(oid: u32) -> &'static Rights {
 
 impl Schema {
     pub fn rights_of(&self, oid: u32) -> &Rights {
-        self.rights.get(&oid).map_or_else(|| initial(oid), |it| it)
+        self.rights
+            .get(&oid)
+            .map_or_else(|| initial(oid), |it| &**it)
     }
 
     /// The owner of an object, as in [`Rights::owner`]. The sequence of a column belongs to the

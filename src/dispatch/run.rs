@@ -267,7 +267,7 @@ impl Dispatch {
         };
         if !call.read_only
             && !call.plan.uses_temporary()
-            && !(call.uncommitted.is_some() && returns_many_values(call.plan))
+            && (call.uncommitted.is_none() || !returns_many_values(call.plan))
             && let Some(point) = caller.recognise(&call.plan.statement)?
             && (call.uncommitted.is_none() || point.fits_receipt())
         {

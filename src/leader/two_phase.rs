@@ -91,7 +91,7 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
         .prepared
         .enter(name, || claim(&cluster, &prepared))?;
     // Another session may have finished it meanwhile.
-    if !logged(&cluster, name).is_some_and(|it| it.number == prepared.number) {
+    if logged(&cluster, name).is_none_or(|it| it.number != prepared.number) {
         settle(&cluster, (name, owner), None);
         return Err(unknown(name));
     }

@@ -14,6 +14,7 @@ mod operands;
 mod partition;
 mod rights;
 mod routine;
+mod sequence;
 mod storage;
 mod user_type;
 mod view;
@@ -36,6 +37,7 @@ pub use routine::{
     CreateAggregate, CreateRoutine, CreateTrigger, ParameterDefinition, RoutineAction, RoutineKind,
     RoutineOption, RoutineStatement, Signature, TriggerAction, Triggers, WrittenType,
 };
+pub use sequence::SequenceOption;
 pub use storage::{ColumnStorage, StorageAction, TableOptions};
 pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
@@ -687,21 +689,4 @@ pub enum AlterAction {
     Rights(TableRights),
     /// An action that changes nothing.
     Nothing,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum SequenceOption {
-    Type(TypeName),
-    Start(i64),
-    Restart(Option<i64>),
-    Increment(i64),
-    Min(Option<i64>),
-    Max(Option<i64>),
-    Cycle(bool),
-    Cache(i64),
-    Unlogged(bool),
-    /// `None` stands for OWNED BY NONE.
-    OwnedBy(Option<Path>),
-    /// SEQUENCE NAME for the sequence of an identity column.
-    Name(Path),
 }

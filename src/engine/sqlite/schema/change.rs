@@ -74,15 +74,7 @@ impl Step<'_> {
                 table,
                 column,
                 name,
-            } => {
-                let table = self.table_before(*table)?;
-                let column = names(table, &[*column]);
-                self.sql(&format!(
-                    "ALTER TABLE {} RENAME COLUMN {column} TO {}",
-                    quote(&table.flat_name()),
-                    quote(name)
-                ))
-            }
+            } => self.rename_column(*table, *column, name),
             SchemaChange::AddColumn {
                 table,
                 column,
@@ -135,6 +127,16 @@ impl Step<'_> {
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
+    }
+
+    fn rename_column(&self, id: TableId, column: ColumnId, name: &str) -> Result<(), StorageError> {
+        let table = self.table_before(id)?;
+        let column = names(table, &[column]);
+        self.sql(&format!(
+            "ALTER TABLE {} RENAME COLUMN {column} TO {}",
+            quote(&table.flat_name()),
+            quote(name)
+        ))
     }
 
     fn create(&self, id: TableId) -> Result<(), StorageError> {
