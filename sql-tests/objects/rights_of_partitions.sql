@@ -1,4 +1,4 @@
--- Privileges and policies hold for partitioned tables, MERGE and samples, too.
+-- Privileges and policies hold for partitioned tables, aggregates, MERGE and samples, too.
 CREATE ROLE part_user;
 CREATE TABLE t (id int PRIMARY KEY, owner text, n int) PARTITION BY RANGE (id);
 CREATE TABLE low (n int, owner text, id int NOT NULL);
@@ -12,7 +12,12 @@ CREATE POLICY own ON t USING (owner = current_user);
 GRANT ALL ON t TO part_user;
 GRANT SELECT, INSERT ON plain TO part_user;
 GRANT CREATE ON SCHEMA public TO part_user;
+CREATE FUNCTION hidden(int, int) RETURNS int LANGUAGE sql AS 'SELECT $2';
+CREATE AGGREGATE last_of(int) (sfunc = hidden, stype = int);
+REVOKE ALL ON FUNCTION hidden, last_of FROM PUBLIC;
 SET ROLE part_user;
+CREATE AGGREGATE own(int) (sfunc = hidden, stype = int);
+DO $$ BEGIN PERFORM last_of(1); EXCEPTION WHEN insufficient_privilege THEN RAISE NOTICE 'denied'; END $$;
 SELECT * FROM t WHERE 1 / n = 1 ORDER BY id;
 TABLE low;
 SELECT id FROM t WHERE id IN (1, 2) FOR UPDATE;

@@ -103,6 +103,7 @@ impl<'a> Binder<'a> {
         }
         let type_of = |oid| chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?);
         if let Some(aggregate) = &fit.routine.aggregate {
+            self.check_call(fit.routine)?;
             let types = (
                 chosen.arguments.clone(),
                 type_of(aggregate.state)?,
@@ -200,6 +201,14 @@ impl<'a> Binder<'a> {
         Ok(complete)
     }
 
+    /// Fails without the privilege EXECUTE. Calls in definitions are checked when they are made.
+    fn check_call(&self, routine: &Routine) -> Result<()> {
+        match self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
+            true => Ok(()),
+            false => Err(denied(self.binding.schema, routine.id.0)),
+        }
+    }
+
     pub(super) fn may_call(&self, routine: &Routine) -> bool {
         let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
         actor.may(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)
@@ -219,10 +228,7 @@ impl<'a> Binder<'a> {
             .map(|it| it.clause)
             .filter(|_| !self.stored);
         let is_key = matches!(clause, Some(Clause::Index | Clause::Predicate));
-        // Calls in definitions are checked when they are made.
-        if !(self.stored || self.as_written || self.notes.is_some() || self.may_call(routine)) {
-            return Err(denied(self.binding.schema, routine.id.0));
-        }
+        self.check_call(routine)?;
         let is_kept =
             self.stored || self.as_written || self.notes.is_some() || clause == Some(Clause::From);
         if reach == Reach::default()

@@ -5,6 +5,7 @@ use super::routine::{check_heading, invalid};
 use super::routine_call::parameter;
 use super::scope::Clause;
 use super::{Binder, dotted};
+use crate::catalog::actor::denied;
 use crate::catalog::routine::{
     Aggregate, Callee, Language, Mode, Options, PSEUDO_TYPES, Routine, pseudo_type_name,
 };
@@ -210,6 +211,9 @@ impl Binder<'_> {
             let (routine, is_pseudo) = (routines[chosen.place], |oid| {
                 pseudo_type_name(oid).is_some()
             });
+            if !self.may_call(routine) {
+                return Err(denied(schema, routine.id.0));
+            }
             expect_alone(routine, self)?;
             let result = parameter(routine.result, schema)
                 .ok_or_else(|| invalid("cannot determine result data type"))?;
