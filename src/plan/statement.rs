@@ -232,7 +232,9 @@ pub enum CheckedRow {
     OfView,
     /// Each that is about to be inserted or updated.
     New,
-    /// The existing row of ON CONFLICT DO UPDATE.
+    /// The existing row of ON CONFLICT DO UPDATE, which a view must show.
+    ConflictingInView,
+    /// The same row for policies.
     Conflicting,
     /// What that row is about to become.
     Upserted,

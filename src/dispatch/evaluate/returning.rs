@@ -89,6 +89,9 @@ impl Evaluator<'_> {
         };
         match holds {
             Some(Value::Bool(true)) => Ok(()),
+            _ if check.row == CheckedRow::ConflictingInView => {
+                Err(violation::hidden_by_view(&check.name).into())
+            }
             _ if check.row == CheckedRow::OfView => {
                 Err(violation::check_option(table, &check.name, row, self.context.io()).into())
             }

@@ -156,8 +156,9 @@ impl Evaluator<'_> {
         // This comes first, so that WHERE and SET see no hidden row.
         let (checks, target) = (upsert.checks, (upsert.relation, upsert.named));
         let shown = into.widen(Cow::Borrowed(&existing));
-        self.check_row((checks, CheckedRow::Conflicting), target, &shown)
-            .await?;
+        for kind in [CheckedRow::ConflictingInView, CheckedRow::Conflicting] {
+            self.check_row((checks, kind), target, &shown).await?;
+        }
         // A row that the WHERE clause excluded may conflict again.
         let Some(mut new) = self
             .upserted(&upsert, &shown)

@@ -177,6 +177,7 @@ impl<'a> Binder<'a> {
             let assigned: Vec<usize> = update.set.iter().map(|it| it.0).collect();
             self.secure(written, Privileges::UPDATE, &assigned)?;
             self.checked.unsecured.retain(|it| *it != update.excluded);
+            checks.extend(self.conflict_checks(written)?);
             for row in [CheckedRow::Conflicting, CheckedRow::Upserted] {
                 let commands = [Privileges::UPDATE, Privileges::SELECT];
                 checks.extend(self.policy_checks(written, row, &commands)?);

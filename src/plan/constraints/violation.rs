@@ -58,6 +58,12 @@ pub fn partition(table: &Table, row: &[Value], io: Io<'_>) -> Error {
         .schema(table.namespace.name())
 }
 
+/// ON CONFLICT DO UPDATE through a view has met a row that the view does not show.
+pub fn hidden_by_view(view: &str) -> Error {
+    let message = format!("conflicting row is not visible through view \"{view}\"");
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
 /// The error 44000 for a row that a view WITH CHECK OPTION would not show.
 pub fn check_option(table: &Table, view: &str, row: &[Value], io: Io<'_>) -> Error {
     let message = format!("new row violates check option for view \"{view}\"");

@@ -176,6 +176,16 @@ impl Binder<'_> {
             .collect()
     }
 
+    /// The checks that keep ON CONFLICT DO UPDATE from rows that a view hides.
+    pub(in crate::plan::bind) fn conflict_checks(
+        &mut self,
+        written: &Written,
+    ) -> Result<Vec<ViewCheck>> {
+        let (row, all) = (CheckedRow::ConflictingInView, written.conditions.iter());
+        all.map(|it| self.check_of(written, (row, &it.view), it.filter.clone()))
+            .collect()
+    }
+
     pub(in crate::plan::bind) fn check_of(
         &mut self,
         written: &Written,
