@@ -90,7 +90,8 @@ impl Session {
         } else {
             "ROLLBACK PREPARED"
         };
-        if self.in_block() {
+        // The first statement of a pipeline is not yet a part of its implicit transaction.
+        if self.block.kind == Kind::Explicit || self.block.queried {
             let message = format!("{tag} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
