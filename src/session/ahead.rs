@@ -46,8 +46,13 @@ impl Session {
         self.block.recorded.has_other_statements = true;
     }
 
+    /// Whether a transaction has ended in the current request, and no other has changed anything yet.
+    pub fn has_answered_transaction(&self) -> bool {
+        self.has_ended_transaction() && !self.has_changes()
+    }
+
     /// Whether a transaction has ended in the current request.
-    pub fn has_ended_transaction(&self) -> bool {
+    fn has_ended_transaction(&self) -> bool {
         self.relayed.is_some_and(|it| !it.is_first)
     }
 
@@ -57,7 +62,7 @@ impl Session {
     }
 
     /// Whether a commit now might enter the log.
-    pub fn has_changes(&self) -> bool {
+    fn has_changes(&self) -> bool {
         let transaction = self.block.transaction.as_ref();
         let acts = |it: &Pending| matches!(it, Pending::Commit { .. });
         transaction.is_some_and(|it| !it.written.is_empty() || !it.changes.is_empty())

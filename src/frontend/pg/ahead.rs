@@ -25,8 +25,8 @@ impl Connection {
             Statement::Transaction(TransactionStatement::Begin(_)) => {}
             _ if plan.is_stable_query() => {}
             _ => {
-                if self.session.has_ended_transaction() && !self.session.has_changes() {
-                    self.wire.flush().await?;
+                if self.session.has_answered_transaction() {
+                    self.send_settled().await?;
                 }
                 self.wire.deliver().await?;
             }
@@ -53,6 +53,18 @@ impl Connection {
         };
         let tag = |out: &mut Vec<u8>| put_complete(out, tag);
         self.send_ahead(tag, unread.filter(|_| !and_chain)).await
+    }
+
+    /// Sends the answers to the transactions that have ended, and tells that nothing committed so far
+    /// lacks one.
+    async fn send_settled(&mut self) -> Result<(), Stop> {
+        let nothing_more = Ahead {
+            after: self.session.applied(),
+            responses: Vec::new(),
+            end: Vec::new(),
+        };
+        nothing_more.put(&mut self.wire.out)?;
+        self.wire.flush().await
     }
 
     /// Sends the collected responses ahead, with those that `rest` appends after the commit.
