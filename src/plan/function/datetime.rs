@@ -227,14 +227,6 @@ const CLOCK: &[Definition] = &[
         Ok(Value::Time(rounded(time, int(&a[0])?)))
     })
     .stable(),
-    scalar("pg_postmaster_start_time", "-> timestamptz", |_, _| {
-        Ok(Value::Null)
-    })
-    .stable(),
-    scalar("pg_conf_load_time", "-> timestamptz", |_, _| {
-        Ok(Value::Null)
-    })
-    .stable(),
 ];
 
 const FIELDS: &[Definition] = &[

@@ -183,10 +183,6 @@ const VISIBLE: &[Definition] = &[
         Ok(Value::Bool(false))
     })
     .stable(),
-    scalar("row_security_active", "oid -> bool", |_, _| {
-        Ok(Value::Bool(false))
-    })
-    .stable(),
     scalar("pg_relation_is_publishable", "regclass -> bool", yes).stable(),
 ];
 
