@@ -11,7 +11,9 @@ use crate::catalog::rights::{Rights, RightsChange};
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::roles;
-use crate::plan::syntax::{Drop, DropKind, Name, Owned, Path, Place, RightsStatement, TableRights};
+use crate::plan::syntax::{
+    Drop, DropKind, Name, Owned, Path, Place, RightsStatement, RoutineKind, TableRights,
+};
 use crate::types::id::{ObjectId, TableId};
 
 impl Definer<'_> {
@@ -119,6 +121,9 @@ impl Definer<'_> {
                     Some(sequence) => (sequence.id.0, tag),
                     None => return Ok(tag),
                 }
+            }
+            Owned::Routine(signature) if signature.kind == RoutineKind::Aggregate => {
+                (self.routine(signature)?.id.0, "ALTER AGGREGATE")
             }
             Owned::Routine(signature) => (self.routine(signature)?.id.0, "ALTER FUNCTION"),
             Owned::Type(path, true) => (self.own_type(path, true)?.id().0, "ALTER DOMAIN"),
