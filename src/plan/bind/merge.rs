@@ -82,10 +82,10 @@ impl Binder<'_> {
         }
         let relation = self.relation();
         let written = self.written(&merge.table, merge.alias.as_ref(), relation, "merge into")?;
-        let opened = &written.levels[0].opened;
         // The join reads whole rows, and applies no policies.
-        self.need(opened, Privileges::SELECT)?;
-        if self.has_row_security(opened)? {
+        let columns = Vec::from_iter(0..written.table.columns.len());
+        self.secure(&written, Privileges::SELECT, &columns)?;
+        if self.has_row_security(&written.levels[0].opened)? {
             return Err(Error::unsupported("MERGE into a table with row security"));
         }
         if schema.is_partitioned(written.table.id) {
