@@ -54,6 +54,8 @@ const REFUSAL_MAX: Duration = Duration::from_secs(1);
 /// How often a session is resumed without getting an answer.
 const RESUMPTIONS_MAX: u32 = 4;
 
+const NO_EFFECT: &str = "The statements without an answer had no effect.";
+
 /// A client of this node whose session is at the leader.
 pub(super) struct Relay {
     server: Arc<Server>,
@@ -248,13 +250,11 @@ impl Relay {
                 if conversation.journal.answered > answered {
                     return Ok(());
                 }
-                Error::session_lost().detail("The statements without an answer had no effect.")
+                Error::session_lost().detail(NO_EFFECT)
             }
             (Ok(AHEAD_IS_TRUE), None) => Error::lost_answer(),
             (Ok(AHEAD_IS_FALSE), _) if conversation.journal.can_run_again() => return Ok(()),
-            (Ok(AHEAD_IS_FALSE), _) => {
-                Error::session_lost().detail("The last transaction was not committed.")
-            }
+            (Ok(AHEAD_IS_FALSE), _) => Error::session_lost().detail(NO_EFFECT),
             (Ok(_), _) => return Err(Some(Ended::Leader)),
             (Err(error), _) => outcome_unknown(&error),
         };
