@@ -31,6 +31,11 @@ const HEARD_MAX: Duration = ELECTION.1;
 /// rarely two candidates meet. It is also the minimum pause between two elections.
 const SPREAD: Duration = Duration::from_millis(150);
 
+/// A candidate that has met a longer log starts no election for this time, in which the node with
+/// that log makes two attempts. That node ignores its term, so it would otherwise keep the highest
+/// one, vote for itself, and let nobody win.
+const YIELD_FOR: Duration = Duration::from_millis(800);
+
 /// The time limit for the others to say whether there is a leader.
 const ANSWER_MAX: Duration = Duration::from_millis(200);
 
@@ -65,6 +70,8 @@ pub(super) struct Hearing {
     supported: Mutex<Instant>,
     /// When the leader last called. It asks for the pulse even while a disk is slow.
     asked: Mutex<Option<Instant>>,
+    /// When a node with a longer log last refused its vote.
+    outrun: Mutex<Option<Instant>>,
 }
 
 impl Hearing {
@@ -79,6 +86,7 @@ impl Hearing {
             has_full_disk: AtomicBool::new(false),
             supported: Mutex::new(runtime.now()),
             asked: Mutex::default(),
+            outrun: Mutex::default(),
         })
     }
 
@@ -101,6 +109,16 @@ impl Hearing {
     pub(super) fn is_reached(&self) -> bool {
         let asked = *self.asked.lock();
         asked.is_some_and(|at| self.runtime.now().since(at) < UNREACHED_MAX)
+    }
+
+    /// Notes that a node has refused its vote because its log is longer.
+    pub(super) fn note_longer_log(&self) {
+        *self.outrun.lock() = Some(self.runtime.now());
+    }
+
+    fn yields(&self) -> bool {
+        let outrun = *self.outrun.lock();
+        outrun.is_some_and(|at| self.runtime.now().since(at) < YIELD_FOR)
     }
 
     fn silence(&self) -> Duration {
@@ -191,7 +209,8 @@ pub(super) fn watch(
                 () = stop.cancelled() => return,
                 () = runtime.sleep(wait) => {}
             }
-            if hearing.leadership.borrow().leads || hearing.silence() < patience {
+            if hearing.leadership.borrow().leads || hearing.silence() < patience || hearing.yields()
+            {
                 continue;
             }
             let Some(answers) = ask().filter(|_| !hearing.is_retired.load(Ordering::Relaxed))

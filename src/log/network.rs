@@ -281,6 +281,10 @@ impl Connection {
         Ok(receiver)
     }
 
+    pub(super) fn hearing(&self) -> &Hearing {
+        &self.network.hearing
+    }
+
     /// The answer to a request that was sent.
     pub(super) fn received(
         &self,

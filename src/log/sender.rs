@@ -139,7 +139,12 @@ impl RaftNetwork<Group> for Sender {
         request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failure<Infallible>> {
-        match self.connection.call(Request::Vote(request)).await? {
+        let own_log = request.last_log_id;
+        let response = self.connection.call(Request::Vote(request)).await?;
+        if matches!(&response, Response::Vote(Ok(vote)) if vote.last_log_id > own_log) {
+            self.connection.hearing().note_longer_log();
+        }
+        match response {
             Response::Vote(result) => result.map_err(|error| self.connection.remote(error)),
             _ => Err(self.mismatch()),
         }
