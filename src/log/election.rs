@@ -118,6 +118,8 @@ impl Hearing {
 
     fn yields(&self) -> bool {
         let outrun = *self.outrun.lock();
+        #[cfg(test)]
+        let outrun = outrun.filter(|_| !crate::runtime::Rule::Yield.is_off());
         outrun.is_some_and(|at| self.runtime.now().since(at) < YIELD_FOR)
     }
 

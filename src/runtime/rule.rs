@@ -35,6 +35,8 @@ pub(crate) enum Rule {
     SupportInVotes,
     /// Writes are evaluated on a replica that has the entries of earlier leaders.
     Unclaimed,
+    /// A candidate that has met a longer log lets that node win.
+    Yield,
 }
 
 thread_local! {

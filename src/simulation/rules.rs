@@ -23,6 +23,9 @@ const SEEDS_MAX: u64 = 8;
 /// The time after which a write is taken to hang.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
+/// The time in which a node that can win is elected: that of four attempts.
+const ELECTION_MAX: Duration = Duration::from_millis(1400);
+
 fn needs<F>(rule: Rule, flaw: &str, scenario: fn(Arc<World>) -> F)
 where
     F: Future<Output = Verdict> + Send + 'static,
@@ -326,5 +329,24 @@ fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
             end >= Some(proven),
             "a later proof than the new leader reckons with",
         )
+    });
+}
+
+/// Only node 2 has the last write, but node 3 has raised its term by elections that it cannot win.
+#[test]
+fn a_candidate_with_a_shorter_log_yields() {
+    needs(Rule::Yield, "no leader", |world| async move {
+        world.found(3).await?;
+        world.process(2).pid.hold(Some("log-elections"));
+        world.cut(|it| it.is_log && it.from == 1 && it.to == 3);
+        let _logged = begin_write(&world, 1, Way::Point);
+        world.sleep(50).await;
+        world.network.lock().resets = true;
+        world.crash(1);
+        world.sleep(3000).await;
+        world.recover(2).await;
+        let elected = world.runtime.timeout(ELECTION_MAX, world.leader()).await;
+        require(elected.is_ok(), "no leader in time")?;
+        world.judge().await
     });
 }
