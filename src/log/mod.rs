@@ -452,12 +452,10 @@ impl Log {
     /// Waits until the log cannot continue and returns the reason. The node
     /// must then stop. Never returns while the log works.
     pub async fn failed(&self) -> Error {
-        let mut metrics = self.raft.metrics();
-        let ended = metrics.wait_for(|metrics| metrics.running_state.is_err());
-        let reason = match ended.await {
-            Ok(metrics) => metrics.running_state.clone().err(),
-            Err(_) => None,
-        };
+        // These close when openraft ends. Its other metrics change with every entry.
+        let mut rare = self.raft.server_metrics();
+        while rare.changed().await.is_ok() {}
+        let reason = self.raft.metrics().borrow().running_state.clone().err();
         match reason {
             Some(reason) => fatal(format!("the log has failed: {reason}")),
             None => fatal("the log has ended"),
