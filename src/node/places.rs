@@ -11,8 +11,9 @@ const STARTING_MAX: usize = 1024;
 /// The maximum number of HTTP connections.
 const HTTP_CONNECTIONS_MAX: usize = 4096;
 
-/// The number of open files per session: its socket, and a file for reading.
-const FILES_PER_SESSION: usize = 2;
+/// Each session has a file for reading besides its socket, up to this number in all. Only
+/// statements that run need one, and each replica limits its readers.
+const READ_FILES_MAX: usize = 4096;
 
 /// The number of open files that the node itself needs, including copies of
 /// replicas.
@@ -42,7 +43,8 @@ impl Places {
         let files = usize::try_from(limit - FILES_OF_NODE).unwrap_or(usize::MAX);
         let starting = STARTING_MAX.min(files / 8);
         let http = HTTP_CONNECTIONS_MAX.min(files / 4);
-        let enough = (files - starting - http) / FILES_PER_SESSION;
+        let rest = files - starting - http;
+        let enough = rest - READ_FILES_MAX.min(rest.div_ceil(2));
         let sessions = config.sessions.min(enough);
         if sessions < config.sessions {
             tracing::warn!(limit, sessions, "few files may be open: fewer sessions");
