@@ -10,6 +10,7 @@
 //! the data directory prevents it.
 
 pub mod found;
+mod idle;
 mod source;
 mod writer_thread;
 
@@ -48,6 +49,7 @@ use crate::runtime::{Next, Runtime, Worker};
 use crate::types::Row;
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, UserId};
+use idle::Idle;
 use source::File;
 use writer_thread::{Shared, WriterThread};
 
@@ -107,6 +109,7 @@ pub struct Embedded {
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
     kept: Arc<Kept>,
+    idle: Arc<Idle>,
 }
 
 /// A request to the writer's thread.
@@ -157,12 +160,14 @@ impl Embedded {
             recent,
         };
         let reads = Arc::new(Reads::new(Box::new(file), &gate, runtime));
+        let idle = Arc::new(Idle::new(runtime));
+        let [checks, syncs] = [idle.clone(), idle.clone()];
         let writer = runtime.evaluating_worker("replica-writer", move |jobs| {
             if jobs.is_empty() {
                 writer.look_around();
             }
             jobs.into_iter().for_each(|job| writer.serve(job));
-            Next::JobOrTimeout(CHECK_PERIOD)
+            Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
         });
         let (durable_gate, shared) = (Arc::clone(&gate), Arc::clone(&checkpointer));
         let (disk, place, fetched) = (runtime.disk(), path.clone(), Arc::clone(&reads));
@@ -173,7 +178,7 @@ impl Embedded {
             if let Some(checkpointer) = shared.lock().as_mut() {
                 checkpoint(&durable_gate, checkpointer, short);
             }
-            Next::JobOrTimeout(DURABLE_PERIOD)
+            Next::JobOrTimeout(syncs.pause(DURABLE_PERIOD))
         });
         let kept = Arc::new(Kept::open(&path));
         let started = |error| Fault::Failed(format!("a thread did not start: {error}"));
@@ -188,6 +193,7 @@ impl Embedded {
             checkpoints: checkpoints.map_err(started)?,
             checkpointer,
             kept,
+            idle,
             background: match runtime.is_simulated() {
                 true => Background::inline(),
                 false => Background::threads(),
@@ -364,6 +370,9 @@ impl Endpoint for Embedded {
     }
 
     async fn apply(&self, request: Apply) -> Result<Applied, Fault> {
+        if request.upto > request.after && self.idle.end() {
+            let _ = self.checkpoints.send(());
+        }
         self.ask(|reply| Job::Apply(Box::new(request), reply)).await
     }
 

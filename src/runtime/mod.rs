@@ -15,6 +15,7 @@
 mod access;
 mod apart;
 mod disk;
+mod pause;
 #[cfg(test)]
 mod rule;
 #[cfg(test)]
@@ -36,6 +37,7 @@ use rand::RngCore;
 pub use access::Unprotected;
 pub use apart::{apart, lower_priority};
 pub use disk::{DirectoryLock, Disk, FileLock};
+pub use pause::idle_pause;
 #[cfg(test)]
 pub(crate) use rule::Rule;
 pub use shares::{Share, Shares};

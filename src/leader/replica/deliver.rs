@@ -21,7 +21,7 @@ use crate::types::id::Index;
 /// renews its lease.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The interval at which a replica is checked while its data cluster rests.
+/// The interval at which a replica is checked when its data cluster has begun to rest.
 const RESTING_TICK: Duration = Duration::from_secs(2);
 
 /// The time after which an idle replica on another node gets the stable index. Others
@@ -74,7 +74,8 @@ impl Replicas {
                 continue;
             }
             if self.rest.is_resting() {
-                let woken = self.runtime.timeout(RESTING_TICK, self.rest.awake());
+                let pause = self.rest.pause(RESTING_TICK, self.runtime.now());
+                let woken = self.runtime.timeout(pause, self.rest.awake());
                 stopped.run_until_cancelled(woken).await;
                 // A lease that was asked for so long ago would be over.
                 member.update(|status| status.lease_request = None);

@@ -1,6 +1,6 @@
 //! Lets a data cluster rest while nobody uses it.
 //!
-//! Its replicas then get no leases, and are only checked from time to time. The next statement wakes
+//! Its replicas then get no leases, and are checked less and less often. The next statement wakes
 //! it, and a strong read waits for the two deliveries that a new lease takes.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::catalog::Cluster;
-use crate::runtime::Instant;
+use crate::runtime::{Instant, idle_pause};
 
 /// The time without use after which a data cluster rests.
 const UNUSED_MAX: Duration = Duration::from_secs(5);
@@ -52,6 +52,12 @@ impl Rest {
 
     pub fn is_resting(&self) -> bool {
         *self.is_resting.borrow()
+    }
+
+    /// The time until the next check that is due every `usual` at the beginning of a rest.
+    pub(super) fn pause(&self, usual: Duration, now: Instant) -> Duration {
+        let last_use = self.last_use.lock().as_ref().map_or(now, |(at, _)| *at);
+        idle_pause(now.since(last_use).saturating_sub(UNUSED_MAX), usual)
     }
 
     /// Completes when the data cluster does not rest.

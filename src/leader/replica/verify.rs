@@ -27,7 +27,7 @@ use crate::types::id::{Index, TableId};
 /// The pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
-/// So much longer it is while the data cluster rests.
+/// So much longer it is when the data cluster has begun to rest.
 const RESTING_PAUSE: Duration = Duration::from_secs(25);
 
 /// The length of the pause after a piece, as a multiple of the time it took.
@@ -113,7 +113,8 @@ impl Replicas {
     async fn pause(&self) {
         self.runtime.sleep(ROUND_PAUSE).await;
         // The time limit ends the pause as well.
-        let _ = self.runtime.timeout(RESTING_PAUSE, self.rest.awake()).await;
+        let pause = self.rest.pause(RESTING_PAUSE, self.runtime.now());
+        let _ = self.runtime.timeout(pause, self.rest.awake()).await;
     }
 
     /// Compares all tables once, and then the stored outcomes.
