@@ -45,6 +45,10 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 /// the design document.
 const NICENESS: i32 = 10;
 
+/// The time after which a query offers its processor to other threads. The kernel may otherwise
+/// let them wait until its next tick, for several milliseconds.
+const YIELD_AFTER: Duration = Duration::from_micros(200);
+
 /// Returns whether the result is no longer needed. Called often.
 pub(super) type Unwanted = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -107,6 +111,8 @@ struct Time {
     since: Instant,
     /// The time that it has computed in earlier slices.
     computed: Duration,
+    /// When it last offered its processor to other threads.
+    yielded: Instant,
 }
 
 impl SlowThreads {
@@ -226,6 +232,7 @@ impl Turn {
                 computes: false,
                 since: Instant::now(),
                 computed: Duration::ZERO,
+                yielded: Instant::now(),
             }),
         }
     }
@@ -237,7 +244,15 @@ impl Turn {
         if (self.unwanted)() {
             return true;
         }
-        let slice = self.time.lock().since.elapsed();
+        let (now, mut time) = (Instant::now(), self.time.lock());
+        let (slice, must_yield) = (now - time.since, now - time.yielded >= YIELD_AFTER);
+        if must_yield {
+            time.yielded = now;
+        }
+        drop(time);
+        if must_yield {
+            std::thread::yield_now();
+        }
         if slice < SLICE {
             return false;
         }
@@ -375,15 +390,23 @@ impl State {
     }
 }
 
-/// Lowers the priority of this thread. Only on Linux does a thread have its own
-/// priority; elsewhere nothing changes.
+/// Lowers the priority of this thread, and asks for short time slices: a thread that yields may
+/// lose the rest of its slice. Only on Linux does a thread have its own priority; elsewhere nothing
+/// changes.
 fn lower_priority() {
     #[cfg(target_os = "linux")]
-    // SAFETY: no pointers are passed. If the call fails, the priority does not
-    // change.
+    // SAFETY: the attributes are plain numbers, of the size that they state, and are only read.
+    // If a call fails, nothing changes.
     unsafe {
         let thread = libc::syscall(libc::SYS_gettid) as libc::id_t;
         libc::setpriority(libc::PRIO_PROCESS, thread, NICENESS);
+        let attributes = libc::sched_attr {
+            size: size_of::<libc::sched_attr>() as u32,
+            sched_nice: NICENESS,
+            sched_runtime: YIELD_AFTER.as_nanos() as u64,
+            ..std::mem::zeroed()
+        };
+        libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
     }
 }
 
