@@ -349,6 +349,17 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
             chosen = ty;
         }
     }
+    let is_unfit =
+        |ty: &&Type| !ty.element().is_record() && !can_coerce(ty, &chosen, Strength::Implicit);
+    if let Some(unfit) = types
+        .iter()
+        .filter(|ty| **ty != Type::Unknown)
+        .find(is_unfit)
+    {
+        let (from, to) = (type_name(unfit), type_name(&chosen));
+        let message = format!("{what} could not convert type {from} to {to}");
+        return Err(Error::new(SqlState::CANNOT_COERCE, message));
+    }
     Ok(chosen)
 }
 
