@@ -159,3 +159,10 @@ SELECT count(DISTINCT at), bool_and(day = 'today') FROM clock;
 -- # queries in parentheses within expressions
 SELECT (((SELECT 1) UNION (SELECT 1)) + 1), ((SELECT 1) + 1), ((((SELECT 1))));
 SELECT (((SELECT 1) UNION (SELECT 1)), 2) = (1, 2), 1 IN (((SELECT 1) EXCEPT (SELECT 2)), 5), 1 IN ((SELECT 1) UNION (SELECT 2));
+
+-- # operands of VALUES and set operations
+select (n4, t) in (values (10, v::text)) from items order by id;
+select m from pairs union select sum(m) from pairs p group by p.s having count(*) < 2 order by 1;
+select 1.0 intersect select count(*) from pairs p group by p.n order by 1 desc;
+values (array[1]), (array['a']);
+select coalesce(d, tm) from items;

@@ -1,6 +1,6 @@
 //! Renders queries with SELECT, VALUES, WITH, ORDER BY and LIMIT.
 
-use super::expression::{UNPADDED, is_column};
+use super::expression::UNPADDED;
 use super::{Relation, Renderer, joins, walk};
 use crate::engine::sqlite::values::collation;
 use crate::error::{Error, Result, SqlState};
@@ -243,9 +243,9 @@ impl Renderer<'_> {
         for row in rows {
             let mut cells = Vec::with_capacity(row.len());
             for cell in row {
-                // SQLite would use the name of a plain column reference for the
-                // result column.
-                let plus = if is_column(cell) { "+" } else { "" };
+                // SQLite would name the result column after a plain column reference, which
+                // is also what is left of some casts.
+                let plus = if walk::is_fixed(cell) { "" } else { "+" };
                 cells.push(format!("{plus}{}", self.expression(cell)?));
             }
             lines.push(format!("({})", cells.join(", ")));

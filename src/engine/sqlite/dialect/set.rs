@@ -66,7 +66,9 @@ impl Renderer<'_> {
     pub(super) fn operand(&mut self, query: &Query) -> Result<String> {
         let query = &*self.layered(query);
         match &query.body {
-            Body::Select(select) if is_bare_select(query) => {
+            // If ORDER BY has a collation, SQLite moves the operation into a subquery, but
+            // leaves the GROUP BY and HAVING of its last operand outside.
+            Body::Select(select) if is_bare_select(query) && !select.grouped => {
                 let distinct = matches!(select.distinct, crate::plan::query::Distinct::Rows);
                 self.select(query, select, distinct, true)
             }
