@@ -38,8 +38,9 @@ const SHOWN_MAX: usize = 100;
 
 /// Tables for cases that only read. The content of the tables in `WRITTEN`
 /// changes.
-const READ: [&str; 6] = [
+const READ: [&str; 7] = [
     "items",
+    "packed",
     "pairs",
     "empty",
     "other.lists",

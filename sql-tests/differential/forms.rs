@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 pub(super) type Ty = &'static str;
 
 /// The types of generated expressions.
-pub(super) const TYPES: [Ty; 21] = [
+pub(super) const TYPES: [Ty; 27] = [
     "bool",
     "int2",
     "int4",
@@ -29,6 +29,12 @@ pub(super) const TYPES: [Ty; 21] = [
     "jsonb",
     "int4[]",
     "text[]",
+    "inet",
+    "int4range",
+    "int4multirange",
+    "varbit",
+    "money",
+    "tsvector",
 ];
 
 static FORMS: LazyLock<BTreeMap<(String, String), Vec<Form>>> = LazyLock::new(read);
@@ -61,7 +67,8 @@ pub(super) fn is_comparable(ty: Ty) -> bool {
 
 /// Whether the aggregate `max` supports the type.
 pub(super) fn has_least(ty: Ty) -> bool {
-    !matches!(ty, "bool" | "bytea" | "uuid" | "json" | "jsonb")
+    let is_packed = matches!(ty, "int4range" | "int4multirange" | "varbit" | "tsvector");
+    !is_packed && !matches!(ty, "bool" | "bytea" | "uuid" | "json" | "jsonb")
 }
 
 /// Whether equal values of the type are printed identically.
@@ -107,6 +114,12 @@ pub(super) fn constants(ty: Ty) -> &'static [&'static str] {
             "'{}'",
         ],
         "int4[]" => &["'{1,2,3}'", "'{}'", "'{1,NULL}'"],
+        "inet" => &["'10.1.2.3'", "'10.1.0.0/16'", "'10.1.2.3/8'", "'::1'"],
+        "int4range" => &["'[1,5)'", "'(2,3]'", "'empty'", "'[5,)'", "'(,2)'"],
+        "int4multirange" => &["'{}'", "'{[1,3),[5,8)}'", "'{(,2),[10,)}'"],
+        "varbit" => &["'101'", "''", "'0'", "'000011111'"],
+        "money" => &["'1.50'", "'0'", "'-1234.56'"],
+        "tsvector" => &["'a:1 b:2A'", "''", "'abc b'", "'b:1,3 c:2B'"],
         _ => &["'{a,b}'", "'{}'", r#"'{"x y",NULL}'"#],
     }
 }

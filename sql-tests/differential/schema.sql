@@ -17,6 +17,27 @@ CREATE TABLE other.lists (id int4 PRIMARY KEY, ns int4[], ts text[], size int4 G
 INSERT INTO other.lists VALUES (1, '{1,2}', '{a,"b c"}'), (2, '{}', '{NULL}'), (3, NULL, '{}'), (4, '{10,NULL,-1}', NULL), (5, '{1,2}', '{Abc}');
 CREATE VIEW other.joined AS SELECT p.id, p.s, l.ns, coalesce(p.m, 0) AS m FROM pairs p LEFT JOIN other.lists l ON l.id = p.n;
 CREATE MATERIALIZED VIEW totals AS SELECT s, count(*) AS n, sum(m) AS m FROM pairs GROUP BY s;
+CREATE TABLE packed (id int4 PRIMARY KEY, a inet, r int4range, rs int4multirange, bits varbit, cash money, words tsvector);
+INSERT INTO packed VALUES
+ (1, '10.1.2.3', '[1,5)', '{[1,5)}', '101', 1.5, 'a:1 b:2A'),
+ (2, '10.1.2.3/16', 'empty', '{}', '', 0, ''),
+ (3, NULL, NULL, NULL, NULL, NULL, NULL),
+ (4, '2001:db8::1/64', '(,3)', '{(,0),[2,4),[9,)}', '1010', -20.01, 'b c'),
+ (5, '10.1.2.3', '[1,5)', '{[3,10)}', '11111111', 1.5, 'abc:3B b:1,3');
+CREATE FUNCTION halved(int4) RETURNS int4 LANGUAGE sql IMMUTABLE STRICT AS 'SELECT $1 / 2';
+CREATE FUNCTION either(bool, anycompatible, anycompatible) RETURNS anycompatible LANGUAGE sql IMMUTABLE AS 'SELECT CASE WHEN $1 THEN $2 ELSE $3 END';
+CREATE FUNCTION pairs_below(int4) RETURNS int8 LANGUAGE sql STABLE AS 'SELECT count(*) FROM pairs WHERE n < $1';
+CREATE FUNCTION steps(n int4) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE made int4 := 0;
+BEGIN WHILE n <> 0 LOOP n := n / 3; made := made + 1; EXIT WHEN made > 5; END LOOP; RETURN made; END $$;
+CREATE FUNCTION described(number int4, label text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN IF number < 0 THEN RETURN label; ELSIF number > 2 THEN RETURN label || number; END IF; RETURN 'few'; END $$;
+CREATE FUNCTION number_or_zero(text) RETURNS int4 LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN RETURN $1::int2; EXCEPTION WHEN data_exception THEN RETURN 0; END $$;
+CREATE FUNCTION numbered(upto int4) RETURNS TABLE (place int4, s text) LANGUAGE plpgsql STABLE AS $$
+BEGIN RETURN QUERY SELECT p.id, p.s FROM pairs p WHERE p.id <= upto; place := 0; RETURN NEXT; END $$;
+CREATE FUNCTION larger_half(int4, int4) RETURNS int4 LANGUAGE sql IMMUTABLE AS 'SELECT greatest($1, $2 / 2)';
+CREATE AGGREGATE largest_half(int4) (SFUNC = larger_half, STYPE = int4);
 
 -- What statements write; `rows.sql` fills it before each case that does.
 CREATE TABLE work (id int4 PRIMARY KEY, n int4 DEFAULT 7, s text NOT NULL DEFAULT 'x', m numeric(6,2), v varchar(4), u int8 UNIQUE, d date, b bool DEFAULT true, j jsonb, CONSTRAINT small CHECK (n < 100));
@@ -24,3 +45,14 @@ CREATE TABLE child (id int4 PRIMARY KEY, parent int4 REFERENCES work (id) ON DEL
 CREATE TABLE loose (a int4, t text, f float8);
 CREATE TABLE one (id int4 PRIMARY KEY, n int4 DEFAULT 0);
 CREATE TABLE two (id int4 PRIMARY KEY, n int4 DEFAULT 0);
+CREATE TABLE parts (id int4 PRIMARY KEY, n int4, s text, r int4range) PARTITION BY RANGE (id);
+CREATE TABLE parts_low PARTITION OF parts FOR VALUES FROM (MINVALUE) TO (4);
+CREATE TABLE parts_rest PARTITION OF parts DEFAULT;
+CREATE TABLE watched (id int4 PRIMARY KEY, n int4, s text, a inet);
+CREATE TABLE changes (what text, old text, new text);
+CREATE FUNCTION adjust() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN IF NEW.n = 3 THEN RETURN NULL; END IF; NEW.s := coalesce(NEW.s, OLD.s, TG_OP); RETURN NEW; END $$;
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN INSERT INTO changes VALUES (TG_OP, OLD::text, NEW::text); RETURN NULL; END $$;
+CREATE TRIGGER adjust BEFORE INSERT OR UPDATE ON watched FOR EACH ROW EXECUTE FUNCTION adjust();
+CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON watched FOR EACH ROW EXECUTE FUNCTION note();

@@ -9,10 +9,12 @@ use super::query::Relation;
 use super::tree::{Role, Tree, list};
 
 /// The tables that cases write to.
-pub(super) const WRITTEN: [&str; 3] = ["work", "child", "loose"];
+pub(super) const WRITTEN: [&str; 5] = ["work", "child", "loose", "parts", "watched"];
 
 /// The queries that compare the content of the tables after a case has written.
-const CHECKS: [&str; 3] = [
+const CHECKS: [&str; 5] = [
+    "SELECT tableoid::regclass::text, * FROM parts",
+    "SELECT * FROM changes",
     "SELECT * FROM work",
     "SELECT * FROM child",
     // -0 is stored as 0: see `docs/types.md`.
@@ -101,9 +103,10 @@ impl Generator<'_> {
                 random: None,
             })
             .collect();
-        let parts = match self.random.random_range(0..10) {
+        let parts = match self.random.random_range(0..12) {
             0..5 => self.insert(table, &columns),
             5..8 => self.update(table, &columns),
+            8..10 if !matches!(&*table.name, "loose" | "parts") => self.merge(table, &columns),
             _ => self.delete(table, &columns),
         };
         Tree::Part(Role::Fixed, parts)
@@ -240,16 +243,7 @@ impl Generator<'_> {
         let keyed = table.name != "loose";
         // The join uses the key, so that each row has at most one match.
         let from = (keyed && self.chance(30)).then(|| {
-            known.push(Column {
-                sql: "pairs.n".to_owned(),
-                ty: "int4",
-                random: None,
-            });
-            known.push(Column {
-                sql: "pairs.s".to_owned(),
-                ty: "text",
-                random: None,
-            });
+            known.extend(columns_of_pairs());
             format!(" FROM pairs WHERE pairs.id = {}.id AND ", table.name)
         });
         let scope = Scope {
@@ -275,6 +269,35 @@ impl Generator<'_> {
             });
         }
         parts.extend(self.returning(&known));
+        parts
+    }
+
+    fn merge(&mut self, table: &Relation, columns: &[Column]) -> Vec<Tree> {
+        let (name, shift) = (&table.name, self.random.random_range(0..3));
+        let known = [columns, &columns_of_pairs()].concat();
+        let scope = Scope {
+            columns: &known,
+            ..Scope::NONE
+        };
+        let head = format!("MERGE INTO {name} USING pairs ON {name}.id = pairs.id + {shift}");
+        let mut parts = vec![Tree::Text(head)];
+        for _ in 0..self.random.random_range(0..3) {
+            let condition = self.expression("bool", &scope, 2);
+            let mut arm = vec![Tree::text(" WHEN MATCHED AND "), condition];
+            let action = *self.one_of(&["DELETE", "DO NOTHING", "UPDATE SET ", "UPDATE SET "]);
+            arm.push(Tree::Text(format!(" THEN {action}")));
+            if action.ends_with(' ') {
+                arm.extend(self.assignments(table, &scope));
+            }
+            parts.push(Tree::Part(Role::Optional, arm));
+        }
+        let insert = format!("INSERT (id) VALUES (pairs.id + {shift})");
+        let action = if self.chance(70) {
+            &insert
+        } else {
+            "DO NOTHING"
+        };
+        parts.push(Tree::Text(format!(" WHEN NOT MATCHED THEN {action}")));
         parts
     }
 
@@ -310,4 +333,13 @@ impl Generator<'_> {
             Tree::Part(Role::Optional, parts)
         })
     }
+}
+
+/// The columns that a write uses of the table that it joins.
+fn columns_of_pairs() -> [Column; 2] {
+    [("pairs.n", "int4"), ("pairs.s", "text")].map(|(sql, ty)| Column {
+        sql: sql.to_owned(),
+        ty,
+        random: None,
+    })
 }
