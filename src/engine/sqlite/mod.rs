@@ -31,6 +31,7 @@ mod plans;
 pub mod position;
 pub mod query;
 pub mod read;
+mod read_ahead;
 pub mod row_cache;
 pub mod rows;
 pub mod schema;

@@ -23,6 +23,7 @@ use super::dialect::Rendered;
 use super::execution::Execution;
 use super::plans::Plans;
 use super::query::{self, Failure};
+use super::read_ahead::ReadAhead;
 use super::slow::{SlowThreads, Turn, Unwanted};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope::{self, BRIEF_UNITS};
@@ -464,6 +465,7 @@ impl Stream {
             let own = turn.clone();
             let limits = &self.execution.context.limits;
             let _long = limits.enter(Some(Box::new(move || own.is_over())));
+            let _ahead = ReadAhead::begin(limits.statement_bytes());
             (self.admit)(snapshot)?;
             if let Some(opened) = self.opened.take() {
                 // If the receiver no longer exists, sending the first batch

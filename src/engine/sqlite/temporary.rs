@@ -3,14 +3,16 @@
 //! exceeds its limit, SQLite gets `SQLITE_FULL`, and the statement ends with
 //! 53400.
 //!
-//! All other files use the default VFS.
+//! The database file itself may be read ahead; see [`super::read_ahead`]. All other files use the
+//! default VFS.
 
 use std::ffi::{CStr, c_int};
 use std::sync::OnceLock;
 
 use rusqlite::ffi::{self, sqlite3_int64};
 
-use super::vfs::{self, Below, FileLayer, Io, Opening};
+use super::read_ahead::Version;
+use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
 use crate::limits::{TemporaryFile, scope};
 
 const NAME: &CStr = c"pyql-temporary";
@@ -31,25 +33,44 @@ pub(super) fn name() -> &'static CStr {
 fn make() -> Result<(), String> {
     #[cfg(test)]
     super::faults::register();
-    vfs::register::<TemporaryFile>(NAME, false)
+    vfs::register::<ReaderFile>(NAME, false)
 }
 
-impl FileLayer for TemporaryFile {
-    fn open(path: Option<&CStr>, _flags: c_int) -> Opening<TemporaryFile> {
-        match scope::limits().filter(|_| path.is_none()) {
-            Some(limits) => Opening::Layered(TemporaryFile::new(&limits)),
-            None => Opening::Plain,
+enum ReaderFile {
+    Temporary(TemporaryFile),
+    Database(Version),
+}
+
+impl FileLayer for ReaderFile {
+    fn open(path: Option<&CStr>, flags: c_int) -> Opening<ReaderFile> {
+        Opening::Layered(match (path, scope::limits()) {
+            (None, Some(limits)) => ReaderFile::Temporary(TemporaryFile::new(&limits)),
+            (Some(_), _) if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
+                ReaderFile::Database(Version::of_new_file())
+            }
+            _ => return Opening::Plain,
+        })
+    }
+
+    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+        match self {
+            ReaderFile::Temporary(_) => below.read(buffer, offset),
+            ReaderFile::Database(version) => version.read(below, buffer, offset),
         }
     }
 
     fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         let end = offset.saturating_add(bytes.len() as sqlite3_int64);
         let end = u64::try_from(end).unwrap_or(0);
-        if end > self.bytes()
-            && let Err(error) = self.resize(end)
-        {
-            scope::end(error);
-            return Err(ffi::SQLITE_FULL);
+        match self {
+            ReaderFile::Database(version) => version.advance(),
+            ReaderFile::Temporary(file) if end > file.bytes() => {
+                if let Err(error) = file.resize(end) {
+                    scope::end(error);
+                    return Err(ffi::SQLITE_FULL);
+                }
+            }
+            ReaderFile::Temporary(_) => {}
         }
         below.write(bytes, offset)
     }
@@ -57,9 +78,24 @@ impl FileLayer for TemporaryFile {
     fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
         below.truncate(size)?;
         let size = u64::try_from(size).unwrap_or(0);
-        if size < self.bytes() {
+        if let ReaderFile::Temporary(file) = self
+            && size < file.bytes()
+        {
             // Shrinking never fails.
-            let _ = self.resize(size);
+            let _ = file.resize(size);
+        }
+        Ok(())
+    }
+
+    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+        self.before_shm_lock(level)?;
+        below.lock(level)
+    }
+
+    /// Every snapshot begins with a lock.
+    fn before_shm_lock(&mut self, _: c_int) -> Io {
+        if let ReaderFile::Database(version) = self {
+            version.advance();
         }
         Ok(())
     }

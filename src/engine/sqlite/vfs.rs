@@ -85,7 +85,26 @@ pub(super) struct Buffer<'a> {
     owner: PhantomData<&'a mut [u8]>,
 }
 
-impl Buffer<'_> {
+impl<'a> Buffer<'a> {
+    /// A buffer of at most `c_int::MAX` of these bytes.
+    pub(super) fn of(bytes: &'a mut [u8]) -> Buffer<'a> {
+        Buffer {
+            bytes: bytes.as_mut_ptr().cast(),
+            length: c_int::try_from(bytes.len()).unwrap_or(c_int::MAX),
+            owner: PhantomData,
+        }
+    }
+
+    /// Completes a read. Fails unless there are as many bytes as the buffer holds.
+    pub(super) fn fill(self, bytes: &[u8]) -> Io {
+        if usize::try_from(self.length) != Ok(bytes.len()) {
+            return Err(ffi::SQLITE_IOERR_READ);
+        }
+        // SAFETY: the buffer has this length, and nothing else refers to it.
+        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.bytes.cast(), bytes.len()) };
+        Ok(())
+    }
+
     pub(super) fn length(&self) -> sqlite3_int64 {
         sqlite3_int64::from(self.length)
     }
