@@ -70,6 +70,10 @@ pub fn compare_numeric_texts(a: &str, b: &str) -> Ordering {
     if a == b {
         return Ordering::Equal;
     }
+    let short = |text: &str| super::numeric::ShortDecimal::parse(text.as_bytes());
+    if let Some(order) = short(a).and_then(|a| a.compare(short(b)?)) {
+        return order;
+    }
     match (NumberText::of(a), NumberText::of(b)) {
         (Some(a), Some(b)) => a.compare(&b),
         (number_a, number_b) => {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::dialect::Rendered;
 use crate::error::{Error, Result};
 use crate::plan::context::Context;
-use crate::types::Value;
 use crate::types::overlay::Overlay;
+use crate::types::{Row, Value};
 
 /// One execution of a rendered query.
 #[derive(Clone)]
@@ -26,6 +26,7 @@ pub struct Execution {
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
+    static GROUPS: RefCell<Option<Vec<Row>>> = const { RefCell::new(None) };
 }
 
 /// Keeps an execution as the current one of this thread until dropped.
@@ -39,6 +40,7 @@ pub(super) fn enter(execution: Arc<Execution>) -> Entered {
 impl Drop for Entered {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
+        GROUPS.set(None);
     }
 }
 
@@ -62,4 +64,17 @@ pub(super) fn fail(error: Error) -> rusqlite::Error {
 /// The error of a function that ended the last step, if there was one.
 pub(super) fn take_failure() -> Option<Error> {
     FAILURE.take()
+}
+
+pub(super) fn has_failed() -> bool {
+    FAILURE.with_borrow(Option::is_some)
+}
+
+/// Stores the rows of a `pyql_group` call for the function that returns them.
+pub(super) fn leave_groups(rows: Vec<Row>) {
+    GROUPS.set(Some(rows));
+}
+
+pub(super) fn take_groups() -> Option<Vec<Row>> {
+    GROUPS.take()
 }

@@ -12,7 +12,7 @@ use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
 use super::dialect::{ARGUMENTS, Binding, Rendered};
 use super::execution::{self, Execution};
-use super::{collations, functions, rows, values, windows, written};
+use super::{collations, folds, functions, groups, rows, values, windows, written};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope;
 use crate::plan::context::Context;
@@ -50,6 +50,8 @@ pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
     connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
     collations::register(connection)?;
     functions::register(connection)?;
+    folds::register(connection)?;
+    groups::register(connection)?;
     windows::register(connection)?;
     rows::register(connection)?;
     super::temporary_table::register(connection)?;
@@ -84,7 +86,21 @@ pub fn run(
     let rendered = &execution.rendered;
     let _entered = execution::enter(execution.clone());
     let context = || execution.context.clone();
-    run_native(connection, rendered, &execution.parameters, &context, take)
+    let Some(sorting) = &rendered.sorting else {
+        return run_native(connection, rendered, &execution.parameters, &context, take);
+    };
+    let restart = execution.context.restart_point();
+    match run_native(connection, rendered, &execution.parameters, &context, take) {
+        Err(Failure::Statement(error)) if error.state() == groups::TOO_MANY => {
+            restart();
+            let sorting = Execution {
+                rendered: sorting.clone(),
+                ..Execution::clone(execution)
+            };
+            run(connection, &Arc::new(sorting), take)
+        }
+        ran => ran,
+    }
 }
 
 /// Runs a query that calls none of our functions, or whose execution is already

@@ -203,6 +203,7 @@ fn rows(execution: &Execution, source: &Source, read: ReadArguments<'_>) -> Resu
                 _ => Vec::new(),
             }
         }
+        Source::Groups(_) => execution::take_groups().ok_or_else(missing)?,
         Source::Overlay { .. } => return Err(missing()),
     };
     Ok(Rows::Listed(rows))

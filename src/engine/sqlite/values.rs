@@ -133,6 +133,38 @@ pub fn decode(stored: ValueRef<'_>, ty: &Type) -> Result<Value> {
     }
 }
 
+/// Appends bytes that are the same exactly for values that GROUP BY does not tell apart.
+#[inline]
+pub(super) fn put_key(stored: ValueRef<'_>, ty: &Type, key: &mut Vec<u8>) -> Result<()> {
+    let mut put = |tag: u8, number: u64, bytes: &[u8]| {
+        key.push(tag);
+        key.extend_from_slice(&number.to_le_bytes());
+        key.extend_from_slice(bytes);
+    };
+    match (stored, ty) {
+        (ValueRef::Null, _) => put(0, 0, &[]),
+        (ValueRef::Integer(number), _)
+            if !matches!(ty, Type::Float4 | Type::Float8 | Type::Numeric(_)) =>
+        {
+            put(1, number as u64, &[]);
+        }
+        (ValueRef::Text(mut text), Type::Char(_)) => {
+            while let [rest @ .., b' '] = text {
+                text = rest;
+            }
+            put(2, text.len() as u64, text);
+        }
+        (ValueRef::Text(text), Type::Text | Type::Varchar(_) | Type::Uuid) => {
+            put(2, text.len() as u64, text);
+        }
+        _ => {
+            let encoded = encode::encode_key(&[decode(stored, ty)?]);
+            put(3, encoded.len() as u64, &encoded);
+        }
+    }
+    Ok(())
+}
+
 fn from_integer(i: i64, ty: &Type) -> Result<Value> {
     Ok(match ty {
         Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => Value::Int(i),

@@ -13,6 +13,7 @@ use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context, FunctionFlags, WindowAggregate};
 
 use super::execution::{self, Execution};
+use super::folds;
 use super::functions::{self, Stored, VARIADIC};
 use crate::error::{Error, Result, SqlState};
 use crate::limits;
@@ -91,7 +92,7 @@ impl Frame {
                 "a window's frame holds too many rows",
             ));
         }
-        let fold = functions::fold(&self.execution, self.number)?;
+        let fold = folds::fold(&self.execution, self.number)?;
         let row = functions::arguments(call, fold.arguments.iter())?;
         self.rows.push_back(row);
         self.known = None;
@@ -106,13 +107,13 @@ impl Frame {
     }
 
     fn folded(&self) -> Result<Value> {
-        let fold = functions::fold(&self.execution, self.number)?;
-        let mut accumulator = functions::start(&self.execution, fold)?
+        let fold = folds::fold(&self.execution, self.number)?;
+        let mut accumulator = folds::start(&self.execution, fold)?
             .ok_or_else(|| Error::internal("a window's function is no aggregate"))?;
         let mut empty = true;
         for row in &self.rows {
             limits::spend(16)?;
-            if !functions::is_skipped(fold, row) {
+            if !folds::is_skipped(fold, row) {
                 accumulator.step(row)?;
                 empty = false;
             }

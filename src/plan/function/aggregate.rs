@@ -17,6 +17,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::limits::{append, spend};
 use crate::types::array::{check_size, checked};
 use crate::types::compare::compare;
+use crate::types::numeric::ShortDecimal;
 use crate::types::{Array, Numeric, Type, Value, row_bytes};
 
 pub(super) const TABLES: &[&[Definition]] = &[COUNTS, SUMS, EXTREMES, BOOLS_AND_BITS, LISTS];
@@ -198,6 +199,8 @@ impl Accumulator for IntegerSum {
 #[derive(Default)]
 struct NumericSum {
     sum: Option<Numeric>,
+    /// The sum of further values, which all have the same scale.
+    short: Option<ShortDecimal>,
     count: i64,
     average: bool,
 }
@@ -222,9 +225,20 @@ impl Accumulator for NumericSum {
         Ok(())
     }
 
+    fn add(&mut self, value: ShortDecimal) -> bool {
+        let sum = self.short.map_or(Some(value), |it| it.checked_add(value));
+        if sum.is_some() {
+            self.short = sum;
+            self.count += 1;
+        }
+        sum.is_some()
+    }
+
     fn finish(&mut self) -> Result<Value> {
-        let Some(sum) = self.sum.take() else {
-            return Ok(Value::Null);
+        let sum = match (self.sum.take(), self.short.take().map(Numeric::from)) {
+            (Some(one), Some(other)) => one.add(&other)?,
+            (Some(sum), None) | (None, Some(sum)) => sum,
+            (None, None) => return Ok(Value::Null),
         };
         Ok(Value::Numeric(match self.average {
             true => sum.div(&Numeric::from_i64(self.count))?,

@@ -231,6 +231,11 @@ pub enum FunctionBody {
 pub trait Accumulator: Send {
     fn step(&mut self, arguments: &[Value]) -> Result<()>;
     fn finish(&mut self) -> Result<Value>;
+
+    /// A faster `step` for one numeric argument. If it returns `false`, `step` must be called.
+    fn add(&mut self, _: crate::types::numeric::ShortDecimal) -> bool {
+        false
+    }
 }
 
 /// A reference to a definition, which is compared by identity.

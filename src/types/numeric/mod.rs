@@ -7,8 +7,10 @@
 mod arithmetic;
 mod convert;
 mod function;
+mod short;
 
 pub(crate) use convert::cut_to_scale;
+pub use short::ShortDecimal;
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -60,24 +60,28 @@ impl Renderer<'_> {
         for argument in &aggregate.arguments {
             arguments.push(self.expression(argument)?);
         }
-        let mut order = Vec::new();
-        for (key, descending, nulls_first) in &aggregate.order_by {
+        for (key, ..) in &aggregate.order_by {
             arguments.push(self.expression(key)?);
-            order.push(FoldKey {
-                ty: key.ty.clone(),
-                descending: *descending,
-                nulls_first: *nulls_first,
-            });
         }
-        let number = self.out.folds.len();
+        let number = self.add_fold(aggregate, result);
+        Ok(call("pyql_fold", number, &arguments))
+    }
+
+    /// Adds an aggregate to the query's list, and returns its number.
+    pub(super) fn add_fold(&mut self, aggregate: &Aggregate, result: &Type) -> usize {
+        let key = |(key, descending, nulls_first): &(Expression, bool, bool)| FoldKey {
+            ty: key.ty.clone(),
+            descending: *descending,
+            nulls_first: *nulls_first,
+        };
         self.out.folds.push(Fold {
             kind: FoldKind::Aggregate(aggregate.function),
             arguments: aggregate.arguments.iter().map(|a| a.ty.clone()).collect(),
             result: result.clone(),
             distinct: aggregate.distinct,
-            order,
+            order: aggregate.order_by.iter().map(key).collect(),
         });
-        Ok(call("pyql_fold", number, &arguments))
+        self.out.folds.len() - 1
     }
 }
 

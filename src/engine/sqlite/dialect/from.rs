@@ -66,6 +66,7 @@ impl Renderer<'_> {
             } => {
                 let names = walk::named_relations(item);
                 let rows = match *lateral && !names.is_disjoint(beside) {
+                    _ if self.hashed.contains(relation) => self.hashed_rows(query)?,
                     true => self.lateral(query)?,
                     false => self.derived(query)?,
                 };

@@ -83,6 +83,16 @@ impl Renderer<'_> {
         })
     }
 
+    /// Moves the groups and their aggregates into a subquery, whose relation is returned too.
+    pub(super) fn split_groups(&mut self, query: &Query, select: &Select) -> (Query, RelationId) {
+        let split = self.split_at(query, select, Level::Groups, Vec::new());
+        (split, self.last_made())
+    }
+
+    fn last_made(&self) -> RelationId {
+        RelationId(u32::MAX / 2 + self.made)
+    }
+
     /// Moves the clauses of `level` into a subquery. `whole` are expressions
     /// that the subquery returns as one column each.
     fn split_at(
@@ -193,7 +203,7 @@ impl Renderer<'_> {
             whole.extend(select.group_by.iter().cloned());
         }
         Lower {
-            relation: RelationId(u32::MAX / 2 + self.made),
+            relation: self.last_made(),
             own: visit::relations_of(&select.from),
             level,
             whole,

@@ -22,6 +22,7 @@ mod compute;
 mod exists;
 mod expression;
 pub(super) mod from;
+mod hashed;
 mod joins;
 mod layers;
 mod select;
@@ -30,7 +31,8 @@ mod subquery;
 mod walk;
 mod window;
 
-use std::collections::{BTreeMap, HashMap};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::catalog::schema::Table;
@@ -71,6 +73,8 @@ pub struct Rendered {
     pub computed: Vec<Computed>,
     pub folds: Vec<Fold>,
     pub sources: Vec<Source>,
+    /// If the query keeps groups in a hash table: the form that sorts them instead.
+    pub sorting: Option<Arc<Rendered>>,
 }
 
 impl Rendered {
@@ -132,6 +136,27 @@ pub struct FoldKey {
     pub nulls_first: bool,
 }
 
+/// What a `pyql_group` call computes. Each group becomes a row of the carried values and the
+/// results of the aggregates.
+#[derive(Debug)]
+pub struct Grouping {
+    /// The types of the first arguments, which are the same for all rows of a group.
+    pub carried: Vec<Type>,
+    /// How many of these identify a group.
+    pub keys: usize,
+    pub folds: Vec<GroupedFold>,
+}
+
+#[derive(Debug)]
+pub struct GroupedFold {
+    /// An index into [`Rendered::folds`].
+    pub fold: usize,
+    /// The position of its arguments in the call.
+    pub first_argument: usize,
+    /// Whether the value of its FILTER precedes them.
+    pub has_filter: bool,
+}
+
 /// The source of the rows that a `_pyql_rows` call returns.
 #[derive(Debug)]
 pub enum Source {
@@ -149,6 +174,8 @@ pub enum Source {
     /// The records of the array in the argument, with one column for each
     /// field.
     Records(Vec<Type>),
+    /// The groups of the `pyql_group` call in the argument.
+    Groups(Grouping),
     /// The rows of a table that the transaction has written: the types of the
     /// columns and the positions of the key.
     Overlay {
@@ -161,18 +188,32 @@ pub enum Source {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
+    let mut rendered = render_with(query, overlaid, true)?;
+    let is_hashed = |it: &Source| matches!(it, Source::Groups(_));
+    if rendered.sources.iter().any(is_hashed) {
+        rendered.sorting = Some(Arc::new(render_with(query, overlaid, false)?));
+    }
+    Ok(rendered)
+}
+
+fn render_with(query: &Query, overlaid: &Overlaid, hashes_groups: bool) -> Result<Rendered> {
     let mut renderer = Renderer {
         out: Rendered::default(),
         overlaid,
         relations: HashMap::new(),
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
+        hashed: BTreeSet::new(),
         made: 0,
         // Settings must not be read before the query has changed them.
         lazy: any_within(query, &mut changes_setting).into(),
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
         copied_before: copied_queries(),
+    };
+    let query = &*match hashes_groups {
+        true => renderer.with_hashed_groups(query),
+        false => Cow::Borrowed(query),
     };
     let sql = renderer.query(query)?;
     renderer.out.identity = xxhash_rust::xxh3::xxh3_64(sql.as_bytes());
@@ -201,6 +242,8 @@ struct Renderer<'a> {
     parameters: HashMap<usize, usize>,
     /// Functions moved from a SELECT list into FROM.
     side_by_side: HashMap<RelationId, Vec<Expression>>,
+    /// The subqueries whose groups are kept in a hash table.
+    hashed: BTreeSet<RelationId>,
     /// The number of relations that the renderer has added.
     made: u32,
     /// The number of enclosing branches that may not be evaluated. Nothing in

@@ -1,0 +1,183 @@
+//! Renders GROUP BY as one aggregate, `pyql_group`, that keeps the groups in a hash table.
+//!
+//! SQLite itself sorts all rows to group them, which takes several times as long. But its sort
+//! can use the disk, so a query with too many groups starts again in that form. Therefore only
+//! those SELECTs are hashed that are complete before the first row is returned.
+
+use std::borrow::Cow;
+
+use super::aggregate::counted;
+use super::compute::call;
+use super::expression::{aggregate_class, is_column};
+use super::from::rows_call;
+use super::{GroupedFold, Grouping, Renderer, Source, walk};
+use crate::catalog::schema::{IndexKey, Table};
+use crate::error::{Error, Result};
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::function::FunctionBody;
+use crate::plan::query::{Body, From, Query, RelationId, Select, SortBy};
+use crate::plan::visit;
+
+/// The maximum size of the expressions of a hashed SELECT, in parts. The arguments of one call
+/// are limited.
+const PARTS_MAX: usize = 400;
+
+impl Renderer<'_> {
+    /// The query, with the groups that are to be hashed in subqueries of their own.
+    pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
+        let has_effects = |it: &Expression| visit::is_volatile_call(it) || it.is_session_call();
+        if !has_groups(query) || visit::any_within(query, &mut |it| has_effects(it)) {
+            return Cow::Borrowed(query);
+        }
+        let mut query = query.clone();
+        self.mark_groups(&mut query);
+        Cow::Owned(query)
+    }
+
+    fn mark_groups(&mut self, query: &mut Query) {
+        let Body::Select(select) = &mut query.body else {
+            return;
+        };
+        if passes_all_rows(select)
+            && let [From::Subquery { query, .. }] = &mut select.from[..]
+        {
+            self.mark_groups(query);
+        }
+        if let Body::Select(select) = &query.body
+            && is_worth_hashing(query, select)
+        {
+            let (split, groups) = self.split_groups(query, select);
+            self.hashed.insert(groups);
+            *query = split;
+        }
+    }
+
+    /// Renders a subquery of [`Renderer::with_hashed_groups`].
+    pub(super) fn hashed_rows(&mut self, query: &Query) -> Result<String> {
+        let Body::Select(select) = &query.body else {
+            return Err(Error::internal("only a SELECT has groups"));
+        };
+        let (from, filter) = self.source_rows(select)?;
+        let mut carried: Vec<&Expression> = select.group_by.iter().collect();
+        let is_other = |it: &&Expression| !is_aggregate(it) && !select.group_by.contains(it);
+        carried.extend(select.projection.iter().filter(is_other));
+        let arguments = carried.iter().map(|it| self.expression(it));
+        let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
+        let (mut folds, mut columns) = (Vec::new(), Vec::new());
+        for (place, column) in select.projection.iter().enumerate() {
+            let ExpressionKind::Aggregate(aggregate) = &column.kind else {
+                let at = carried.iter().take_while(|it| **it != column).count();
+                columns.push(format!("c{at} AS c{place}"));
+                continue;
+            };
+            let result = format!("c{}", carried.len() + folds.len());
+            let result = counted(aggregate.function, result);
+            columns.push(format!("{result} AS c{place}"));
+            let filter = aggregate.filter.as_ref().map(|it| self.expression(it));
+            let filter = filter.transpose()?;
+            let has_filter = filter.is_some();
+            arguments.extend(filter.clone());
+            folds.push(GroupedFold {
+                fold: self.add_fold(aggregate, &column.ty),
+                has_filter,
+                first_argument: 1 + arguments.len(),
+            });
+            for argument in &aggregate.arguments {
+                let sql = self.expression(argument)?;
+                arguments.push(match &filter {
+                    Some(filter) if !is_column(argument) => {
+                        format!("CASE WHEN {filter} THEN {sql} END")
+                    }
+                    _ => sql,
+                });
+            }
+        }
+        let width = carried.len() + folds.len();
+        let number = self.source(Source::Groups(Grouping {
+            keys: select.group_by.len(),
+            carried: carried.iter().map(|it| it.ty.clone()).collect(),
+            folds,
+        }));
+        let grouped = call("pyql_group", number, &arguments);
+        let rows = rows_call(
+            number,
+            &[format!("(SELECT {grouped}{from}{filter})")],
+            width,
+        )?;
+        Ok(format!("(SELECT {} FROM {rows})", columns.join(", ")))
+    }
+}
+
+fn has_groups(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else {
+        return false;
+    };
+    !select.group_by.is_empty()
+        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query))
+}
+
+/// Whether a SELECT reads its FROM once, and has no condition that SQLite could move into it.
+fn passes_all_rows(select: &Select) -> bool {
+    let has_set_call = |it: &Expression| walk::any(it, &Expression::is_set_call);
+    select.filter.is_none() && !select.projection.iter().any(has_set_call)
+}
+
+fn is_aggregate(part: &Expression) -> bool {
+    matches!(part.kind, ExpressionKind::Aggregate(_))
+}
+
+fn is_worth_hashing(query: &Query, select: &Select) -> bool {
+    let mut parts = 0;
+    let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
+    visit::own_expressions(query, &mut |it| {
+        parts += visit::size(it);
+        is_possible &= !walk::any(it, &Expression::is_set_call);
+        is_possible &= !visit::part_within(it, &mut needs_all_rows);
+    });
+    let has_order = |key| is_read_in_order(key, query, select);
+    is_possible
+        && parts <= PARTS_MAX
+        && !select.group_by.is_empty()
+        && !select.group_by.iter().any(has_order)
+}
+
+/// Whether it is an aggregate that sorts its rows or contains a subquery.
+fn needs_all_rows(part: &Expression) -> bool {
+    let ExpressionKind::Aggregate(aggregate) = &part.kind else {
+        return false;
+    };
+    !matches!(aggregate.function.body, FunctionBody::Aggregate(_))
+        || !aggregate.order_by.is_empty()
+        || aggregate.distinct && aggregate.function.name != "count"
+        || walk::any(part, &|it| visit::subquery(it).is_some())
+}
+
+/// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
+/// row only if LIMIT ends the query early.
+fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
+    let ExpressionKind::Column { relation, column } = key.kind else {
+        return false;
+    };
+    let Some(table) = select.from.iter().find_map(|it| table_of(it, relation)) else {
+        return false;
+    };
+    let first = table.columns.get(column).map(|it| IndexKey::Column(it.id));
+    let mut indexed = table.indexes.iter().filter_map(|it| it.columns.first());
+    let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {
+        SortBy::Column(place) => select.projection.get(*place),
+        SortBy::Expression(by) => Some(by),
+    });
+    let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
+    table.key_positions().first() == Some(&column)
+        || ends_early && indexed.any(|it| Some(&it.key) == first.as_ref())
+}
+
+fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
+    match item {
+        From::Table {
+            relation, table, ..
+        } => (*relation == wanted).then_some(table.as_ref()),
+        From::Join { left, right, .. } => table_of(left, wanted).or(table_of(right, wanted)),
+        _ => None,
+    }
+}
