@@ -57,6 +57,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::User;
 use crate::catalog::actor::{Actor, Roles};
@@ -157,7 +158,8 @@ pub struct Session {
     trigger_depth: u32,
     /// When the client's statement began, while it may call routines.
     statement_time: Option<i64>,
-    reported: HashMap<String, String>,
+    /// Hashes of the settings, with their names, as the client knows them.
+    reported: Vec<u64>,
     reports_due: bool,
     /// Whether the settings have changed since [`Session::take_state`].
     state_due: bool,
@@ -269,7 +271,7 @@ impl Session {
             call_depth: 0,
             trigger_depth: 0,
             statement_time: None,
-            reported: HashMap::new(),
+            reported: Vec::new(),
             reports_due: true,
             state_due: true,
             cancel,
@@ -548,8 +550,9 @@ impl Session {
             return Vec::new();
         }
         let mut changed = self.variables.reports();
-        changed.retain(|(name, value)| self.reported.get(name) != Some(value));
-        self.reported.extend(changed.iter().cloned());
+        let hash = |(name, value): &(String, String)| xxh3_64(format!("{name}={value}").as_bytes());
+        let known = std::mem::replace(&mut self.reported, changed.iter().map(hash).collect());
+        changed.retain(|it| !known.contains(&hash(it)));
         changed
     }
 

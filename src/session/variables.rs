@@ -30,15 +30,18 @@ const VALUES_MAX: usize = 1000;
 pub(super) const ROLE: &str = "role";
 pub(super) const AUTHORIZATION: &str = "session_authorization";
 
+/// Shared until they change, since most sessions would have four equal copies.
+type Values = Arc<BTreeMap<String, String>>;
+
 /// All settings of a session.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SessionVariables {
     /// The settings that were set, by the name in the definition. Custom
     /// settings such as `app.name` have no definition and are stored under
     /// their own name.
-    values: BTreeMap<String, String>,
+    values: Values,
     /// The values that RESET restores.
-    initial: BTreeMap<String, String>,
+    initial: Values,
     /// The settings that came with the startup message.
     from_client: BTreeSet<&'static str>,
     /// The settings that a statement has set since.
@@ -62,7 +65,10 @@ impl SessionVariables {
     /// Sets a value without checking it. RESET restores this value.
     pub fn fix(&mut self, name: &str, value: &str) {
         for values in [&mut self.values, &mut self.initial] {
-            values.insert(name.to_owned(), value.to_owned());
+            Arc::make_mut(values).insert(name.to_owned(), value.to_owned());
+        }
+        if self.values == self.initial {
+            self.initial = self.values.clone();
         }
     }
 
@@ -72,8 +78,9 @@ impl SessionVariables {
         self.fix("is_superuser", on_or_off(admin));
         let other = self.other_authorization().map(str::to_owned);
         self.fix(AUTHORIZATION, &user.name);
-        self.values
-            .extend(other.map(|it| (AUTHORIZATION.to_owned(), it)));
+        if let Some(other) = other {
+            Arc::make_mut(&mut self.values).insert(AUTHORIZATION.to_owned(), other);
+        }
     }
 
     /// The name of SET ROLE, or `none`.
@@ -106,13 +113,13 @@ impl SessionVariables {
                 let message = format!("a session has at most {VALUES_MAX} settings");
                 return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
             }
-            self.values.insert(name, value);
+            Arc::make_mut(&mut self.values).insert(name, value);
             return Ok(());
         };
         if definition.name == AUTHORIZATION {
             let own = self.initial.get(AUTHORIZATION).map_or("", String::as_str);
             let name = checked_length(value.unwrap_or(own))?;
-            self.values.insert(AUTHORIZATION.to_owned(), name);
+            Arc::make_mut(&mut self.values).insert(AUTHORIZATION.to_owned(), name);
             return self.set(ROLE, value.map(|_| "none"));
         }
         if definition.is_read_only() {
@@ -126,13 +133,15 @@ impl SessionVariables {
             None => {
                 self.from_session.remove(definition.name);
                 match self.initial.get(definition.name).cloned() {
-                    Some(initial) => drop(self.values.insert(definition.name.to_owned(), initial)),
-                    None => drop(self.values.remove(definition.name)),
+                    Some(initial) => drop(
+                        Arc::make_mut(&mut self.values).insert(definition.name.to_owned(), initial),
+                    ),
+                    None => drop(Arc::make_mut(&mut self.values).remove(definition.name)),
                 }
             }
             Some(value) => {
                 let value = normalise(definition, value, &self.settings())?;
-                self.values.insert(definition.name.to_owned(), value);
+                Arc::make_mut(&mut self.values).insert(definition.name.to_owned(), value);
                 self.from_session.insert(definition.name);
             }
         }
@@ -227,13 +236,15 @@ impl SessionVariables {
         self.from_session.clear();
         let own = std::mem::replace(&mut self.values, self.initial.clone());
         for name in [ROLE, AUTHORIZATION] {
-            self.values
+            Arc::make_mut(&mut self.values)
                 .extend(own.get(name).map(|it| (name.to_owned(), it.clone())));
         }
         // Custom settings stay defined, with an empty value.
-        let custom = own.into_keys().filter(|name| find(name).is_none());
+        let custom = own.keys().filter(|name| find(name).is_none());
         for name in custom {
-            self.values.entry(name).or_default();
+            Arc::make_mut(&mut self.values)
+                .entry(name.clone())
+                .or_default();
         }
     }
 
@@ -245,14 +256,14 @@ impl SessionVariables {
 
     /// Returns the values that RESET restores.
     pub fn initial_values(&self) -> Vec<(String, String)> {
-        self.initial.clone().into_iter().collect()
+        BTreeMap::clone(&self.initial).into_iter().collect()
     }
 
     /// Returns the settings of a session on another node.
     pub fn of(values: &[(String, String)], initial: &[(String, String)]) -> SessionVariables {
         SessionVariables {
-            values: values.iter().cloned().collect(),
-            initial: initial.iter().cloned().collect(),
+            values: Arc::new(values.iter().cloned().collect()),
+            initial: Arc::new(initial.iter().cloned().collect()),
             ..SessionVariables::default()
         }
     }

@@ -26,7 +26,7 @@ pub(super) const FLUSH_SIZE: usize = 64 * 1024;
 
 /// The buffer space that is allocated for reading: for the beginning of a request, which
 /// is all that an idle client needs, and for more.
-const FIRST_READ_SIZE: usize = 2 * 1024;
+const FIRST_READ_SIZE: usize = 1280;
 const READ_SIZE: usize = 16 * 1024;
 
 /// Longer messages are accepted only if the process has enough memory.
