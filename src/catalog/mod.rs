@@ -427,14 +427,13 @@ impl Catalog {
             .all(|it| group::Version::knows(it.version.as_ref(), format))
     }
 
-    /// Fails if a node of an older version would not enforce rights.
-    pub fn expect_rights_known(&self) -> Result<()> {
-        let message = "roles, privileges and policies can be used once all nodes are upgraded";
-        match self.all_nodes_know(group::FORMAT_RIGHTS) {
+    /// Fails if a node has a version that does not know the format of a feature.
+    pub fn expect_format(&self, format: u32, feature: &str) -> Result<()> {
+        match self.all_nodes_know(format) {
             true => Ok(()),
             false => Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                message,
+                format!("{feature} can be used once all nodes are upgraded"),
             )),
         }
     }

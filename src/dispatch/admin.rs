@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Dispatch;
 use crate::auth;
+use crate::catalog::group::FORMAT_RIGHTS;
 use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{Place, ScramVerifier, UserKind};
 use crate::error::{Error, Result, SqlState};
@@ -50,7 +51,8 @@ impl Dispatch {
     ) -> Result<UserId> {
         check_user_name(name)?;
         if !options.is_default() {
-            self.catalog().expect_rights_known()?;
+            self.catalog()
+                .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
         let id = UserId(self.runtime.random_uuid());
         let command = Command::CreateUser {
@@ -84,7 +86,8 @@ impl Dispatch {
         request: Option<Relayed>,
     ) -> Result<()> {
         if !RoleOptions::default().with(attributes).is_default() {
-            self.catalog().expect_rights_known()?;
+            self.catalog()
+                .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
         let command = Command::AlterUser {
             id,
@@ -98,7 +101,8 @@ impl Dispatch {
 
     /// Grants or revokes roles, or privileges on a data cluster.
     pub async fn change_roles(&self, change: RoleChange, request: Option<Relayed>) -> Result<()> {
-        self.catalog().expect_rights_known()?;
+        self.catalog()
+            .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         self.agree_everywhere(Command::Roles(change), request).await
     }
 

@@ -63,13 +63,8 @@ impl Session {
             let message = format!("transaction identifier \"{name}\" is too long");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        if !self.dispatch.catalog().all_nodes_know(FORMAT_TWO_PHASE) {
-            let message = "transactions can be prepared once all nodes are upgraded";
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                message,
-            ));
-        }
+        let catalog = self.dispatch.catalog();
+        catalog.expect_format(FORMAT_TWO_PHASE, "prepared transactions")?;
         let refused = match self.effects.state.lock().pending.first() {
             Some(Pending::Commit { .. }) => "has executed LISTEN, UNLISTEN, or NOTIFY",
             Some(Pending::Unlock(_)) => "has advisory locks",

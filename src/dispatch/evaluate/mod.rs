@@ -7,7 +7,7 @@
 //!   has changed. It uses `insert`, `change` or, for a data-modifying WITH,
 //!   `compound`, or `merge`;
 //! - `schema` and `step` change the schema, after `existing` has checked the
-//!   existing rows; `copy` inserts rows in bulk;
+//!   existing rows and `format` the versions of the nodes; `copy` inserts rows in bulk;
 //! - `locking` claims the rows of a query; `portions` and `memory` limit the use
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
@@ -23,7 +23,6 @@ mod caller;
 mod calls;
 mod change;
 mod change_partitions;
-mod clauses;
 mod collecting;
 mod compound;
 mod constraint;
@@ -33,13 +32,13 @@ mod entries;
 mod evaluator;
 mod existing;
 mod fired;
+mod format;
 mod found;
 mod insert;
 mod locking;
 mod lookup;
 mod memory;
 mod merge;
-mod packed_types;
 mod portions;
 mod queries;
 mod reference;

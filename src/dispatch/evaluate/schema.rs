@@ -9,17 +9,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::clauses::check_clauses;
 use super::evaluator::{Evaluator, Interrupted};
+use super::format::check_format;
 use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
 use crate::catalog::Counter;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::group::{FORMAT_AGGREGATES, FORMAT_PARTITIONS, FORMAT_ROUTINES};
 use crate::catalog::schema::{PrimaryKey, Schema, Table};
 use crate::dispatch::read;
 use crate::engine::sqlite::schema::check_storable;
-use crate::error::{Error, Result, SqlState};
+use crate::error::Result;
 use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::ReadState;
@@ -41,7 +40,7 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.count_hidden_keys(change).await?;
         }
-        self.check_format(&statement.changes)?;
+        check_format(&statement.changes, &self.context.catalog)?;
         check_storable(&self.schema.apply(&statement.changes)?)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
@@ -127,34 +126,6 @@ impl Evaluator<'_> {
                 is_called: true,
             };
             self.transaction.sequences.own(sequence.id, counter);
-        }
-        Ok(())
-    }
-
-    /// Fails if a node of an older version could not read the changes.
-    fn check_format(&self, changes: &[SchemaChange]) -> Result<()> {
-        let mut stored = changes.iter().filter(|it| !it.is_temporary());
-        if stored.any(|it| matches!(it, SchemaChange::Rights(_))) {
-            self.context.catalog.expect_rights_known()?;
-        }
-        check_clauses(changes, &self.context.catalog)?;
-        super::packed_types::check(changes, &self.context.catalog)?;
-        for change in changes.iter().filter(|it| !it.is_temporary()) {
-            let (format, objects) = match change {
-                SchemaChange::PutRoutine(it) if it.aggregate.is_some() => {
-                    (FORMAT_AGGREGATES, "aggregates")
-                }
-                SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
-                SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
-                _ => continue,
-            };
-            if !self.context.catalog.all_nodes_know(format) {
-                let message = format!("{objects} can be created once all nodes are upgraded");
-                return Err(Error::new(
-                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    message,
-                ));
-            }
         }
         Ok(())
     }

@@ -1,0 +1,167 @@
+//! Keeps definitions out of the schema while a node of an older version could not read them.
+
+use crate::catalog::Catalog;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::group::{
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_RIGHTS,
+    FORMAT_ROUTINES,
+};
+use crate::catalog::schema::{Column, Index, IndexKey, Table};
+use crate::error::Result;
+use crate::plan::function::{Returns, registry};
+use crate::plan::parse::uses::Uses;
+use crate::types::Type;
+use crate::types::packed::Kind;
+
+pub(super) fn check_format(changes: &[SchemaChange], catalog: &Catalog) -> Result<()> {
+    let mut contents = Contents::default();
+    for change in changes.iter().filter(|it| !it.is_temporary()) {
+        if let Some((format, feature)) = feature_of(change) {
+            catalog.expect_format(format, feature)?;
+        }
+        if !catalog.all_nodes_know(FORMAT_CLAUSES.max(FORMAT_PACKED_TYPES)) {
+            contents.add(change);
+        }
+    }
+    if let Some(clause) = contents.texts.rare_clause {
+        catalog.expect_format(FORMAT_CLAUSES, &format!("views with {clause}"))?;
+    }
+    contents.packed_type().map_or(Ok(()), |kind| {
+        catalog.expect_format(FORMAT_PACKED_TYPES, &format!("the type {}", kind.name()))
+    })
+}
+
+/// The format that the kind of a change needs, and what messages call it.
+fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
+    Some(match change {
+        SchemaChange::Rights(_) => (FORMAT_RIGHTS, "privileges and policies"),
+        SchemaChange::PutRoutine(it) if it.aggregate.is_some() => (FORMAT_AGGREGATES, "aggregates"),
+        SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
+        SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
+        _ => return None,
+    })
+}
+
+/// The types and stored expressions of changes, except for those of policies and partition keys,
+/// which need a later format anyway.
+#[derive(Default)]
+struct Contents {
+    types: Vec<Type>,
+    texts: Uses,
+}
+
+impl Contents {
+    fn add(&mut self, change: &SchemaChange) {
+        use SchemaChange as C;
+        match change {
+            C::CreateTable(table) => self.add_table(table),
+            C::PutView(view) => {
+                self.add_texts([&view.query]);
+                view.heading().into_iter().for_each(|it| self.add_table(it));
+            }
+            C::AddColumn { column, .. } => self.add_column(column),
+            C::SetType { ty, using, .. } => {
+                self.types.push(ty.clone());
+                self.add_texts([using]);
+            }
+            C::SetDefault { default: text, .. }
+            | C::SetGenerated {
+                generated: text, ..
+            } => self.add_texts(text),
+            C::AddIndex { index, .. } => self.add_index(index),
+            C::AddCheck { check, .. } => self.add_texts([&check.expression]),
+            C::PutTypes(types) => {
+                for it in types {
+                    self.types.push(it.ty());
+                    self.add_texts(it.checks.iter().map(|it| &it.expression).chain(&it.default));
+                }
+            }
+            C::PutRoutine(routine) => {
+                self.types
+                    .extend(routine.types().filter_map(Type::from_oid));
+                self.add_texts(routine.parameters.iter().flat_map(|it| &it.default));
+            }
+            C::PutTriggers { triggers, .. } => {
+                self.add_texts(triggers.iter().flat_map(|it| &it.condition))
+            }
+            _ => {}
+        }
+    }
+
+    fn add_table(&mut self, table: &Table) {
+        table.columns.iter().for_each(|it| self.add_column(it));
+        table.indexes.iter().for_each(|it| self.add_index(it));
+        self.add_texts(table.checks.iter().map(|it| &it.expression));
+    }
+
+    fn add_column(&mut self, column: &Column) {
+        self.types.push(column.ty.clone());
+        self.add_texts(column.default.iter().chain(&column.generated));
+    }
+
+    fn add_index(&mut self, index: &Index) {
+        let expressions = index.columns.iter().filter_map(|it| match &it.key {
+            IndexKey::Expression(text, _) => Some(text),
+            IndexKey::Column(_) => None,
+        });
+        self.add_texts(expressions.chain(&index.predicate));
+    }
+
+    fn add_texts<'a>(&mut self, texts: impl IntoIterator<Item = &'a String>) {
+        texts
+            .into_iter()
+            .for_each(|it| self.texts.add_statement(it));
+    }
+
+    /// In an expression, each value of a packed type comes from a column, a cast or a call.
+    fn packed_type(&self) -> Option<Kind> {
+        let called = self.texts.calls.iter().flat_map(|it| registry::named(it));
+        let results = called.filter_map(|it| match &it.result {
+            Returns::Of(ty) => ty.kind(),
+            _ => None,
+        });
+        let casts = self.texts.casts.iter().filter_map(|it| Kind::named(it));
+        let declared = self.types.iter().filter_map(packed_in);
+        declared.chain(casts).chain(results).next()
+    }
+}
+
+fn packed_in(ty: &Type) -> Option<Kind> {
+    ty.kind()
+        .or_else(|| ty.parts().into_iter().find_map(packed_in))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_text(text: &str) -> Contents {
+        let mut contents = Contents::default();
+        contents.add_texts([&text.to_owned()]);
+        contents
+    }
+
+    #[test]
+    fn packed_types_are_found() {
+        let found = |text| of_text(text).packed_type().map(Kind::name);
+        assert_eq!(found("(a <> '1.2.3.4'::inet)"), Some("inet"));
+        assert_eq!(found("(NOT isempty(int4range(a, b)))"), Some("int4range"));
+        assert_eq!(found("((point > money) AND (a = 'b::inet'::text))"), None);
+        let array = Type::Array(Box::new(Type::packed(Kind::Money)));
+        assert_eq!(packed_in(&array), Some(Kind::Money));
+    }
+
+    #[test]
+    fn rare_clauses_are_found() {
+        let found = |text| of_text(text).texts.rare_clause;
+        assert_eq!(
+            found("SELECT 1 FETCH FIRST 1 ROWS WITH TIES"),
+            Some("WITH TIES")
+        );
+        assert_eq!(
+            found("WITH t AS (SELECT 1) CYCLE a SET b USING c"),
+            Some("CYCLE")
+        );
+        assert_eq!(found("SELECT t.cycle, ' WITH TIES' AS search FROM t"), None);
+    }
+}
