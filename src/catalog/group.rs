@@ -37,6 +37,10 @@ pub const FORMAT_ENCODINGS: u32 = 5;
 /// The format from which on there are roles, privileges and policies.
 pub const FORMAT_RIGHTS: u32 = 5;
 
+/// The format from which on schemas can have procedures, constraint triggers, transition tables
+/// and triggers on views.
+pub const FORMAT_PROCEDURES: u32 = 5;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = FORMAT_TWO_PHASE;
 

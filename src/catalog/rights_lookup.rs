@@ -91,7 +91,7 @@ impl Schema {
     pub fn describe(&self, oid: u32) -> (&'static str, String, Option<Namespace>) {
         let id = ObjectId(oid);
         if let Some(it) = self.routines.get(&id) {
-            return ("function", it.name.clone(), Some(it.namespace));
+            return (it.word(), it.name.clone(), Some(it.namespace));
         }
         if let Some(it) = self.types.get(&id) {
             return ("type", it.defined.name.clone(), Some(it.namespace));

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
+use crate::types::Type;
 use crate::types::id::ObjectId;
 
 /// Stored texts call a routine by this prefix and its id, which no renaming changes.
@@ -40,6 +41,9 @@ pub struct Routine {
     /// An aggregate has this instead of a language and a body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aggregate: Option<Aggregate>,
+    /// Whether only CALL runs it. Its `result` is that of a function with the same parameters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_procedure: bool,
 }
 
 /// How an aggregate computes its result.
@@ -117,6 +121,38 @@ impl Routine {
 
     pub fn outputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
         self.parameters.iter().filter(|it| it.mode.is_output())
+    }
+
+    /// The parameters for which a call has arguments.
+    pub fn passed(&self) -> impl Iterator<Item = &Parameter> + Clone {
+        let all = self.parameters.iter();
+        all.filter(|it| self.is_procedure || it.mode.is_input())
+    }
+
+    /// `pg_proc.prorettype`. A procedure returns even a single output as a record.
+    pub fn declared_result(&self) -> u32 {
+        match self.is_procedure && self.outputs().next().is_some() {
+            true => Type::Record.oid(),
+            false => self.result,
+        }
+    }
+
+    /// `pg_proc.prokind`.
+    pub fn kind(&self) -> char {
+        match self.aggregate {
+            Some(_) => 'a',
+            None if self.is_procedure => 'p',
+            None => 'f',
+        }
+    }
+
+    /// What messages call it.
+    pub fn word(&self) -> &'static str {
+        if self.is_procedure {
+            "procedure"
+        } else {
+            "function"
+        }
     }
 
     /// The oids of the types that tell it from others with its name.

@@ -299,10 +299,7 @@ impl<'a> Binder<'a> {
             Statement::Session(statement) => self.session(statement),
             Statement::Prepare { name, types, text } => self.prepare(name, types, text),
             Statement::Admin(statement) => self.admin(statement),
-            Statement::Call(call, place) => {
-                let call = self.procedure_call(call, *place)?;
-                Ok((Planned::Call(call), Vec::new()))
-            }
+            Statement::Call(call, place) => self.call_statement(call, *place),
             Statement::Maintenance { tag, tables } => self.maintenance(tag, tables),
             Statement::Nothing { tag } => Ok((Planned::Nothing { tag, notice: None }, Vec::new())),
             Statement::Empty => Ok((Planned::Empty, Vec::new())),

@@ -12,12 +12,12 @@ use crate::catalog::schema::Table;
 use crate::error::Result;
 use crate::types::{Row, Value};
 
-/// The function that stands for a column of the key. Its arguments are the name of the cursor and
-/// the position in the key.
+/// The function that stands for a column of the key. Its arguments are a constant or parameter
+/// with the name of the cursor, and the position in the key.
 pub const PLACEHOLDER: &str = "pyql_cursor_key";
 
-/// Returns the key of a table's row on which the cursor with this name is.
-pub type CurrentKey<'a> = &'a dyn Fn(&str, &Table) -> Result<Row>;
+/// Returns the key of a table's row on which the cursor is that an expression names.
+pub type CurrentKey<'a> = &'a dyn Fn(&Expression, &Table) -> Result<Row>;
 
 /// Extends the query of a cursor by the keys of the tables that it locks, or else of its only
 /// table. `None` if its rows are not those of tables.
@@ -100,11 +100,10 @@ fn put_key(filter: &mut Option<Expression>, table: &Table, current: CurrentKey<'
     outcome
 }
 
-fn placeholder(part: &Expression) -> Option<(&str, usize)> {
-    use ExpressionKind::Constant;
+fn placeholder(part: &Expression) -> Option<(&Expression, usize)> {
     let (function, cursor, number) = part.as_binary_call()?;
-    match (function.name, &cursor.kind, &number.kind) {
-        (PLACEHOLDER, Constant(Value::Text(cursor)), Constant(Value::Int(number))) => {
+    match (function.name, &number.kind) {
+        (PLACEHOLDER, ExpressionKind::Constant(Value::Int(number))) => {
             Some((cursor, usize::try_from(*number).ok()?))
         }
         _ => None,

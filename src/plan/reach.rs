@@ -93,6 +93,7 @@ impl Reach {
             step.queries()
                 .into_iter()
                 .for_each(|it| uses.add_statement(it));
+            uses.has_changes |= step.changes_session();
             match step.source() {
                 Some(Source::Written(sql)) => uses.add_statement(sql),
                 Some(Source::Computed { .. }) => uses.has_changes = true,

@@ -95,6 +95,7 @@ impl Reads {
             | Statement::Session(_)
             | Statement::Admin(_)
             | Statement::Call(_)
+            | Statement::Procedure(_)
             | Statement::Maintenance { .. }
             | Statement::Nothing { .. }
             | Statement::Empty => {}

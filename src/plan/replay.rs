@@ -288,6 +288,7 @@ mod tests {
             options: Options::usual(false),
             comment: None,
             aggregate: None,
+            is_procedure: false,
         };
         Invocation {
             routine: Arc::new(routine),

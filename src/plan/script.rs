@@ -1,6 +1,8 @@
 //! The body of DO or of a routine. Its statements and expressions stay text until they run, since
 //! each may use what those before it have created.
 
+use std::sync::Arc;
+
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
 
@@ -48,7 +50,41 @@ pub enum Declared {
     Record,
     /// It is another name of a variable.
     Alias(String),
+    /// `refcursor`, for a cursor with this query.
+    Cursor(Arc<BoundCursor>),
 }
+
+/// CURSOR … FOR.
+#[derive(Debug, PartialEq)]
+pub struct BoundCursor {
+    /// `None` if neither SCROLL nor NO SCROLL was specified.
+    pub scroll: Option<bool>,
+    pub parameters: Vec<Declaration>,
+    pub query: String,
+}
+
+/// What a statement does with the cursor that a variable names.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CursorAction {
+    OpenBound(Vec<Argument>),
+    /// OPEN … FOR, with or without SCROLL.
+    Open(Option<bool>, Source),
+    /// FETCH, or MOVE if it has no targets.
+    Fetch(Direction, Query, Vec<Target>),
+    Close,
+}
+
+/// How the count of FETCH or MOVE is meant.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Direction {
+    Forward,
+    Backward,
+    Absolute,
+    Relative,
+}
+
+/// An argument of a cursor, with the name of its parameter if it is passed by name.
+pub type Argument = (Option<String>, Query);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Handler {
@@ -96,6 +132,12 @@ pub enum Step {
     },
     /// GET DIAGNOSTICS, with the names of the items in lower case.
     Diagnostics(Vec<(Target, &'static str)>),
+    Cursor(Target, CursorAction),
+    /// COMMIT or ROLLBACK.
+    EndTransaction {
+        commits: bool,
+        and_chain: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -127,6 +169,12 @@ pub enum Loop {
     },
     Rows(Vec<Target>, Source),
     Elements(Vec<Target>, Query),
+    /// Over the rows of a bound cursor, for which it declares a record.
+    Cursor {
+        record: String,
+        cursor: Target,
+        arguments: Vec<Argument>,
+    },
 }
 
 /// Where a script goes on, with the label of the loop or block if one is named.
@@ -212,7 +260,15 @@ impl Step {
         }
     }
 
-    /// Its own expressions.
+    /// Whether it uses a cursor or ends the transaction.
+    pub fn changes_session(&self) -> bool {
+        match self {
+            Step::Loop { kind, .. } => matches!(kind, Loop::Cursor { .. }),
+            _ => matches!(self, Step::Cursor(..) | Step::EndTransaction { .. }),
+        }
+    }
+
+    /// Its own expressions, unless it [changes the session](Step::changes_session).
     pub fn queries(&self) -> Vec<&Query> {
         match self {
             Step::Block(block) => block.defaults().collect(),
@@ -247,6 +303,8 @@ impl Step {
             | Step::ReturnRows(_)
             | Step::Loop { .. }
             | Step::RaiseAgain
+            | Step::Cursor(..)
+            | Step::EndTransaction { .. }
             | Step::Diagnostics(_) => Vec::new(),
         }
     }

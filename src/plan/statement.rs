@@ -10,6 +10,7 @@ use super::memory_table::MemoryQuery;
 use super::procedure::Procedure;
 use super::query::{CommonTable, From, OutputColumn, Query, RelationId};
 use crate::catalog::change::SchemaChange;
+use crate::catalog::routine::Routine;
 use crate::catalog::schema::Table;
 use crate::catalog::temporary::OnCommit;
 use crate::error::{Error, SqlState};
@@ -38,6 +39,8 @@ pub enum Statement {
     Session(SessionStatement),
     Admin(AdminStatement),
     Call(ProcedureCall),
+    /// CALL of a user's procedure.
+    Procedure(Box<RoutineCall>),
     /// VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER, which are accepted and
     /// change no result.
     Maintenance {
@@ -58,6 +61,17 @@ pub enum Statement {
 pub struct ProcedureCall {
     pub procedure: Procedure,
     pub arguments: Vec<Expression>,
+}
+
+#[derive(Clone, Debug)]
+pub struct RoutineCall {
+    pub routine: Arc<Routine>,
+    /// A query that returns a value for each input.
+    pub arguments: Arc<Plan>,
+    /// As for a function with the same parameters.
+    pub result: crate::types::Type,
+    /// For each output the parameter of the statement that is its argument, if it is one.
+    pub targets: Vec<Option<usize>>,
 }
 
 /// INSERT. Every row is complete: defaults and generated keys are included as

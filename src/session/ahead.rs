@@ -103,7 +103,7 @@ fn is_run_again(statement: &Statement) -> bool {
             use SessionStatement as S;
             it.has_statements() || matches!(it, S::Set { .. } | S::Reset { .. } | S::Channel(_))
         }
-        Statement::Nothing { .. } | Statement::Empty => true,
+        Statement::Procedure(_) | Statement::Nothing { .. } | Statement::Empty => true,
         _ => false,
     }
 }

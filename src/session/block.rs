@@ -22,6 +22,8 @@ use crate::types::signal::Signal;
 pub(super) struct Block {
     pub(super) kind: Kind,
     pub(super) failed: bool,
+    /// Whether it is implicit because of a pipeline, which does not keep scripts from committing.
+    pub(super) is_pipeline: bool,
     pub(super) modes: TransactionModes,
     /// The value of `now()` in the transaction.
     pub(super) time: Option<i64>,

@@ -39,6 +39,11 @@ pub(super) struct Cursor {
     pub(super) hold: bool,
     /// Whether the cursor's transaction has committed.
     pub(super) held: bool,
+    pub(super) is_of_script: bool,
+    /// Whether a FOR loop of a script reads it.
+    pub(super) is_of_loop: bool,
+    /// How many cursors the session had opened before.
+    pub(super) number: u64,
     /// The number of savepoints that were open at the DECLARE.
     pub(super) depth: usize,
 }

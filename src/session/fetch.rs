@@ -9,6 +9,7 @@ use super::cursor::{Cursor, CursorRows, Keep};
 use super::reply::{Reply, Tag, done};
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::evaluate::evaluate;
 use crate::plan::query::LockStrength;
 use crate::plan::statement::{FetchCount, SessionStatement, Statement};
 use crate::plan::{Plan, cursor};
@@ -46,14 +47,26 @@ impl Session {
             let message = format!("cursor \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));
         }
+        let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
+        let plan = self.plan(declared.text, &types)?;
+        self.open_cursor(declared, plan, parameters).await?;
+        Ok(done("DECLARE CURSOR"))
+    }
+
+    /// Opens a cursor under a name that is free.
+    pub(super) async fn open_cursor(
+        &mut self,
+        declared: Declared<'_>,
+        plan: Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<()> {
+        let Declared { name, hold, .. } = declared;
         if self.cursors.len() >= CURSORS_MAX {
             return Err(Error::new(
                 SqlState::CONFIGURATION_LIMIT_EXCEEDED,
                 "too many open cursors",
             ));
         }
-        let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
-        let plan = self.plan(declared.text, &types)?;
         refuse_locks(&plan, &declared)?;
         let (extended, keys) = match cursor::with_keys(&plan).filter(|_| self.in_block()) {
             Some((extended, keys)) => (Arc::new(extended), keys),
@@ -79,13 +92,17 @@ impl Session {
             binary: declared.binary,
             hold,
             held: false,
+            is_of_script: false,
+            is_of_loop: false,
+            number: self.cursors_opened,
             depth: self.block.depth(),
         };
         if !self.in_block() {
             cursor.hold(&self.token()).await?;
         }
         self.cursors.insert(name.to_owned(), cursor);
-        Ok(done("DECLARE CURSOR"))
+        self.cursors_opened += 1;
+        Ok(())
     }
 
     pub(super) async fn fetch(
@@ -141,8 +158,11 @@ impl Session {
     }
 
     /// Completes a plan that has WHERE CURRENT OF.
-    pub(super) fn positioned(&self, plan: &Plan) -> Result<Arc<Plan>> {
+    pub(super) fn positioned(&self, plan: &Plan, parameters: &[Value]) -> Result<Arc<Plan>> {
+        let context = self.context(&self.schema()?);
         cursor::positioned(plan, &|name, table| {
+            let name = evaluate(name, parameters, &context)?;
+            let name = name.cursor_name().unwrap_or_default();
             let cursor = self.cursors.get(name).ok_or_else(|| no_cursor(name))?;
             cursor.current_key(name, table)
         })
@@ -269,7 +289,7 @@ fn shown(mut rows: Vec<Row>, width: usize) -> Vec<Row> {
     rows
 }
 
-fn no_cursor(name: &str) -> Error {
+pub(super) fn no_cursor(name: &str) -> Error {
     Error::new(
         SqlState::INVALID_CURSOR_NAME,
         format!("cursor \"{name}\" does not exist"),

@@ -70,7 +70,10 @@ fn shown(name: &str, cursor: &Cursor) -> CursorView {
     let (shown, text) = (identifier(name), &cursor.text);
     CursorView {
         name: name.to_owned(),
-        statement: format!("DECLARE {shown}{binary}{scroll} CURSOR{hold} FOR {text}"),
+        statement: match cursor.is_of_script {
+            true => text.clone(),
+            false => format!("DECLARE {shown}{binary}{scroll} CURSOR{hold} FOR {text}"),
+        },
         is_holdable: cursor.hold,
         is_binary: cursor.binary,
         is_scrollable: cursor.scroll != Some(false),

@@ -39,6 +39,7 @@ mod role;
 mod routines;
 mod running;
 mod script;
+mod script_control;
 mod session_functions;
 mod signals;
 mod transaction;
@@ -145,6 +146,7 @@ pub struct Session {
     /// `pg_prepared_statements`.
     listed_statements: BTreeMap<String, PreparedView>,
     cursors: HashMap<String, Cursor>,
+    cursors_opened: u64,
     cursor_budget: Budget,
     copying: Option<Copying>,
     /// The deadline of the COPY that is about to begin.
@@ -156,6 +158,8 @@ pub struct Session {
     /// The number of routines that are running, and of those that triggers have called.
     call_depth: u32,
     trigger_depth: u32,
+    /// Whether the running script may end the transaction.
+    may_commit: bool,
     /// When the client's statement began, while it may call routines.
     statement_time: Option<i64>,
     /// Hashes of the settings, with their names, as the client knows them.
@@ -262,6 +266,7 @@ impl Session {
             prepared: HashMap::new(),
             listed_statements: BTreeMap::new(),
             cursors: HashMap::new(),
+            cursors_opened: 0,
             cursor_budget: Budget::new(&limits),
             copying: None,
             copy_deadline: None,
@@ -270,6 +275,7 @@ impl Session {
             programs: Arc::default(),
             call_depth: 0,
             trigger_depth: 0,
+            may_commit: false,
             statement_time: None,
             reported: Vec::new(),
             reports_due: true,
@@ -454,8 +460,9 @@ impl Session {
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) if statement.has_statements() => {
-                Box::pin(self.run_as_one(plan, statement)).await
+                Box::pin(self.run_as_one(plan, parameters)).await
             }
+            Statement::Procedure(_) => Box::pin(self.run_as_one(plan, parameters)).await,
             Statement::Session(statement) => {
                 Box::pin(self.utility(statement, &plan.parameters, parameters)).await
             }

@@ -12,11 +12,8 @@ impl Session {
         if matches!(self.least_message().as_str(), "warning" | "error") {
             return;
         }
-        self.notices.push(Notice {
-            severity: "NOTICE",
-            state: notice_state(&message),
-            message,
-        });
+        self.notices
+            .push(Notice::new("NOTICE", notice_state(&message), message));
     }
 
     /// Returns `client_min_messages`. Less severe messages are not sent.
@@ -30,11 +27,8 @@ impl Session {
         if self.least_message() == "error" {
             return;
         }
-        self.notices.push(Notice {
-            severity: "WARNING",
-            state,
-            message: message.to_owned(),
-        });
+        self.notices
+            .push(Notice::new("WARNING", state, message.to_owned()));
     }
 }
 

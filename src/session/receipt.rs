@@ -11,7 +11,7 @@ use super::reply::{Reply, Tag};
 use crate::dispatch::{RunResult, is_answerable_again, schema_change_result};
 use crate::error::Result;
 use crate::plan::Plan;
-use crate::plan::statement::{SessionStatement, Statement};
+use crate::plan::statement::Statement;
 use crate::types::Value;
 use crate::types::encode::encode_row;
 use crate::types::receipt::{Receipt, WriteResult};
@@ -60,14 +60,22 @@ impl Session {
     /// it has changed the session, too.
     pub(super) async fn run_as_one(
         &mut self,
-        plan: &Plan,
-        statement: &SessionStatement,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         let is_alone = self.begin_if_alone();
         let (variables, before) = (self.variables.clone(), self.block.recorded.mark());
-        let reply = self.utility(statement, &[], Arc::default()).await;
+        let outer = self.may_commit;
+        self.may_commit |=
+            is_alone || self.block.is_pipeline && self.in_implicit_block() && self.call_depth == 0;
+        let reply = match &plan.statement {
+            Statement::Session(statement) => self.utility(statement, &[], Arc::default()).await,
+            _ => self.call_procedure(plan, parameters).await,
+        };
+        self.may_commit = outer;
         if self.relayed.is_some() && self.block.recorded.client.is_none() {
-            let is_plain = self.variables == variables && !self.is_bound();
+            let is_plain =
+                self.variables == variables && !self.is_bound() && plan.parameters.is_empty();
             let result = match &reply {
                 Ok(Reply::Done {
                     tag: Tag::Complete(tag),

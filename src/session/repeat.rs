@@ -184,6 +184,7 @@ impl Session {
                 && !(plan.needs_session && writes(plan))
                 && !self.block.recorded.is_recalled => {}
             Statement::Nothing { .. }
+            | Statement::Procedure(_)
             | Statement::Session(SessionStatement::Do(_) | SessionStatement::CreateSchema(..))
                 if self.block.recorded.is_recalled =>
             {

@@ -55,6 +55,20 @@ pub struct Notice {
     pub severity: &'static str,
     pub state: SqlState,
     pub message: String,
+    pub detail: Option<String>,
+    pub hint: Option<String>,
+}
+
+impl Notice {
+    pub(super) fn new(severity: &'static str, state: SqlState, message: String) -> Notice {
+        Notice {
+            severity,
+            state,
+            message,
+            detail: None,
+            hint: None,
+        }
+    }
 }
 
 /// The transaction status in a ReadyForQuery message.

@@ -1,16 +1,23 @@
 //! Runs routines that need the session, in the middle of the statement that calls them. That
-//! statement lends its transaction back for each call.
+//! statement lends its transaction back for each call. CALL runs a procedure directly.
+
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
 use super::Session;
+use super::reply::{Reply, Tag, done};
 use super::script::InSession;
 use super::variables::SessionVariables;
+use crate::catalog::routine::Language;
 use crate::dispatch::evaluate::{Caller, CallerMark};
+use crate::endpoint::RowStream;
 use crate::error::{Error, Result};
 use crate::leader::transaction::OpenTransaction;
-use crate::plan::interpreter;
+use crate::plan::Plan;
+use crate::plan::interpreter::{self, Host};
 use crate::plan::invocation::{Invocation, too_deep};
+use crate::plan::statement::Statement;
 use crate::types::Value;
 
 /// The maximum number of such routines that run inside each other.
@@ -23,15 +30,15 @@ impl Caller for Session {
         invocation: &'a Invocation,
     ) -> BoxFuture<'a, Result<Vec<Value>>> {
         Box::pin(async move {
-            if self.call_depth >= DEPTH_MAX {
-                return Err(too_deep());
-            }
+            self.check_depth()?;
             let stand_in = OpenTransaction::new(self.cluster.clone(), transaction.isolation, true);
             self.block.transaction = Some(std::mem::replace(transaction, stand_in));
             let is_trigger = u32::from(invocation.firing.is_some());
             self.call_depth += 1;
             self.trigger_depth += is_trigger;
+            let may_commit = std::mem::take(&mut self.may_commit);
             let ran = self.call_apart(invocation).await;
+            self.may_commit = may_commit;
             self.call_depth -= 1;
             self.trigger_depth -= is_trigger;
             let lost = || Error::internal("a function has ended its transaction");
@@ -44,16 +51,88 @@ impl Caller for Session {
         CallerMark {
             effects: self.effects.savepoint(),
             notices: self.notices.len(),
+            cursors: self.cursors_opened,
         }
     }
 
     fn rewind(&mut self, mark: CallerMark) {
         self.effects.roll_back(mark.effects);
         self.notices.truncate(mark.notices);
+        self.cursors.retain(|_, it| it.number < mark.cursors);
     }
 }
 
 impl Session {
+    pub(super) fn check_depth(&self) -> Result<()> {
+        match self.call_depth < DEPTH_MAX {
+            true => Ok(()),
+            false => Err(too_deep()),
+        }
+    }
+
+    /// Runs CALL, in the transaction block of [`Session::run_as_one`].
+    pub(super) async fn call_procedure(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Arc<[Value]>,
+    ) -> Result<Reply> {
+        let plan = match plan.schema_version == self.schema()?.planning_version() {
+            true => plan.clone(),
+            false => self.plan_again(plan)?,
+        };
+        let Statement::Procedure(call) = &plan.statement else {
+            return Err(Error::internal("CALL without a procedure"));
+        };
+        self.check_depth()?;
+        let (types, mut values) = (
+            call.arguments.columns.iter().map(|it| it.ty.clone()),
+            Vec::new(),
+        );
+        if !call.arguments.columns.is_empty() {
+            let mut host = InSession(self);
+            values = host
+                .run(&call.arguments, parameters.to_vec(), 1)
+                .await?
+                .rows
+                .concat();
+        }
+        let invocation = Invocation {
+            routine: call.routine.clone(),
+            arguments: values.into_iter().zip(types).collect(),
+            result: call.result.clone(),
+            firing: None,
+        };
+        let options = &call.routine.options;
+        self.may_commit &= !options.is_security_definer
+            && options.settings.is_empty()
+            && call.routine.language == Language::PlPgSql;
+        let outer = self.enter_script();
+        let ran = self.call_with_settings(&invocation).await;
+        self.leave_script(outer);
+        let row = match (ran?.pop(), plan.columns.len()) {
+            (_, 0) => return Ok(done("CALL")),
+            (Some(Value::Record(fields)), 2..) => fields.to_vec(),
+            (value, count) => vec![value.unwrap_or(Value::Null); count],
+        };
+        Ok(Reply::Rows {
+            rows: RowStream::Ready(vec![row]),
+            tag: Tag::Complete("CALL".to_owned()),
+        })
+    }
+
+    /// Begins DO or CALL. Returns the value for [`Session::leave_script`].
+    pub(super) fn enter_script(&mut self) -> Option<i64> {
+        self.call_depth += 1;
+        let outer = self.statement_time;
+        self.statement_time = outer.or(Some(self.now()));
+        outer
+    }
+
+    pub(super) fn leave_script(&mut self, statement_time: Option<i64>) {
+        self.call_depth -= 1;
+        self.statement_time = statement_time;
+    }
+
     /// Keeps the statements of a routine apart from the one that calls it: they have effects of
     /// their own, and are not in the receipt.
     async fn call_apart(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {

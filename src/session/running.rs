@@ -124,7 +124,7 @@ impl Session {
         let uncommitted = Mutex::new(None);
         let positioned = plan
             .uses_cursor
-            .then(|| self.positioned(plan))
+            .then(|| self.positioned(plan, &parameters))
             .transpose()?;
         let call = Call {
             plan: positioned.as_ref().unwrap_or(plan),

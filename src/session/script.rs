@@ -10,14 +10,14 @@ use super::block::Kind;
 use super::cancel::check_cancel;
 use super::reply::{Notice, Reply, Tag, done};
 use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
+use crate::error::{Error, Report, Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::context::Context;
 use crate::plan::function::roles;
-use crate::plan::interpreter::{self, Found, Host};
+use crate::plan::interpreter::{self, Found, Host, Opening, rows_type};
 use crate::plan::parse::literal;
 use crate::plan::script::{Body, Named};
-use crate::plan::statement::TransactionStatement;
+use crate::plan::statement::{FetchCount, TransactionStatement};
 use crate::types::name::quote;
 use crate::types::{Row, Type, Value, row_bytes};
 
@@ -30,9 +30,10 @@ impl Session {
     /// Runs DO, in the transaction block of [`Session::run_as_one`].
     pub(super) fn run_script<'a>(&'a mut self, body: &'a Body) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            self.statement_time = Some(self.now());
+            self.check_depth()?;
+            let outer = self.enter_script();
             let ran = interpreter::run(body, &mut InSession(self)).await;
-            self.statement_time = None;
+            self.leave_script(outer);
             ran.map(|()| done("DO"))
         })
     }
@@ -96,8 +97,13 @@ impl InSession<'_> {
         kept: usize,
     ) -> Result<Found> {
         self.pause().await?;
+        let reply = Box::pin(self.0.execute_plan(plan, parameters.into())).await?;
+        self.found_in(reply, kept).await
+    }
+
+    async fn found_in(&self, reply: Reply, kept: usize) -> Result<Found> {
         let mut found = Found::default();
-        let (rows, tag) = match Box::pin(self.0.execute_plan(plan, parameters.into())).await? {
+        let (rows, tag) = match reply {
             Reply::Rows { rows, tag } => (rows, tag),
             Reply::Done { tag } => (RowStream::Ready(Vec::new()), tag),
             _ => return Ok(found),
@@ -169,6 +175,34 @@ impl Host for InSession<'_> {
         })
     }
 
+    fn end_transaction(&mut self, commits: bool, and_chain: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.0.end_in_script(commits, and_chain))
+    }
+
+    fn open(&mut self, opening: Opening) -> BoxFuture<'_, Result<String>> {
+        Box::pin(self.0.open_in_script(opening))
+    }
+
+    fn fetch<'a>(
+        &'a mut self,
+        cursor: &'a str,
+        count: FetchCount,
+        only_moves: bool,
+    ) -> BoxFuture<'a, Result<Found>> {
+        Box::pin(async move {
+            let reply = self.0.fetch(cursor, count, only_moves).await?;
+            let ty = self.0.cursor(cursor).and_then(|it| rows_type(it));
+            Ok(Found {
+                ty,
+                ..self.found_in(reply, 1).await?
+            })
+        })
+    }
+
+    fn close(&mut self, cursor: &str, is_of_loop: bool) -> Result<()> {
+        self.0.close_in_script(cursor, is_of_loop)
+    }
+
     /// Lets other tasks run. Statements that never wait would keep cancel requests and the time
     /// limit from being noticed. A script also ends with the rights of its user.
     fn pause(&mut self) -> BoxFuture<'_, Result<()>> {
@@ -181,7 +215,7 @@ impl Host for InSession<'_> {
     }
 
     /// The notices are sent when the client's statement ends.
-    fn notice(&mut self, severity: &'static str, state: SqlState, message: String) -> Result<()> {
+    fn notice(&mut self, severity: &'static str, report: Error) -> Result<()> {
         let rank = |level: &str| {
             LEVELS
                 .iter()
@@ -189,12 +223,19 @@ impl Host for InSession<'_> {
         };
         let session = &mut *self.0;
         if rank(severity) >= rank(&session.least_message()) {
-            session.notice_bytes += size_of::<Notice>() + message.len();
+            let Report {
+                message,
+                detail,
+                hint,
+                ..
+            } = report.report();
+            let texts = detail.iter().chain(hint).chain([message]);
+            session.notice_bytes += size_of::<Notice>() + texts.map(String::len).sum::<usize>();
             session.limits.check_gathered(session.notice_bytes)?;
             session.notices.push(Notice {
-                severity,
-                state,
-                message,
+                detail: detail.clone(),
+                hint: hint.clone(),
+                ..Notice::new(severity, report.state(), message.clone())
             });
         }
         Ok(())

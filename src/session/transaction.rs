@@ -20,6 +20,11 @@ impl Session {
         }
     }
 
+    /// Notes that the next statement is part of a pipeline.
+    pub fn note_pipeline(&mut self) {
+        self.block.is_pipeline = self.in_implicit_block();
+    }
+
     /// Whether an implicit transaction block is open, which [`Session::sync`]
     /// ends.
     pub fn in_implicit_block(&self) -> bool {

@@ -378,7 +378,7 @@ impl Type {
         match self {
             Type::Defined(_) => return true,
             // The oids of configurations differ between the databases of replicas.
-            Type::Packed(kind, _) => return *kind != Kind::Regconfig,
+            Type::Packed(kind, _) => return !matches!(kind, Kind::Regconfig | Kind::Refcursor),
             Type::Array(element) => return element.is_storable(),
             _ => {}
         }

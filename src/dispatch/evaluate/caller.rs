@@ -18,7 +18,7 @@ pub trait Caller: Send + Sync {
 
     fn mark(&self) -> CallerMark;
 
-    /// Forgets the notices and notifications since a mark, because the statement starts again.
+    /// Forgets the notices, notifications and cursors since a mark, because the statement starts again.
     fn rewind(&mut self, mark: CallerMark);
 }
 
@@ -27,4 +27,5 @@ pub trait Caller: Send + Sync {
 pub struct CallerMark {
     pub effects: usize,
     pub notices: usize,
+    pub cursors: u64,
 }

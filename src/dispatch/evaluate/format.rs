@@ -3,8 +3,8 @@
 use crate::catalog::Catalog;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::group::{
-    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_RIGHTS,
-    FORMAT_ROUTINES,
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES,
+    FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
 use crate::catalog::schema::{Column, Index, IndexKey, Table};
 use crate::error::Result;
@@ -36,6 +36,7 @@ fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
     Some(match change {
         SchemaChange::Rights(_) => (FORMAT_RIGHTS, "privileges and policies"),
         SchemaChange::PutRoutine(it) if it.aggregate.is_some() => (FORMAT_AGGREGATES, "aggregates"),
+        SchemaChange::PutRoutine(it) if it.is_procedure => (FORMAT_PROCEDURES, "procedures"),
         SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
         _ => return None,

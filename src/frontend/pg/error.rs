@@ -119,6 +119,8 @@ pub(super) fn put_notice(out: &mut Vec<u8>, notice: &Notice, encoding: Encoding)
         put_field(out, b'V', notice.severity);
         put_field(out, b'C', notice.state.as_str());
         put_field(out, b'M', &notice.message);
+        notice.detail.iter().for_each(|it| put_field(out, b'D', it));
+        notice.hint.iter().for_each(|it| put_field(out, b'H', it));
         encoding.encode_roughly_from(out, start);
     });
 }

@@ -178,6 +178,7 @@ impl Connection {
             && self.wire.sync_follows().await?;
         if !alone {
             self.begin_implicit();
+            self.session.note_pipeline();
         }
         Ok(())
     }

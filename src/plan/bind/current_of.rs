@@ -8,6 +8,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::cursor::PLACEHOLDER;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::syntax::{Name, Path};
+use crate::types::packed::Kind;
 use crate::types::{Type, Value};
 
 impl Binder<'_> {
@@ -22,10 +23,18 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         self.uses_cursor = true;
+        let variable = self.variable(&[&cursor.text]);
+        let name = match variable.filter(|it| it.ty.kind() == Some(Kind::Refcursor)) {
+            Some(variable) => variable.kind,
+            None => ExpressionKind::Constant(Value::cursor(&cursor.text)),
+        };
         let mut terms = Vec::new();
         for (number, at) in (0..).zip(written.table.key_positions().iter()) {
             let arguments = vec![
-                Expression::constant(Value::text(cursor.text.as_str()), Type::Text),
+                Expression {
+                    kind: name.clone(),
+                    ty: Type::Text,
+                },
                 Expression::constant(Value::Int(number), Type::Int4),
             ];
             let mut value = self.builtin(PLACEHOLDER, arguments, cursor.place)?;

@@ -62,14 +62,20 @@ impl Definer<'_> {
             Objects::Sequences(paths) => paths.iter().map(|it| self.granted(it, true)).collect(),
             Objects::Routines(all) => all.iter().map(|it| Ok(self.routine(it)?.id.0)).collect(),
             Objects::Schemas(names) => names.iter().map(|it| self.granted_schema(it)).collect(),
-            Objects::AllIn(kind, names) => {
+            Objects::AllIn(kind, routines, names) => {
                 let schemas = names.iter().map(|it| self.granted_schema(it));
                 let (schemas, schema) = (schemas.collect::<Result<Vec<_>>>()?, &self.schema);
                 let relations = schema.tables.values().chain(schema.view_headings());
                 let sequences = schema.sequences.values().filter(|it| !it.hidden);
                 let all = (relations.map(|it| (it.id.0, it.namespace)))
                     .chain(sequences.map(|it| (it.id.0, it.namespace)))
-                    .chain(schema.routines.values().map(|it| (it.id.0, it.namespace)));
+                    .chain(
+                        schema
+                            .routines
+                            .values()
+                            .filter(|it| routines.includes(it))
+                            .map(|it| (it.id.0, it.namespace)),
+                    );
                 let all = all
                     .filter(|it| schemas.contains(&it.1.oid()))
                     .map(|it| it.0);

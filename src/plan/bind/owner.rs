@@ -11,9 +11,7 @@ use crate::catalog::rights::{Rights, RightsChange};
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::roles;
-use crate::plan::syntax::{
-    Drop, DropKind, Name, Owned, Path, Place, RightsStatement, RoutineKind, TableRights,
-};
+use crate::plan::syntax::{Drop, DropKind, Name, Owned, Path, Place, RightsStatement, TableRights};
 use crate::types::id::{ObjectId, TableId};
 
 impl Definer<'_> {
@@ -122,10 +120,7 @@ impl Definer<'_> {
                     None => return Ok(tag),
                 }
             }
-            Owned::Routine(signature) if signature.kind == RoutineKind::Aggregate => {
-                (self.routine(signature)?.id.0, "ALTER AGGREGATE")
-            }
-            Owned::Routine(signature) => (self.routine(signature)?.id.0, "ALTER FUNCTION"),
+            Owned::Routine(signature) => (self.routine(signature)?.id.0, signature.kind.tags().0),
             Owned::Type(path, true) => (self.own_type(path, true)?.id().0, "ALTER DOMAIN"),
             Owned::Type(path, false) => (self.own_type(path, false)?.id().0, "ALTER TYPE"),
             Owned::Schema(name) => (self.own_namespace(name)?.oid(), "ALTER SCHEMA"),

@@ -1,36 +1,129 @@
 //! CALL: finds the procedure, and the parameter of each argument.
 
+use std::sync::Arc;
+
 use super::Binder;
 use super::call::argument_places;
+use super::routine_call::{Fit, output_name, signature};
 use super::scope::{Clause, Scope};
 use crate::catalog::schema::Namespace;
 use crate::error::{Result, SqlState};
 use crate::plan::coerce::{Strength, can_coerce};
-use crate::plan::expression::Expression;
+use crate::plan::evaluation::{of_select, plain};
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::names;
+use crate::plan::function::resolve::Chosen;
 use crate::plan::procedure::{Parameter, Procedure};
-use crate::plan::statement::ProcedureCall;
+use crate::plan::query::OutputColumn;
+use crate::plan::statement::{ProcedureCall, RoutineCall, Statement};
 use crate::plan::syntax::{Call, Place};
-use crate::types::Value;
+use crate::plan::{Plan, reads};
+use crate::types::{Type, Value};
 
 impl Binder<'_> {
-    pub(super) fn procedure_call(&mut self, call: &Call, place: Place) -> Result<ProcedureCall> {
+    pub(super) fn call_statement(
+        &mut self,
+        call: &Call,
+        place: Place,
+    ) -> Result<(Statement, Vec<OutputColumn>)> {
+        self.check_argument_names(call)?;
+        // pgJDBC gives this type to the arguments of outputs.
+        for ty in self
+            .parameters
+            .iter_mut()
+            .filter(|_| self.variables.is_none())
+        {
+            ty.take_if(|it| *it == Type::Void);
+        }
+        self.only_plain(call, &super::dotted(&call.name), place)?;
+        self.scopes.push(Scope {
+            clause: Clause::Call,
+            ..Scope::default()
+        });
+        let arguments = self.expressions(&call.arguments)?;
+        let is_system = matches!(&call.name[..], [schema, _] if schema.text == "pyql");
+        let routines = match is_system {
+            true => Vec::new(),
+            false => self.routines(&call.name)?,
+        };
+        let chosen = match self.choose_routine(call, &routines, &arguments, place) {
+            Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION => None,
+            chosen => chosen?,
+        };
+        let planned = match chosen {
+            Some((fit, _)) if !fit.routine.is_procedure => {
+                let message = format!("{} is not a procedure", signature(call, &arguments));
+                let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+                return Err(error.hint("To call a function, use SELECT."));
+            }
+            Some((fit, chosen)) => self.user_procedure(call, (&fit, &chosen), arguments)?,
+            None => (
+                Statement::Call(self.system_procedure(call, arguments, place)?),
+                Vec::new(),
+            ),
+        };
+        self.scopes.pop();
+        Ok(planned)
+    }
+
+    fn user_procedure(
+        &mut self,
+        call: &Call,
+        (fit, chosen): (&Fit<'_>, &Chosen),
+        arguments: Vec<Expression>,
+    ) -> Result<(Statement, Vec<OutputColumn>)> {
+        let (routine, mut inputs) = (fit.routine, Vec::new());
+        self.check_call(routine)?;
+        let (mut targets, mut outputs) = (Vec::new(), Vec::new());
+        let variables: Vec<_> = arguments.iter().map(parameter_of).collect();
+        let values = self.complete(fit, chosen, arguments, &argument_places(call))?;
+        for (at, (parameter, value)) in routine.parameters.iter().zip(values).enumerate() {
+            if parameter.mode.is_output() {
+                let argument = fit.inputs.iter().position(|it| *it == at);
+                targets.push(argument.and_then(|it| variables[it]));
+                outputs.push(OutputColumn {
+                    name: output_name(parameter, outputs.len() + 1),
+                    ty: value.ty.without_modifier(),
+                    origin: None,
+                    domain: None,
+                });
+            }
+            inputs.extend(parameter.mode.is_input().then_some(value));
+        }
+        let planned = RoutineCall {
+            routine: routine.clone(),
+            result: self.result_type(routine, chosen)?,
+            arguments: self.plan_of_values(inputs),
+            targets,
+        };
+        Ok((Statement::Procedure(Box::new(planned)), outputs))
+    }
+
+    /// The plan of a query that returns these values.
+    fn plan_of_values(&self, values: Vec<Expression>) -> Arc<Plan> {
+        let query = of_select(plain(values, Vec::new(), None));
+        let (columns, statement) = (query.columns.clone(), Statement::Query(Box::new(query)));
+        let calls = reads::calls(&statement);
+        let mut plan = self.step_of(statement, columns, None).plan;
+        let own = Arc::make_mut(&mut plan);
+        (own.needs_session, own.calls_writer) = (calls.needs_session, calls.has_writer);
+        plan
+    }
+
+    fn system_procedure(
+        &mut self,
+        call: &Call,
+        arguments: Vec<Expression>,
+        place: Place,
+    ) -> Result<ProcedureCall> {
         let path = call.name.iter().map(|name| name.text.as_str());
         let procedure = match path.collect::<Vec<_>>().as_slice() {
             ["pyql", name] => Procedure::named(name),
             [name] if names::searched(self.binding.context).contains(&Namespace::Pyql) => {
                 Procedure::named(name)
             }
-            _ => return self.unsupported("CALL of a procedure outside the schema pyql", place),
+            _ => None,
         };
-        self.check_argument_names(call)?;
-        self.scopes.push(Scope {
-            clause: Clause::Call,
-            ..Scope::default()
-        });
-        let arguments = self.expressions(&call.arguments)?;
-        self.scopes.pop();
-        self.only_plain(call, &super::dotted(&call.name), place)?;
         let parameters = procedure.map_or_else(Vec::new, Procedure::parameters);
         let assigned = assign(call, &arguments, &parameters);
         let Some((procedure, assigned)) = procedure.zip(assigned) else {
@@ -69,6 +162,13 @@ impl Binder<'_> {
     }
 }
 
+fn parameter_of(argument: &Expression) -> Option<usize> {
+    match argument.kind {
+        ExpressionKind::Parameter(at) => Some(at),
+        _ => None,
+    }
+}
+
 /// Returns the position of the argument for each parameter, or `None` for a default.
 /// Returns nothing if the parameters do not match.
 fn assign(
@@ -94,18 +194,4 @@ fn assign(
     let mut pairs = assigned.iter().zip(parameters);
     let is_complete = pairs.all(|(argument, it)| argument.is_some() || it.default.is_some());
     is_complete.then_some(assigned)
-}
-
-/// Returns a call as error messages show it, such as `f(unknown, a => integer)`.
-fn signature(call: &Call, arguments: &[Expression]) -> String {
-    let first_named = arguments.len() - call.names.len();
-    let types = arguments.iter().enumerate().map(|(at, argument)| {
-        let ty = names::type_name(&argument.ty);
-        match at.checked_sub(first_named) {
-            Some(named) => format!("{} => {ty}", call.names[named].text),
-            None => ty,
-        }
-    });
-    let types = types.collect::<Vec<_>>().join(", ");
-    format!("{}({types})", super::dotted(&call.name))
 }

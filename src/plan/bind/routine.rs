@@ -1,4 +1,4 @@
-//! CREATE, ALTER and COMMENT ON FUNCTION.
+//! CREATE, ALTER and COMMENT ON FUNCTION and PROCEDURE.
 
 use std::sync::Arc;
 
@@ -33,6 +33,9 @@ impl Definer<'_> {
         statement: &RoutineStatement,
     ) -> Result<&'static str> {
         match statement {
+            RoutineStatement::Create(create) if create.is_procedure => {
+                self.create_routine(create).map(|()| "CREATE PROCEDURE")
+            }
             RoutineStatement::Create(create) => {
                 self.create_routine(create).map(|()| "CREATE FUNCTION")
             }
@@ -46,9 +49,10 @@ impl Definer<'_> {
                 cascade,
             } => self
                 .drop_routines(routines, *if_exists, *cascade)
-                .map(|()| match routines.first().map(|it| it.kind) {
-                    Some(RoutineKind::Aggregate) => "DROP AGGREGATE",
-                    _ => "DROP FUNCTION",
+                .map(|()| {
+                    routines
+                        .first()
+                        .map_or("DROP FUNCTION", |it| it.kind.tags().1)
                 }),
             RoutineStatement::CreateTrigger(create) => {
                 self.create_trigger(create).map(|()| "CREATE TRIGGER")
@@ -88,6 +92,7 @@ impl Definer<'_> {
             options: Options::usual(create.returns_set),
             comment: None,
             aggregate: None,
+            is_procedure: create.is_procedure,
         };
         check_heading(&routine)?;
         self.apply_options(&mut routine, &create.options)?;
@@ -98,7 +103,7 @@ impl Definer<'_> {
     /// Gives a routine a new id or that of the one that it replaces, and adds it.
     pub(super) fn add_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<()> {
         match self.namesake(routine) {
-            Some(old) if or_replace && old.aggregate.is_some() != routine.aggregate.is_some() => {
+            Some(old) if or_replace && old.kind() != routine.kind() => {
                 return Err(Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
                     "cannot change routine kind",
@@ -197,6 +202,7 @@ impl Definer<'_> {
             }
             (written, implied) => written
                 .or(implied)
+                .or(create.is_procedure.then(|| Type::Void.oid()))
                 .ok_or_else(|| invalid("function result type must be specified")),
         }
     }
@@ -205,6 +211,9 @@ impl Definer<'_> {
         let options = &mut routine.options;
         for option in all {
             match option {
+                _ if routine.is_procedure && !is_for_procedures(option) => {
+                    return Err(invalid("invalid attribute in procedure definition"));
+                }
                 RoutineOption::Volatility(letter) => options.volatility = *letter,
                 RoutineOption::Strict(is) => options.is_strict = *is,
                 RoutineOption::SecurityDefiner(is) => options.is_security_definer = *is,
@@ -257,7 +266,9 @@ impl Definer<'_> {
         let renamed = inputs
             .clone()
             .find(|(old, new)| !old.name.is_empty() && old.name != new.name);
-        let error = if (old.result, old.returns_set) != (new.result, new.returns_set) {
+        let error = if old.is_procedure && outputs(old).is_empty() != outputs(new).is_empty() {
+            invalid("cannot change whether a procedure has output parameters")
+        } else if (old.result, old.returns_set) != (new.result, new.returns_set) {
             invalid("cannot change return type of existing function")
         } else if old.result == Type::Record.oid() && outputs(old) != outputs(new) {
             invalid("cannot change return type of existing function")
@@ -275,7 +286,8 @@ impl Definer<'_> {
             return Ok(());
         };
         Err(error.hint(format!(
-            "Use DROP FUNCTION {} first.",
+            "Use DROP {} {} first.",
+            old.word().to_uppercase(),
             self.shown_routine(old)
         )))
     }
@@ -318,10 +330,8 @@ impl Definer<'_> {
         self.put_routine(routine)?;
         Ok(if matches!(action, RoutineAction::Comment(_)) {
             "COMMENT"
-        } else if signature.kind == RoutineKind::Aggregate {
-            "ALTER AGGREGATE"
         } else {
-            "ALTER FUNCTION"
+            signature.kind.tags().0
         })
     }
 
@@ -373,7 +383,10 @@ impl Definer<'_> {
                 .cloned()
                 .collect::<Vec<_>>())
         })?;
-        found.retain(|it| types.as_ref().is_none_or(|types| *types == it.signature()));
+        found.retain(|it| match &types {
+            Some(types) => *types == it.signature() || it.passed().map(|it| &it.ty).eq(types),
+            None => *kind == RoutineKind::Aggregate || kind.includes(it),
+        });
         let name = dotted(path);
         Err(match (&found[..], types) {
             ([only], _) if *kind == RoutineKind::Aggregate && only.aggregate.is_none() => {
@@ -382,10 +395,18 @@ impl Definer<'_> {
                     format!("function {} is not an aggregate", self.shown_routine(only)),
                 )
             }
+            ([only], Some(types)) if !kind.includes(only) => Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!(
+                    "{name}({}) is not a {}",
+                    self.type_list(&types),
+                    kind.word()
+                ),
+            ),
             ([only], _) => return Ok(only.clone()),
             ([], None) => Error::new(
                 SqlState::UNDEFINED_FUNCTION,
-                format!("could not find a function named \"{name}\""),
+                format!("could not find a {} named \"{name}\"", kind.word()),
             ),
             ([], Some(types)) => Error::new(
                 SqlState::UNDEFINED_FUNCTION,
@@ -397,7 +418,7 @@ impl Definer<'_> {
             ),
             _ => Error::new(
                 SqlState::AMBIGUOUS_FUNCTION,
-                format!("function name \"{name}\" is not unique"),
+                format!("{} name \"{name}\" is not unique", kind.word()),
             )
             .hint("Specify the argument list to select the function unambiguously."),
         })
@@ -415,6 +436,11 @@ impl Definer<'_> {
         let context = self.binding.context;
         names::routine_name(routine, context) + &type_names::signature(routine, context)
     }
+}
+
+fn is_for_procedures(option: &RoutineOption) -> bool {
+    use RoutineOption::{ResetAll, SecurityDefiner, Set};
+    matches!(option, SecurityDefiner(_) | Set(..) | ResetAll)
 }
 
 pub(super) fn check_heading(routine: &Routine) -> Result<()> {
@@ -455,6 +481,9 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
         }
         () if !inputs.is_sorted_by_key(|it| it.default.is_some()) => {
             "input parameters after one with a default value must also have defaults"
+        }
+        () if routine.is_procedure && !all.is_sorted_by_key(|it| it.default.is_some()) => {
+            "procedure OUT parameters cannot appear after one with a default value"
         }
         () if all
             .iter()

@@ -13,16 +13,16 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::Strength;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve::{self, Chosen};
-use crate::plan::function::{Parameter, registry};
+use crate::plan::function::{Parameter, names, registry};
 use crate::plan::reach::Reach;
 use crate::plan::syntax::{Call, Expr, Name, Node, Place};
 use crate::types::{Type, Value};
 
 /// How the arguments of a call fit a routine.
-struct Fit<'a> {
-    routine: &'a Arc<Routine>,
+pub(super) struct Fit<'a> {
+    pub(super) routine: &'a Arc<Routine>,
     /// For each argument the place of its input.
-    inputs: Vec<usize>,
+    pub(super) inputs: Vec<usize>,
     /// Whether the last input is an array of several arguments.
     is_spread: bool,
 }
@@ -68,6 +68,12 @@ impl<'a> Binder<'a> {
     /// Binds a call, unless it means no routine.
     pub(super) fn routine_call(&mut self, call: &Call, place: Place) -> Result<Option<Expression>> {
         let routines = self.routines(&call.name)?;
+        if !routines.is_empty() && call.arguments.iter().any(|it| self.is_placeholder(it)) {
+            let mut call = call.clone();
+            call.arguments.retain(|it| !self.is_placeholder(it));
+            call.names.truncate(call.arguments.len());
+            return self.routine_call(&call, place);
+        }
         let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
         let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
         let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
@@ -75,29 +81,21 @@ impl<'a> Binder<'a> {
             return Ok(None);
         };
         let schema = &**self.binding.schema;
-        let fits: Vec<_> = routines
-            .into_iter()
-            .filter_map(|it| Fit::of(it, call))
-            .collect();
-        let built_in: Vec<_> = registry::named(&name.text)
-            .filter(|it| self.finds_function(qualifiers, it))
-            .collect();
+        let is_built_in =
+            registry::named(&name.text).any(|it| self.finds_function(qualifiers, &it));
         // Stored texts name a routine by its id.
-        if !built_in.is_empty() && (fits.is_empty() || self.stored) {
+        if is_built_in && (self.stored || routines.iter().all(|it| Fit::of(it, call).is_none())) {
             return Ok(None);
         }
         let arguments = self.expressions(&call.arguments)?;
-        let types: Vec<Type> = arguments.iter().map(|it| it.ty.clone()).collect();
-        let candidates = fits
-            .iter()
-            .enumerate()
-            .filter_map(|(at, it)| Some((at, it.parameters(schema)?)));
-        let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
-        let Some(chosen) = chosen.map_err(|error| error.with_position(self.position(place)))?
-        else {
+        let Some((fit, chosen)) = self.choose_routine(call, &routines, &arguments, place)? else {
             return Ok(None);
         };
-        let fit = &fits[chosen.place];
+        if fit.routine.is_procedure {
+            let message = format!("{} is a procedure", signature(call, &arguments));
+            let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+            return Err(error.hint("To call a procedure, use CALL."));
+        }
         if let Some(notes) = &mut self.notes {
             notes.routines.insert(place, fit.routine.id);
         }
@@ -114,9 +112,57 @@ impl<'a> Binder<'a> {
                 .map(Some);
         }
         self.only_plain(call, &name.text, place)?;
-        let arguments = self.complete(fit, &chosen, arguments, &argument_places(call))?;
-        let result = result_type(fit.routine, &type_of)?;
+        let arguments = self.complete(&fit, &chosen, arguments, &argument_places(call))?;
+        let result = self.result_type(fit.routine, &chosen)?;
         self.called(fit.routine, arguments, result, place).map(Some)
+    }
+
+    /// Whether an argument is a parameter of the type `void`, which pgJDBC passes for an output.
+    fn is_placeholder(&self, argument: &Expr) -> bool {
+        let Node::Parameter(number) = argument.node else {
+            return false;
+        };
+        let ty = self.parameters.get((number as usize).wrapping_sub(1));
+        self.variables.is_none() && ty == Some(&Some(Type::Void))
+    }
+
+    /// Finds the routine that suits the arguments best. `None` if there is none, or a built-in
+    /// function suits them better.
+    pub(super) fn choose_routine(
+        &self,
+        call: &Call,
+        routines: &[&'a Arc<Routine>],
+        arguments: &[Expression],
+        place: Place,
+    ) -> Result<Option<(Fit<'a>, Chosen)>> {
+        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
+        else {
+            return Ok(None);
+        };
+        let mut fits: Vec<_> = routines.iter().filter_map(|it| Fit::of(it, call)).collect();
+        let built_in: Vec<_> = registry::named(&name.text)
+            .filter(|it| self.finds_function(qualifiers, it))
+            .collect();
+        let types: Vec<Type> = arguments.iter().map(|it| it.ty.clone()).collect();
+        let candidates = fits
+            .iter()
+            .enumerate()
+            .filter_map(|(at, it)| Some((at, it.parameters(self.binding.schema)?)));
+        let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
+        let chosen = chosen.map_err(|error| error.with_position(self.position(place)))?;
+        Ok(chosen.map(|it| (fits.swap_remove(it.place), it)))
+    }
+
+    /// The type of a routine's result, with the names and types of its outputs if it has several.
+    pub(super) fn result_type(&self, routine: &Routine, chosen: &Chosen) -> Result<Type> {
+        let type_of =
+            |oid| chosen.type_of(&parameter(oid, self.binding.schema).ok_or_else(no_type)?);
+        if routine.outputs().count() < 2 {
+            return type_of(routine.result);
+        }
+        let outputs = routine.outputs().zip(1..);
+        let fields = outputs.map(|(it, number)| Ok((output_name(it, number), type_of(it.ty)?)));
+        fields.collect::<Result<_>>().map(Type::Row)
     }
 
     /// Binds `t.f` as the call `f(t)`, if a routine takes the row of this table. Definitions could
@@ -161,14 +207,14 @@ impl<'a> Binder<'a> {
     }
 
     /// Returns an argument of the right type for each input.
-    fn complete(
+    pub(super) fn complete(
         &mut self,
         fit: &Fit<'_>,
         chosen: &Chosen,
         arguments: Vec<Expression>,
         places: &[Place],
     ) -> Result<Vec<Expression>> {
-        let (schema, count) = (self.binding.schema, fit.routine.inputs().count());
+        let (schema, count) = (self.binding.schema, fit.routine.passed().count());
         let mut given: Vec<Vec<Expression>> = vec![Vec::new(); count];
         for (at, argument) in arguments.into_iter().enumerate() {
             given[fit.inputs[at]].push(match &chosen.arguments[at] {
@@ -177,7 +223,7 @@ impl<'a> Binder<'a> {
             });
         }
         let mut complete = Vec::with_capacity(count);
-        for (input, mut given) in fit.routine.inputs().zip(given) {
+        for (input, mut given) in fit.routine.passed().zip(given) {
             let ty = chosen.type_of(&parameter(input.ty, schema).ok_or_else(no_type)?)?;
             let value = match (&input.default, given.pop()) {
                 (_, Some(last)) if fit.is_spread && complete.len() + 1 == count => {
@@ -194,15 +240,15 @@ impl<'a> Binder<'a> {
                 }
             };
             complete.push(match schema.type_with(input.ty).filter(Type::is_domain) {
-                Some(domain) => self.guarded(value, &domain)?,
-                None => value,
+                Some(domain) if input.mode.is_input() => self.guarded(value, &domain)?,
+                _ => value,
             });
         }
         Ok(complete)
     }
 
     /// Fails without the privilege EXECUTE. Calls in definitions are checked when they are made.
-    fn check_call(&self, routine: &Routine) -> Result<()> {
+    pub(super) fn check_call(&self, routine: &Routine) -> Result<()> {
         match self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
             true => Ok(()),
             false => Err(denied(self.binding.schema, routine.id.0)),
@@ -283,7 +329,7 @@ impl<'a> Binder<'a> {
 
 impl<'a> Fit<'a> {
     fn of(routine: &'a Arc<Routine>, call: &Call) -> Option<Fit<'a>> {
-        let (all, count) = (routine.inputs().collect::<Vec<_>>(), call.arguments.len());
+        let (all, count) = (routine.passed().collect::<Vec<_>>(), call.arguments.len());
         let is_spread =
             routine.is_variadic() && !call.variadic && call.names.is_empty() && count >= all.len();
         let last = if is_spread { all.len() - 1 } else { usize::MAX };
@@ -310,7 +356,7 @@ impl<'a> Fit<'a> {
 
     /// The parameter for each argument.
     fn parameters(&self, schema: &Schema) -> Option<Vec<Parameter>> {
-        let types = self.routine.signature();
+        let types: Vec<u32> = self.routine.passed().map(|it| it.ty).collect();
         let of_input = |at: &usize| {
             Some(match parameter(types[*at], schema)? {
                 whole if !self.is_spread || at + 1 < types.len() => whole,
@@ -337,20 +383,26 @@ pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
     })
 }
 
-/// The type of a routine's result, with the names and types of its outputs if it has several.
-fn result_type(routine: &Routine, type_of: &dyn Fn(u32) -> Result<Type>) -> Result<Type> {
-    if routine.outputs().count() < 2 {
-        return type_of(routine.result);
+/// The name of the column for the output with this number.
+pub(super) fn output_name(output: &crate::catalog::routine::Parameter, number: usize) -> String {
+    match output.name.is_empty() {
+        true => format!("column{number}"),
+        false => output.name.clone(),
     }
-    let fields = routine.outputs().zip(1..).map(|(it, number)| {
-        let name = if it.name.is_empty() {
-            format!("column{number}")
-        } else {
-            it.name.clone()
-        };
-        Ok((name, type_of(it.ty)?))
+}
+
+/// Returns a call as error messages show it, such as `f(unknown, a => integer)`.
+pub(super) fn signature(call: &Call, arguments: &[Expression]) -> String {
+    let first_named = arguments.len() - call.names.len();
+    let types = arguments.iter().enumerate().map(|(at, argument)| {
+        let ty = names::type_name(&argument.ty);
+        match at.checked_sub(first_named) {
+            Some(named) => format!("{} => {ty}", call.names[named].text),
+            None => ty,
+        }
     });
-    fields.collect::<Result<_>>().map(Type::Row)
+    let types = types.collect::<Vec<_>>().join(", ");
+    format!("{}({types})", dotted(&call.name))
 }
 
 fn no_type() -> Error {

@@ -73,7 +73,7 @@ impl Definer<'_> {
         let routine = self.routine(&Signature {
             path: path.clone(),
             types: Some(Vec::new()),
-            kind: RoutineKind::Function,
+            kind: RoutineKind::Any,
         })?;
         match routine.result {
             TRIGGER => Ok(routine.id),

@@ -23,7 +23,6 @@ const UNBUILT: &[&str] = &[
     "pg_lsn",
     "pg_node_tree",
     "pg_snapshot",
-    "refcursor",
     "regcollation",
     "regdictionary",
     "regoper",

@@ -57,6 +57,7 @@ impl Definer<'_> {
             },
             comment: None,
             aggregate: None,
+            is_procedure: false,
         };
         if routine
             .parameters
@@ -188,9 +189,8 @@ impl Binder<'_> {
     /// Resolves the name of a function that returns one value for its arguments.
     fn plain_function(&self, path: &Path, types: &[Type]) -> Result<Found> {
         let (schema, mut routines) = (self.binding.schema, self.routines(path)?);
-        routines.retain(|it| {
-            it.aggregate.is_none() && !it.returns_set && it.inputs().count() == types.len()
-        });
+        routines
+            .retain(|it| it.kind() == 'f' && !it.returns_set && it.inputs().count() == types.len());
         let (name, qualifiers) = path
             .split_last()
             .ok_or_else(|| Error::internal("an empty name"))?;

@@ -13,16 +13,23 @@ use crate::plan::script::{Conflict, Named};
 use crate::plan::syntax::{Expr, Name, Node, Path, Place, Statement};
 use crate::types::Type;
 
-/// Plans a statement of a script. As in PostgreSQL, only queries and writes see its variables.
+/// Plans a statement of a script. As in PostgreSQL, only queries, writes and CALL see its variables.
 pub fn plan_in_script(
     parsed: &Parsed,
     binding: &Binding<'_>,
     variables: &Arc<[Named]>,
 ) -> Result<Plan> {
-    use Statement::{CreateTableAs, Delete, Explain, Insert, Merge, Query, Update};
+    use Statement::{Call, CreateTableAs, Delete, Explain, Insert, Merge, Query, Update};
     if !matches!(
         parsed.statement,
-        Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | CreateTableAs(_) | Explain { .. }
+        Query(_)
+            | Insert(_)
+            | Update(_)
+            | Delete(_)
+            | Merge(_)
+            | CreateTableAs(_)
+            | Explain { .. }
+            | Call(..)
     ) {
         return plan(parsed, binding, &[]);
     }

@@ -66,7 +66,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     .stable(),
     scalar("pg_get_function_result", "oid -> text", |call, a| {
         if let Some(routine) = call.context.schema.routine_with(int(&a[0])?) {
-            return Ok(Value::text(routine_text::result(routine, call.context)));
+            return Ok(routine_text::result(routine, call.context).map_or(Value::Null, Value::text));
         }
         Ok(function(&a[0])?.map_or(Value::Null, |f| Value::text(returned(&f))))
     })

@@ -55,7 +55,10 @@ pub(super) fn parameters(routine: &Routine, with_defaults: bool, context: &Conte
         .iter()
         .filter(|it| it.mode != Mode::Table);
     listed
-        .map(|it| parameter(it, with_defaults, context))
+        .map(|it| match parameter(it, with_defaults, context) {
+            text if routine.is_procedure && it.mode == Mode::In => format!("IN {text}"),
+            text => text,
+        })
         .collect::<Vec<_>>()
         .join(", ")
 }
@@ -82,7 +85,7 @@ pub fn default(parameter: &Parameter, context: &Context) -> Option<String> {
 }
 
 /// What follows RETURNS.
-pub(super) fn result(routine: &Routine, context: &Context) -> String {
+pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
     let columns = routine
         .parameters
         .iter()
@@ -92,19 +95,19 @@ pub(super) fn result(routine: &Routine, context: &Context) -> String {
         if routine.returns_set { "SETOF " } else { "" },
         type_names::of_oid(routine.result.into(), context),
     );
-    if columns.is_empty() {
-        format!("{set}{name}")
-    } else {
-        format!("TABLE({})", columns.join(", "))
-    }
+    (!routine.is_procedure).then(|| match columns.is_empty() {
+        true => format!("{set}{name}"),
+        false => format!("TABLE({})", columns.join(", ")),
+    })
 }
 
 fn definition(routine: &Routine, context: &Context) -> String {
     let mut text = format!(
-        "CREATE OR REPLACE FUNCTION {}({})\n RETURNS {}\n LANGUAGE {}\n",
+        "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n",
+        routine.word().to_uppercase(),
         names::full_name(routine.namespace, &routine.name),
         parameters(routine, true, context),
-        result(routine, context),
+        result(routine, context).map_or_else(String::new, |it| format!(" RETURNS {it}\n")),
         routine.language.name()
     );
     let (options, usual) = (&routine.options, Options::usual(routine.returns_set));
@@ -135,7 +138,7 @@ fn definition(routine: &Routine, context: &Context) -> String {
             values.join(", ")
         );
     }
-    let mut quote = "$function".to_owned();
+    let mut quote = format!("${}", routine.word());
     while routine.body.contains(&quote) {
         quote.push('x');
     }

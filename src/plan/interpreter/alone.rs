@@ -10,9 +10,9 @@ use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
 use super::call::call;
-use super::host::{Found, Host};
+use super::host::{Found, Host, Opening};
 use super::program::Program;
-use crate::error::{Error, Result, SqlState};
+use crate::error::{Error, Result};
 use crate::limits::spend;
 use crate::plan::Plan;
 use crate::plan::bind::{self, Binding};
@@ -20,7 +20,7 @@ use crate::plan::context::{Context, Routines};
 use crate::plan::invocation::{Invocation, too_deep};
 use crate::plan::parse::{self, Parsed};
 use crate::plan::script::Named;
-use crate::plan::statement::TransactionStatement;
+use crate::plan::statement::{FetchCount, TransactionStatement};
 use crate::types::id::{ObjectId, TableId};
 use crate::types::{Type, Value};
 
@@ -144,8 +144,24 @@ impl Host for Alone {
         Box::pin(ready(step(&self.0)))
     }
 
-    fn notice(&mut self, _: &'static str, state: SqlState, message: String) -> Result<()> {
-        Err(Error::new(state, message))
+    fn end_transaction(&mut self, _: bool, _: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(ready(Err(needs_session())))
+    }
+
+    fn open(&mut self, _: Opening) -> BoxFuture<'_, Result<String>> {
+        Box::pin(ready(Err(needs_session())))
+    }
+
+    fn fetch<'a>(&'a mut self, _: &'a str, _: FetchCount, _: bool) -> BoxFuture<'a, Result<Found>> {
+        Box::pin(ready(Err(needs_session())))
+    }
+
+    fn close(&mut self, _: &str, _: bool) -> Result<()> {
+        Err(needs_session())
+    }
+
+    fn notice(&mut self, _: &'static str, report: Error) -> Result<()> {
+        Err(report)
     }
 }
 

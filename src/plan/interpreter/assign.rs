@@ -9,6 +9,7 @@ use crate::plan::evaluate::cast::prints_names;
 use crate::plan::evaluate::evaluate;
 use crate::plan::expression::Expression;
 use crate::plan::script::{Declaration, Declared, Query, Target};
+use crate::types::packed::Kind;
 use crate::types::{Type, Value, text};
 
 impl Script<'_> {
@@ -19,6 +20,14 @@ impl Script<'_> {
     ) -> Result<()> {
         let (ty, constrained) = match &declaration.ty {
             Declared::Record => (Type::Record, None),
+            Declared::Cursor(cursor) => {
+                let (name, ty) = (&declaration.name, Type::packed(Kind::Refcursor));
+                self.variables.add(Variable {
+                    cursor: Some(cursor.clone()),
+                    ..Variable::new(name, ty, Value::cursor(name)).under(label)
+                });
+                return Ok(());
+            }
             Declared::Alias(other) => {
                 let (place, _) = self.variables.named(std::slice::from_ref(other))?;
                 self.variables
@@ -132,7 +141,7 @@ impl Script<'_> {
         Ok(())
     }
 
-    fn set(&mut self, (at, field): Place, (value, from): Typed) -> Result<()> {
+    pub(super) fn set(&mut self, (at, field): Place, (value, from): Typed) -> Result<()> {
         let variable = self.variables.at(at);
         let takes_type = variable.is_record && field.is_none();
         let ty = match &from {

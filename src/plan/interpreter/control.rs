@@ -4,6 +4,7 @@ use super::variables::Variable;
 use super::{Flow, Script, null};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Step, Target};
+use crate::plan::statement::FetchCount;
 use crate::types::{Type, Value};
 
 /// The statements of a loop.
@@ -70,6 +71,17 @@ impl Script<'_> {
                 let rows = found.rows.into_iter().map(|it| Value::Record(it.into()));
                 self.over_values(targets, (rows.collect(), ty), true, body)
                     .await?
+            }
+            Loop::Cursor {
+                record,
+                cursor,
+                arguments,
+            } => {
+                let name = Box::pin(self.open_bound(cursor, arguments, true)).await?;
+                let ran = self.over_cursor(record, &name, body).await;
+                // An error may have closed it already.
+                let closed = self.host.close(&name, true);
+                ran.and_then(|jump| closed.map(|()| jump))?
             }
             Loop::Elements(targets, array) => {
                 let (elements, ty) = self.elements(array).await?;
@@ -147,6 +159,21 @@ impl Script<'_> {
                 break;
             }
         }
+        self.variables.set_found(has_run);
+        Ok(jump)
+    }
+
+    async fn over_cursor(&mut self, record: &str, cursor: &str, body: Body<'_>) -> Flow {
+        let (outer, targets) = (self.variables.count(), [vec![record.to_owned()]]);
+        let (mut jump, mut has_run) = (None, false);
+        self.variables.add(Variable {
+            is_record: true,
+            ..Variable::new(record, Type::Record, Value::Null).under(body.label)
+        });
+        while jump.is_none() && self.fetch(cursor, FetchCount::Rows(1), &targets).await? > 0 {
+            (jump, has_run) = (self.round(body).await?, true);
+        }
+        self.variables.keep(outer);
         self.variables.set_found(has_run);
         Ok(jump)
     }

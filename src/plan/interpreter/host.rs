@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use crate::error::{Result, SqlState};
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::context::Context;
-use crate::plan::script::Named;
-use crate::plan::statement::TransactionStatement;
+use crate::plan::script::{Named, Target};
+use crate::plan::statement::{FetchCount, TransactionStatement};
 use crate::types::{Row, Type, Value};
 
 /// A session, or an expression that calls a routine which needs none.
@@ -32,11 +32,46 @@ pub trait Host: Send {
 
     fn savepoint(&mut self, statement: TransactionStatement) -> BoxFuture<'_, Result<()>>;
 
+    /// Commits or rolls back the transaction, and begins another.
+    fn end_transaction(&mut self, commits: bool, and_chain: bool) -> BoxFuture<'_, Result<()>>;
+
+    /// Opens a cursor of the session, and returns its name.
+    fn open(&mut self, opening: Opening) -> BoxFuture<'_, Result<String>>;
+
+    fn fetch<'a>(
+        &'a mut self,
+        cursor: &'a str,
+        count: FetchCount,
+        only_moves: bool,
+    ) -> BoxFuture<'a, Result<Found>>;
+
+    fn close(&mut self, cursor: &str, is_of_loop: bool) -> Result<()>;
+
     /// Called in each round of a loop. Fails if the script must end.
     fn pause(&mut self) -> BoxFuture<'_, Result<()>>;
 
     /// Sends a message, unless the client wants only more severe ones.
-    fn notice(&mut self, severity: &'static str, state: SqlState, message: String) -> Result<()>;
+    fn notice(&mut self, severity: &'static str, report: Error) -> Result<()>;
+}
+
+/// A cursor that is about to be opened.
+pub struct Opening {
+    /// `None` if the session is to choose one.
+    pub name: Option<String>,
+    pub plan: Arc<Plan>,
+    pub parameters: Vec<Value>,
+    pub scroll: Option<bool>,
+    /// Whether a FOR loop reads it. It then stays open until that ends, even after COMMIT.
+    pub is_of_loop: bool,
+}
+
+/// The type of a statement's rows; `None` if it returns none.
+pub fn rows_type(plan: &Plan) -> Option<Type> {
+    let columns = plan
+        .columns
+        .iter()
+        .map(|it| (it.name.clone(), it.ty.clone()));
+    (!plan.columns.is_empty()).then(|| Type::Row(columns.collect()))
 }
 
 /// The result of a statement.
@@ -50,4 +85,6 @@ pub struct Found {
     pub count: u64,
     /// Whether it is an INSERT, UPDATE or DELETE.
     pub writes_rows: bool,
+    /// For CALL, the variables that get the outputs.
+    pub targets: Option<Vec<Target>>,
 }

@@ -8,6 +8,7 @@ mod alone;
 mod assign;
 mod call;
 mod control;
+mod cursor;
 mod host;
 mod program;
 mod raise;
@@ -27,7 +28,7 @@ use crate::types::id::ObjectId;
 use crate::types::{Type, Value};
 pub use alone::Programs;
 pub use call::call;
-pub use host::{Found, Host};
+pub use host::{Found, Host, Opening, rows_type};
 use program::Plans;
 use variables::{Variable, Variables};
 
@@ -128,7 +129,7 @@ impl<'a> Script<'a> {
         if state == SqlState::FEATURE_NOT_SUPPORTED {
             // PostgreSQL might have run the statement, so this must not pass unseen.
             self.host
-                .notice("WARNING", state, error.message().to_owned())?;
+                .notice("WARNING", Error::new(state, error.message()))?;
         }
         for (name, text) in [("sqlstate", state.as_str()), ("sqlerrm", error.message())] {
             self.variables
@@ -204,6 +205,11 @@ impl<'a> Script<'a> {
                 self.assert(condition, message.as_deref()).await?
             }
             Step::Diagnostics(items) => self.diagnostics(items)?,
+            Step::Cursor(cursor, action) => Box::pin(self.use_cursor(cursor, action)).await?,
+            Step::EndTransaction { commits, and_chain } => {
+                self.host.end_transaction(*commits, *and_chain).await?;
+                self.context = self.host.context()?;
+            }
         }
         Ok(None)
     }

@@ -37,18 +37,19 @@ impl Script<'_> {
             }
         }
         let message = message.unwrap_or_else(|| state.to_string());
-        let Some(level) = LEVELS
+        let level = LEVELS
             .iter()
-            .find(|it| it.eq_ignore_ascii_case(raise.level))
-        else {
-            if state == SqlState::SUCCESS {
-                state = SqlState::RAISE_EXCEPTION;
-            }
-            return Err(fields
-                .into_iter()
-                .fold(Error::new(state, message), with_field));
-        };
-        self.host.notice(level, state, message)
+            .find(|it| it.eq_ignore_ascii_case(raise.level));
+        if level.is_none() && state == SqlState::SUCCESS {
+            state = SqlState::RAISE_EXCEPTION;
+        }
+        let report = fields
+            .into_iter()
+            .fold(Error::new(state, message), with_field);
+        match level {
+            Some(level) => self.host.notice(level, report),
+            None => Err(report),
+        }
     }
 
     pub(super) async fn assert(&mut self, condition: &str, message: Option<&str>) -> Result<()> {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use super::host::Found;
-use super::variables::Typed;
+use super::host::{Found, rows_type};
+use super::variables::{Typed, field_at, fields};
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::{evaluate, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::script::{Destination, Source};
-use crate::plan::statement::{SessionStatement, Statement, TransactionStatement};
+use crate::plan::script::{Destination, Named, Source, Target};
+use crate::plan::statement::{RoutineCall, SessionStatement, Statement, TransactionStatement};
 use crate::plan::{Derived, Plan};
 use crate::plan::{parse, visit};
 use crate::types::{Type, Value};
@@ -23,6 +23,13 @@ impl Script<'_> {
         let kept = destination.map_or(0, |it| 1 + usize::from(it.is_strict));
         let found = self.rows_of(source, kept).await?;
         let is_written = matches!(source, Source::Written(_));
+        if let (Some(targets), Some(ty)) = (&found.targets, &found.ty) {
+            let row = Value::Record(found.rows.concat().into());
+            for (at, (target, (_, ty))) in targets.iter().zip(fields(ty)).enumerate() {
+                self.store(target, (field_at(&row, at), ty.clone()))?;
+            }
+            return Ok(());
+        }
         self.row_count = found.count;
         if is_written && (found.writes_rows || found.ty.is_some()) {
             self.variables.set_found(found.count > 0);
@@ -72,12 +79,7 @@ impl Script<'_> {
             Source::Written(sql) => return self.run_written(sql, kept).await,
             Source::Computed { text, parameters } => (text, parameters),
         };
-        let sql = self.printed(text).await?;
-        let sql = sql.ok_or_else(|| null("query string argument of EXECUTE is null"))?;
-        let mut values = Vec::with_capacity(parameters.len());
-        for parameter in parameters {
-            values.push(self.value(parameter).await?);
-        }
+        let (sql, values) = self.computed(text, parameters).await?;
         let mut found = Found::default();
         for statement in self
             .context
@@ -89,6 +91,21 @@ impl Script<'_> {
         Ok(found)
     }
 
+    /// Computes the text and the parameters of EXECUTE.
+    pub(super) async fn computed(
+        &mut self,
+        text: &str,
+        parameters: &[String],
+    ) -> Result<(String, Vec<Typed>)> {
+        let sql = self.printed(text).await?;
+        let sql = sql.ok_or_else(|| null("query string argument of EXECUTE is null"))?;
+        let mut values = Vec::with_capacity(parameters.len());
+        for parameter in parameters {
+            values.push(self.value(parameter).await?);
+        }
+        Ok((sql, values))
+    }
+
     /// Runs a statement that sees no variables.
     pub(super) async fn run_with(
         &mut self,
@@ -96,17 +113,37 @@ impl Script<'_> {
         parameters: &[Typed],
         kept: usize,
     ) -> Result<Found> {
+        let (plan, values) = self.plan_with(sql, parameters)?;
+        self.run(&plan, values, kept).await
+    }
+
+    pub(super) fn plan_with(
+        &mut self,
+        sql: &str,
+        parameters: &[Typed],
+    ) -> Result<(Arc<Plan>, Vec<Value>)> {
         let (values, types): (Vec<_>, Vec<_>) = parameters
             .iter()
             .map(|(value, ty)| (value.clone(), Some(ty.clone())))
             .unzip();
-        let plan = self.host.plan_with(sql, &types)?;
-        self.run(&plan, values, kept).await
+        Ok((self.host.plan_with(sql, &types)?, values))
     }
 
     async fn run_written(&mut self, sql: &str, kept: usize) -> Result<Found> {
         let (plan, values) = self.plan(sql)?;
-        self.run(&plan, values, kept).await
+        let Statement::Procedure(call) = &plan.statement else {
+            return self.run(&plan, values, kept).await;
+        };
+        let targets = Some(targets_of(
+            call,
+            plan.variables.as_deref().unwrap_or_default(),
+        )?);
+        let found = self.run(&plan, values, 1).await?;
+        Ok(Found { targets, ..found })
+    }
+
+    pub(super) fn check_allowed(&self, plan: &Plan, parameters: usize) -> Result<()> {
+        check_allowed(plan, parameters, self.output.is_volatile)
     }
 
     /// Computes an expression.
@@ -183,12 +220,8 @@ impl Script<'_> {
         parameters: Vec<Value>,
         kept: usize,
     ) -> Result<Found> {
-        check_allowed(plan, parameters.len(), self.output.is_volatile)?;
-        let columns = plan
-            .columns
-            .iter()
-            .map(|it| (it.name.clone(), it.ty.clone()));
-        let ty = (!plan.columns.is_empty()).then(|| Type::Row(columns.collect()));
+        self.check_allowed(plan, parameters.len())?;
+        let ty = rows_type(plan);
         if let Some(expressions) = without_tables(plan) {
             let row = expressions
                 .iter()
@@ -198,7 +231,7 @@ impl Script<'_> {
                 ty,
                 rows,
                 count: 1,
-                writes_rows: false,
+                ..Found::default()
             });
         }
         let limited = limited(plan, kept);
@@ -209,6 +242,29 @@ impl Script<'_> {
         self.context = self.host.context()?;
         Ok(Found { ty, ..found })
     }
+}
+
+/// The variables that get the outputs of a procedure.
+fn targets_of(call: &RoutineCall, variables: &[Named]) -> Result<Vec<Target>> {
+    let numbered = call.routine.parameters.iter().zip(1..);
+    let outputs = call
+        .targets
+        .iter()
+        .zip(numbered.filter(|it| it.0.mode.is_output()));
+    let targets = outputs.map(|(target, (output, number)): (_, (_, usize))| {
+        let variable = target.and_then(|at| variables.get(at));
+        variable.map(|it| it.path.clone()).ok_or_else(|| {
+            let name = match output.name.as_str() {
+                "" => number.to_string(),
+                name => format!("\"{name}\""),
+            };
+            let message = format!(
+                "procedure parameter {name} is an output parameter but corresponding argument is not writable"
+            );
+            Error::new(SqlState::SYNTAX_ERROR, message)
+        })
+    });
+    targets.collect()
 }
 
 /// A query of which only the first rows are wanted must not write or lock for the others.
@@ -231,23 +287,22 @@ fn limited(plan: &Plan, kept: usize) -> Option<Arc<Plan>> {
 }
 
 fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> {
-    use TransactionStatement::{Constraints, Lock};
+    use TransactionStatement::{Constraints, Lock, Modes};
     let verb = match &plan.statement {
         _ if plan.parameters.len() > parameters => {
             let message = format!("there is no parameter ${}", plan.parameters.len());
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
         }
-        Statement::Transaction(Constraints { .. } | Lock { .. }) => return Ok(()),
+        Statement::Transaction(Constraints { .. } | Lock { .. } | Modes(_)) => return Ok(()),
         Statement::Transaction(_) => {
             return Err(Error::unsupported(
-                "transaction control in DO or a function",
+                "this transaction command in DO or a function",
             ));
         }
         Statement::Copy(_) => return Err(Error::unsupported("COPY in DO or a function")),
-        Statement::Session(SessionStatement::Do(_)) => {
-            return Err(Error::unsupported("DO in DO or a function"));
-        }
         _ if may_write => return Ok(()),
+        Statement::Session(SessionStatement::Do(_)) => "DO",
+        Statement::Procedure(_) => "CALL",
         Statement::Insert(_) => "INSERT",
         Statement::Update(_) => "UPDATE",
         Statement::Delete(_) => "DELETE",

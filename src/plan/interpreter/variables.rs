@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::error::{Error, Result, SqlState};
-use crate::plan::script::{Conflict, Named, no_field, not_assigned};
+use crate::plan::script::{BoundCursor, Conflict, Named, no_field, not_assigned};
 use crate::types::{Type, Value};
 
 /// A value with its type.
@@ -34,6 +34,7 @@ pub(super) struct Variable {
     pub(super) constrained: Option<Type>,
     /// The place of the variable for which it is only another name.
     pub(super) alias_of: Option<usize>,
+    pub(super) cursor: Option<Arc<BoundCursor>>,
 }
 
 impl Variable {
@@ -48,6 +49,7 @@ impl Variable {
             not_null: false,
             constrained: None,
             alias_of: None,
+            cursor: None,
         }
     }
 
@@ -92,6 +94,12 @@ impl Variables {
     pub(super) fn keep(&mut self, count: usize) {
         self.visible.take_if(|_| count < self.all.len());
         self.all.truncate(count);
+    }
+
+    /// Hides all but the first ones, until they are added again.
+    pub(super) fn split_off(&mut self, count: usize) -> Vec<Variable> {
+        self.visible = None;
+        self.all.split_off(count)
     }
 
     pub(super) fn put(&mut self, place: usize, (value, ty): Typed) {

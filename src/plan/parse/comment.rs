@@ -9,7 +9,10 @@ impl Parser<'_> {
     pub(super) fn comment(&mut self) -> Result<Statement> {
         self.expect_keyword("comment")?;
         self.expect_keyword("on")?;
-        if matches!(self.word(0), Some("function" | "aggregate" | "routine")) {
+        if matches!(
+            self.word(0),
+            Some("function" | "aggregate" | "procedure" | "routine")
+        ) {
             return self.comment_on_routine();
         }
         if self.take_keyword("trigger") {

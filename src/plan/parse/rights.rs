@@ -4,7 +4,7 @@ use super::Parser;
 use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::statement::AdminStatement;
-use crate::plan::syntax::{Grant, Objects, Owned, RightsStatement, Statement};
+use crate::plan::syntax::{Grant, Objects, Owned, RightsStatement, RoutineKind, Statement};
 
 impl Parser<'_> {
     /// Parses GRANT or REVOKE.
@@ -70,7 +70,6 @@ impl Parser<'_> {
             Some("tables") => Ok(Kind::Table),
             Some("sequences") => Ok(Kind::Sequence),
             Some(_) => Ok(Kind::Routine),
-            None if self.is_keyword("procedures") => self.unsupported("a privilege on procedures"),
             None => self.unexpected(),
         }
     }
@@ -119,8 +118,7 @@ impl Parser<'_> {
     }
 
     fn granted_on(&mut self, verb: &str) -> Result<Objects> {
-        const OTHERS: [&str; 8] = [
-            "procedure",
+        const OTHERS: [&str; 7] = [
             "type",
             "domain",
             "language",
@@ -130,9 +128,17 @@ impl Parser<'_> {
             "parameter",
         ];
         if self.take_keyword("all") {
-            let kind = self.plural_kind()?;
+            let routines = match self.word(0) {
+                Some("functions") => RoutineKind::Function,
+                Some("procedures") => RoutineKind::Procedure,
+                _ => RoutineKind::Any,
+            };
+            let kind = match self.take_keyword("procedures") {
+                true => Kind::Routine,
+                false => self.plural_kind()?,
+            };
             self.expect_keywords(&["in", "schema"])?;
-            return Ok(Objects::AllIn(kind, self.names()?));
+            return Ok(Objects::AllIn(kind, routines, self.names()?));
         }
         if OTHERS.into_iter().any(|it| self.take_kind(it)) {
             self.at -= 1;
@@ -142,8 +148,13 @@ impl Parser<'_> {
             Objects::Schemas(self.names()?)
         } else if self.take_kind("sequence") {
             Objects::Sequences(self.paths()?)
-        } else if self.take_kind("function") || self.take_kind("routine") {
-            Objects::Routines(self.list(Self::signature)?)
+        } else if ["function", "procedure", "routine"]
+            .into_iter()
+            .any(|it| self.take_kind(it))
+        {
+            self.at -= 1;
+            let kind = self.routine_kind()?;
+            Objects::Routines(self.list(|it| it.signature_of(kind))?)
         } else {
             self.take_keyword("table");
             Objects::Relations(self.paths()?)

@@ -1,6 +1,6 @@
-//! CREATE, ALTER and DROP FUNCTION.
+//! CREATE, ALTER and DROP FUNCTION and PROCEDURE.
 //!
-//! Not handled: procedures, BEGIN ATOMIC, and SET … FROM CURRENT.
+//! Not handled: BEGIN ATOMIC and SET … FROM CURRENT.
 
 use super::Parser;
 use super::lexer::Token;
@@ -13,11 +13,16 @@ use crate::plan::syntax::{
 };
 
 impl Parser<'_> {
-    /// Parses the statement after CREATE [OR REPLACE] FUNCTION.
-    pub(super) fn create_routine(&mut self, or_replace: bool) -> Result<Statement> {
+    /// Parses the statement after CREATE [OR REPLACE] FUNCTION or PROCEDURE.
+    pub(super) fn create_routine(
+        &mut self,
+        or_replace: bool,
+        is_procedure: bool,
+    ) -> Result<Statement> {
         let mut create = CreateRoutine {
             path: self.routine_path()?,
             or_replace,
+            is_procedure,
             parameters: self.parameter_definitions()?,
             result: None,
             returns_set: false,
@@ -25,7 +30,9 @@ impl Parser<'_> {
             body: None,
             options: Vec::new(),
         };
-        if self.take_keywords(&["returns", "table"]) {
+        if is_procedure && self.is_keyword("returns") {
+            return self.unexpected();
+        } else if self.take_keywords(&["returns", "table"]) {
             let columns = self.parenthesized(Self::parameter_definition)?;
             create
                 .parameters
@@ -226,17 +233,18 @@ impl Parser<'_> {
         })
     }
 
-    /// Takes FUNCTION, AGGREGATE or ROUTINE.
-    fn routine_kind(&mut self) -> Result<RoutineKind> {
-        use RoutineKind::{Aggregate, Any, Function};
+    /// Takes FUNCTION, AGGREGATE, PROCEDURE or ROUTINE.
+    pub(super) fn routine_kind(&mut self) -> Result<RoutineKind> {
+        use RoutineKind::{Aggregate, Any, Function, Procedure};
         self.chosen(&[
             ("function", Function),
             ("aggregate", Aggregate),
+            ("procedure", Procedure),
             ("routine", Any),
         ])
     }
 
-    fn signature_of(&mut self, kind: RoutineKind) -> Result<Signature> {
+    pub(super) fn signature_of(&mut self, kind: RoutineKind) -> Result<Signature> {
         Ok(Signature {
             kind,
             ..self.signature()?

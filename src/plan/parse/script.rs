@@ -1,8 +1,9 @@
 //! DO, the bodies of routines, and the blocks of PL/pgSQL with their declarations.
 //!
-//! Not handled: cursors, collations of variables, and FOREACH … SLICE.
+//! Not handled: collations of variables and FOREACH … SLICE.
 
 mod control;
+mod cursor;
 mod raise;
 mod returns;
 mod step;
@@ -144,11 +145,11 @@ impl<'a> Parser<'a> {
 
     fn declaration(&mut self) -> Result<Declaration> {
         let name = self.label()?.text;
-        if let Some("cursor" | "scroll" | "no" | "refcursor") = self.word(0) {
-            return self.unsupported("a cursor in PL/pgSQL");
-        }
         let is_constant = self.take_keyword("constant");
-        let ty = self.declared_type()?;
+        let ty = match self.word(0) {
+            Some("cursor" | "scroll" | "no") => self.bound_cursor()?,
+            _ => self.declared_type()?,
+        };
         if self.is_keyword("collate") {
             return self.unsupported("the collation of a variable");
         }

@@ -181,9 +181,11 @@ impl Parser<'_> {
             return self.create_view();
         }
         let or_replace = self.take_keywords(&["or", "replace"]);
-        match self.take_one_of(&["function", "aggregate", "trigger"]) {
+        match self.take_one_of(&["function", "procedure", "aggregate", "trigger"]) {
             Some("aggregate") => return self.create_aggregate(or_replace),
-            Some("function") => return self.create_routine(or_replace),
+            Some(word @ ("function" | "procedure")) => {
+                return self.create_routine(or_replace, word == "procedure");
+            }
             Some(_) => return self.create_trigger(or_replace),
             None if or_replace => return self.refused_object("CREATE OR REPLACE"),
             None => {}
@@ -334,7 +336,7 @@ impl Parser<'_> {
             Some("database") => self.alter_database(),
             Some("default") => self.alter_default_privileges(),
             Some("schema") => self.alter_schema(),
-            Some("function" | "aggregate" | "routine") => self.alter_routine(),
+            Some("function" | "aggregate" | "procedure" | "routine") => self.alter_routine(),
             Some("trigger") => self.alter_trigger(),
             Some(word @ ("type" | "domain")) => self.alter_type(word == "domain"),
             Some(_) => self.refused_object("ALTER"),
@@ -371,7 +373,9 @@ impl Parser<'_> {
             }
             Some("policy") => return self.policy("drop"),
             Some("owned") => return self.drop_owned(),
-            Some("function" | "aggregate" | "routine") => return self.drop_routines(),
+            Some("function" | "aggregate" | "procedure" | "routine") => {
+                return self.drop_routines();
+            }
             Some("trigger") => return self.drop_trigger(),
             Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {

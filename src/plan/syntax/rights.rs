@@ -2,7 +2,7 @@
 //! `public`, `current_user` and the like.
 
 use super::routine::Signature;
-use super::{Name, Path, Query};
+use super::{Name, Path, Query, RoutineKind};
 use crate::catalog::privilege::{Kind, Privileges};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +45,7 @@ pub enum Objects {
     Routines(Vec<Signature>),
     Schemas(Vec<String>),
     /// ALL TABLES IN SCHEMA and the like.
-    AllIn(Kind, Vec<String>),
+    AllIn(Kind, RoutineKind, Vec<String>),
 }
 
 /// The object of OWNER TO, unless ALTER TABLE can name it.

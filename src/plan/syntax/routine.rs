@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Expr, Name, Path, TypeName};
-use crate::catalog::routine::Mode;
+use crate::catalog::routine::{Mode, Routine};
 use crate::catalog::trigger::Event;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +26,7 @@ pub enum RoutineStatement {
 pub struct CreateRoutine {
     pub path: Path,
     pub or_replace: bool,
+    pub is_procedure: bool,
     /// Including the columns of RETURNS TABLE.
     pub parameters: Vec<ParameterDefinition>,
     pub result: Option<WrittenType>,
@@ -78,6 +79,7 @@ pub struct Signature {
 pub enum RoutineKind {
     Function,
     Aggregate,
+    Procedure,
     /// ROUTINE.
     Any,
 }
@@ -137,11 +139,32 @@ pub enum Triggers {
 }
 
 impl RoutineKind {
+    /// Whether the keyword can stand for a routine.
+    pub fn includes(self, routine: &Routine) -> bool {
+        match self {
+            RoutineKind::Function => !routine.is_procedure,
+            RoutineKind::Aggregate => routine.aggregate.is_some(),
+            RoutineKind::Procedure => routine.is_procedure,
+            RoutineKind::Any => true,
+        }
+    }
+
     /// What messages call such a routine.
     pub fn word(self) -> &'static str {
         match self {
             RoutineKind::Aggregate => "aggregate",
+            RoutineKind::Procedure => "procedure",
             _ => "function",
+        }
+    }
+
+    /// The command tags of ALTER and of DROP.
+    pub fn tags(self) -> (&'static str, &'static str) {
+        match self {
+            RoutineKind::Function => ("ALTER FUNCTION", "DROP FUNCTION"),
+            RoutineKind::Aggregate => ("ALTER AGGREGATE", "DROP AGGREGATE"),
+            RoutineKind::Procedure => ("ALTER PROCEDURE", "DROP PROCEDURE"),
+            RoutineKind::Any => ("ALTER ROUTINE", "DROP ROUTINE"),
         }
     }
 }

@@ -42,7 +42,10 @@ pub(super) fn routines(view: &CatalogView) -> Rows {
         let mut row = typed(view, it, it.result);
         let (kind, language) = match it.aggregate {
             Some(_) => (Value::Null, "INTERNAL".to_owned()),
-            None => (Value::text("FUNCTION"), it.language.name().to_uppercase()),
+            None => (
+                Value::text(it.word().to_uppercase()),
+                it.language.name().to_uppercase(),
+            ),
         };
         row.push(catalog(view));
         let body = if language == "SQL" { "SQL" } else { "EXTERNAL" };

@@ -41,9 +41,9 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Mode::Variadic => 'v',
         Mode::Table => 't',
     });
-    let (kind, language) = match routine.aggregate {
-        Some(_) => ('a', INTERNAL_LANGUAGE),
-        None => ('f', routine.language.oid()),
+    let language = match routine.aggregate {
+        Some(_) => INTERNAL_LANGUAGE,
+        None => routine.language.oid(),
     };
     vec![
         oid(routine.id.0),
@@ -54,13 +54,13 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         Value::Float(options.cost.into()),
         Value::Float(options.rows.into()),
         oid(variadic.map_or(0, |it| it.element().oid())),
-        letter(kind),
+        letter(routine.kind()),
         Value::Bool(options.is_strict),
         Value::Bool(routine.returns_set),
         letter(options.volatility),
         letter(options.parallel),
         int(routine.inputs().count() as u64),
-        oid(routine.result),
+        oid(routine.declared_result()),
         oid_vector(routine.signature()),
         Value::text(routine.body.as_str()),
         only_if(has_modes, list(Type::Oid, all.iter().map(|it| oid(it.ty)))),

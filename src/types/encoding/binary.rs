@@ -42,7 +42,14 @@ pub(super) fn convert(
         (Type::Packed(Kind::Tsvector, _), _) => lexemes(input, out, text)?,
         (Type::Packed(Kind::Tsquery, _), _) => query_items(input, out, text)?,
         // The version of jsonb is in ASCII.
-        (Type::Json | Type::Jsonb | Type::Packed(Kind::Xml, _) | Type::Name | Type::Unknown, _)
+        (
+            Type::Json
+            | Type::Jsonb
+            | Type::Packed(Kind::Xml | Kind::Refcursor, _)
+            | Type::Name
+            | Type::Unknown,
+            _,
+        )
         | (Type::Text | Type::Varchar(_) | Type::Char(_), _)
         | (_, Some(Shape::Enum(_) | Shape::Citext)) => return text(input, out),
         _ => {}

@@ -29,6 +29,7 @@ pub(crate) fn input(text: &str, kind: Kind, bound: Reading<'_, str>) -> Result<V
         Kind::Bit | Kind::Varbit => Bits::parse(text).map(|it| it.pack(kind)),
         Kind::Money => money::parse(text).map(money::pack),
         Kind::Xml => xml::parse(text),
+        Kind::Refcursor => Ok(Value::cursor(text)),
         Kind::Point => Point::parse(text).map(Point::pack),
     }
 }
@@ -52,6 +53,7 @@ pub(crate) fn output(
         Kind::Bit | Kind::Varbit => Bits::of(value).write(out),
         Kind::Money => money::write(money::cents(value), out),
         Kind::Xml => out.push_str(xml::text(value)),
+        Kind::Refcursor => out.extend(value.cursor_name()),
         Kind::Point => Point::of(value).write(io.settings.extra_float_digits, out),
     }
 }
@@ -71,6 +73,7 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: Reading<'_, [u8]>) -
         Kind::Bit | Kind::Varbit => Bits::receive(input).map(|it| it.pack(kind)),
         Kind::Money => Ok(money::pack(i64::from_be_bytes(take(input)?))),
         Kind::Xml => xml::parse(take_text(input)?),
+        Kind::Refcursor => take_text(input).map(Value::cursor),
         Kind::Point => Point::receive(input).map(Point::pack),
     }
 }
@@ -88,5 +91,6 @@ pub(crate) fn send(value: &Value, kind: Kind, bound: Writing<'_, Vec<u8>>, out: 
         Kind::Bit | Kind::Varbit => Bits::of(value).send(out),
         Kind::Money => out.extend(money::cents(value).to_be_bytes()),
         Kind::Xml => out.extend(xml::text(value).as_bytes()),
+        Kind::Refcursor => out.extend(value.cursor_name().unwrap_or_default().as_bytes()),
     }
 }

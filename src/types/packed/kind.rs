@@ -19,6 +19,8 @@ pub enum Kind {
     Money,
     Xml,
     Point,
+    /// The name of a cursor.
+    Refcursor,
 }
 
 /// The type of the bounds of a range.
@@ -46,13 +48,18 @@ impl Subtype {
 impl Kind {
     pub fn all() -> impl Iterator<Item = Kind> {
         use Kind::{Bit, Cidr, Inet, Macaddr, Macaddr8, Money, Point, Varbit, Xml};
-        [Kind::Tsvector, Kind::Tsquery, Kind::Regconfig]
-            .into_iter()
-            .chain([
-                Inet, Cidr, Macaddr, Macaddr8, Bit, Varbit, Money, Xml, Point,
-            ])
-            .chain(Subtype::ALL.map(Kind::Range))
-            .chain(Subtype::ALL.map(Kind::Multirange))
+        [
+            Kind::Tsvector,
+            Kind::Tsquery,
+            Kind::Regconfig,
+            Kind::Refcursor,
+        ]
+        .into_iter()
+        .chain([
+            Inet, Cidr, Macaddr, Macaddr8, Bit, Varbit, Money, Xml, Point,
+        ])
+        .chain(Subtype::ALL.map(Kind::Range))
+        .chain(Subtype::ALL.map(Kind::Multirange))
     }
 
     pub fn named(name: &str) -> Option<Kind> {
@@ -88,7 +95,7 @@ impl Kind {
 
     /// Whether its values have equality and an order.
     pub fn has_order(self) -> bool {
-        !matches!(self, Kind::Xml | Kind::Point)
+        !matches!(self, Kind::Xml | Kind::Point | Kind::Refcursor)
     }
 
     /// The type of the bounds, if this is a range or multirange.
@@ -133,6 +140,7 @@ impl Kind {
             Kind::Varbit => ("varbit", 1562, 1563, -1, 'V'),
             Kind::Money => ("money", 790, 791, 8, 'N'),
             Kind::Xml => ("xml", 142, 143, -1, 'U'),
+            Kind::Refcursor => ("refcursor", 1790, 2201, -1, 'U'),
             Kind::Point => ("point", 600, 1017, 16, 'G'),
         }
     }

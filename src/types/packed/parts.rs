@@ -20,6 +20,18 @@ impl Type {
 
 impl Value {
     /// A packed value whose only part is these bytes.
+    /// A value of the type `refcursor`.
+    pub fn cursor(name: &str) -> Value {
+        Value::Packed(Kind::Refcursor, [Value::text(name)].into())
+    }
+
+    pub fn cursor_name(&self) -> Option<&str> {
+        match (self.kind()?, self.parts()) {
+            (Kind::Refcursor, [Value::Text(name)]) => Some(name),
+            _ => None,
+        }
+    }
+
     pub(super) fn of_bytes(kind: Kind, bytes: &[u8]) -> Value {
         Value::Packed(kind, [Value::Bytes(bytes.into())].into())
     }

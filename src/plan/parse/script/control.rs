@@ -87,9 +87,14 @@ impl Parser<'_> {
                 },
             ));
         }
-        let is_reverse = self.take_keyword("reverse");
+        let (is_reverse, start) = (self.take_keyword("reverse"), self.at);
         let first = self.text_until(&["..", "loop"])?;
         if !is_reverse && !self.is_mark("..") {
+            let end = std::mem::replace(&mut self.at, start);
+            if let Some(over_cursor) = self.cursor_loop(&targets)? {
+                return Ok(over_cursor);
+            }
+            self.at = end;
             return Ok(Loop::Rows(targets, Source::Written(first.to_owned())));
         }
         self.expect_mark("..")?;

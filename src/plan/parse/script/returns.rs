@@ -3,7 +3,7 @@
 use crate::catalog::routine::Routine;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::parse::Parser;
-use crate::plan::script::{Block, Query, Source, Step};
+use crate::plan::script::{Block, Query, Step};
 use crate::types::Type;
 
 impl Parser<'_> {
@@ -11,11 +11,7 @@ impl Parser<'_> {
         Ok(match self.take_one_of(&["next", "query"]) {
             None => Step::Return(self.returned()?),
             Some("next") => Step::ReturnNext(self.returned()?),
-            Some(_) if self.take_keyword("execute") => Step::ReturnRows(Source::Computed {
-                text: self.query_until(&["using"])?,
-                parameters: self.using(";")?,
-            }),
-            Some(_) => Step::ReturnRows(Source::Written(self.text_until(&[])?.to_owned())),
+            Some(_) => Step::ReturnRows(self.source()?),
         })
     }
 
@@ -42,6 +38,10 @@ fn obstacle(step: &Step, routine: Option<&Routine>) -> Option<(SqlState, &'stati
         "missing expression at or near \";\"",
     ));
     let message = match step {
+        Step::Return(Some(_)) if routine.is_some_and(|it| it.is_procedure) => {
+            let message = "RETURN cannot have a parameter in a procedure";
+            return Some((SqlState::SYNTAX_ERROR, message));
+        }
         Step::Return(Some(_)) if is_set => {
             "RETURN cannot have a parameter in function returning set"
         }

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::plan::parse::lexer::Token;
 use crate::plan::parse::{Parser, too_complex};
-use crate::plan::script::{Destination, Jump, Query, Source, Step};
+use crate::plan::script::{CursorAction, Destination, Jump, Query, Source, Step};
 
 /// The maximum depth of blocks, loops and branches.
 const DEPTH_MAX: usize = 32;
@@ -59,9 +59,14 @@ impl Parser<'_> {
             },
             Some("perform") => Step::Perform(self.query_until(&[])?),
             Some("execute") => self.execute_step()?,
-            Some("open" | "fetch" | "move" | "close") => {
-                return self.unsupported("a cursor in PL/pgSQL");
-            }
+            Some("open") => self.open_step()?,
+            Some("fetch" | "move") => self.fetch_step(word == Some("move"))?,
+            Some("close") => Step::Cursor(self.script_target()?, CursorAction::Close),
+            Some("commit" | "rollback") => Step::EndTransaction {
+                commits: word == Some("commit"),
+                and_chain: !self.take_keywords(&["and", "no", "chain"])
+                    && self.take_keywords(&["and", "chain"]),
+            },
             _ => {
                 self.at = first;
                 self.sql_step()?
