@@ -132,6 +132,7 @@ impl Schema {
             }
             SchemaChange::DropView(id) => {
                 self.views.remove(id);
+                self.triggers.remove(id);
             }
             SchemaChange::SetNamespace { table, namespace } => {
                 self.table_mut(*table)?.namespace = *namespace

@@ -38,7 +38,7 @@ pub const FORMAT_ENCODINGS: u32 = 5;
 pub const FORMAT_RIGHTS: u32 = 5;
 
 /// The format from which on schemas can have procedures, constraint triggers, transition tables
-/// and triggers on views.
+/// and INSTEAD OF triggers.
 pub const FORMAT_PROCEDURES: u32 = 5;
 
 /// The format of this program. It grows with each new kind of log entry or key.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::routine::Routine;
 use super::schema::{Namespace, Schema, Table};
-use super::trigger::Trigger;
+use super::trigger::{Event, Trigger};
 use crate::types::id::{ObjectId, TableId};
 
 impl Schema {
@@ -34,8 +34,14 @@ impl Schema {
         self.triggers.get(&table).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether a view has an INSTEAD OF trigger for an event.
+    pub fn has_instead_trigger(&self, view: TableId, event: Event) -> bool {
+        let mut triggers = self.triggers_of(view).iter();
+        triggers.any(|it| it.options.is_instead && it.events.contains(&event))
+    }
+
     pub fn all_triggers(&self) -> impl Iterator<Item = (&Arc<Table>, &Arc<Trigger>)> {
-        let tables = self.triggers.keys().filter_map(|id| self.table(*id));
+        let tables = self.triggers.keys().filter_map(|id| self.heading(*id));
         tables.flat_map(|table| self.triggers_of(table.id).iter().map(move |it| (table, it)))
     }
 }

@@ -29,6 +29,37 @@ pub struct Trigger {
     /// As in `pg_trigger.tgenabled`: `O`, `A` (always), `R` (on replicas) or `D` (disabled).
     pub enabled: char,
     pub comment: Option<String>,
+    #[serde(default, skip_serializing_if = "Options::is_usual")]
+    pub options: Options,
+}
+
+/// Properties that few triggers have.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Options {
+    /// INSTEAD OF, which fires when a BEFORE trigger would.
+    pub is_instead: bool,
+    /// Whether CREATE CONSTRAINT TRIGGER has made it.
+    pub is_constraint: bool,
+    pub deferrable: bool,
+    pub initially_deferred: bool,
+    /// The names of its transition tables.
+    pub old_table: Option<String>,
+    pub new_table: Option<String>,
+}
+
+impl Options {
+    pub fn is_usual(&self) -> bool {
+        *self == Options::default()
+    }
+
+    /// The names for the old and for the new rows of a statement.
+    pub fn transition_tables(&self) -> [Option<&str>; 2] {
+        [self.old_table.as_deref(), self.new_table.as_deref()]
+    }
+
+    pub fn has_transition_tables(&self) -> bool {
+        self.transition_tables() != [None, None]
+    }
 }
 
 /// In the order in which PostgreSQL prints them, with their bits in `pg_trigger.tgtype`.
@@ -55,7 +86,11 @@ impl Trigger {
     }
 
     pub fn timing(&self) -> &'static str {
-        if self.is_before { "BEFORE" } else { "AFTER" }
+        match self.is_before {
+            true if self.options.is_instead => "INSTEAD OF",
+            true => "BEFORE",
+            false => "AFTER",
+        }
     }
 
     pub fn level(&self) -> &'static str {

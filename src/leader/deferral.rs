@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::catalog::schema::ForeignKey;
+use crate::catalog::trigger::Trigger;
 use crate::plan::constraints::{Reference, Rules, Unique, UniqueKey};
 use crate::types::id::ObjectId;
 use crate::types::{Value, encode};
@@ -121,6 +122,10 @@ impl Deferral {
 
     pub fn is_unique_deferred(&self, key: &Unique) -> bool {
         key.deferrable && self.said(key.object).unwrap_or(key.initially_deferred)
+    }
+
+    pub fn is_trigger_deferred(&self, Trigger { id, options, .. }: &Trigger) -> bool {
+        options.deferrable && self.said(*id).unwrap_or(options.initially_deferred)
     }
 
     fn said(&self, key: ObjectId) -> Option<bool> {

@@ -79,6 +79,7 @@ mod temporary;
 mod ties;
 mod trigger;
 mod trigger_condition;
+mod trigger_kind;
 mod typed_value;
 mod typename;
 mod update;

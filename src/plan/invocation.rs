@@ -25,6 +25,8 @@ pub struct Firing {
     /// Records, or NULL.
     pub old: Value,
     pub new: Value,
+    /// The transition tables of the trigger, each as an array of records.
+    pub tables: Vec<(String, Value)>,
 }
 
 /// The error for routines that call each other too deeply.

@@ -34,13 +34,16 @@ impl Reach {
             .triggers_of(table)
             .iter()
             .filter(|it| it.is_enabled());
+        let may_defer = triggers.clone().any(|it| it.options.deferrable);
         let called = triggers.flat_map(|it| {
             it.condition
                 .iter()
                 .flat_map(|it| called_in(it))
                 .chain([it.routine])
         });
-        Reach::of_all(called.collect(), schema)
+        let mut reach = Reach::of_all(called.collect(), schema);
+        reach.needs_session |= may_defer;
+        reach
     }
 
     fn of_all(mut due: Vec<ObjectId>, schema: &Schema) -> Reach {

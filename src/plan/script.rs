@@ -206,6 +206,9 @@ pub type Target = Vec<String>;
 /// A variable that no script can declare by accident.
 pub const CASE_OPERAND: &str = "pyql case operand";
 
+/// The variables that have the rows of transition tables are named by this, a blank and the table.
+pub const TRANSITION: &str = "pyql transition table";
+
 /// A name that a statement of a script can use, and the type of the parameter that it stands for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Named {

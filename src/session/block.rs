@@ -4,10 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::deferred::DeferredCalls;
 use super::parsed::ParsedSettings;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
 use crate::catalog::schema::Schema;
+use crate::dispatch::evaluate::DeferredMark;
 use crate::error::Error;
 use crate::leader::deferral::Deferral;
 use crate::leader::sequence::OwnSequences;
@@ -29,6 +31,7 @@ pub(super) struct Block {
     pub(super) time: Option<i64>,
     pub(super) transaction: Option<OpenTransaction>,
     pub(super) deferral: Deferral,
+    pub(super) deferred: DeferredCalls,
     /// Whether a query was run, after which the snapshot and the isolation
     /// level cannot change any more.
     pub(super) queried: bool,
@@ -123,6 +126,7 @@ pub(super) struct Savepoint {
     pub(super) variables: SessionVariables,
     pub(super) outside: Option<Outside>,
     pub(super) deferral: Deferral,
+    pub(super) deferred: DeferredMark,
 }
 
 /// The settings at the start of the block, and those to keep after a COMMIT,

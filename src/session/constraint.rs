@@ -1,8 +1,11 @@
 //! SET CONSTRAINTS.
 
+use std::sync::Arc;
+
 use super::Session;
 use super::reply::{Reply, done};
-use crate::catalog::schema::{PrimaryKey, Table};
+use crate::catalog::schema::{PrimaryKey, Schema, Table};
+use crate::catalog::trigger::Trigger;
 use crate::dispatch::evaluate::Evaluator;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
@@ -30,6 +33,7 @@ impl Session {
             let keys = keys.as_deref();
             let check = async |evaluator: &mut Evaluator<'_>| evaluator.check_deferred(keys).await;
             self.with_evaluator(check).await?;
+            self.call_deferred(false).await?;
         }
         Ok(done("SET CONSTRAINTS"))
     }
@@ -61,13 +65,19 @@ fn deferrable_keys(
         };
         let home = searched
             .into_iter()
-            .find(|it| tables(*it).any(|table| has_constraint(table, name)));
+            .find(|it| tables(*it).any(|table| has_constraint(schema, table, name)));
         let before = found.len();
         let mut fixed = false;
         for table in home.into_iter().flat_map(tables) {
             for key in table.foreign_keys.iter().filter(|key| key.name == *name) {
                 match key.deferrable {
                     true => found.push(key.id),
+                    false => fixed = true,
+                }
+            }
+            for trigger in constraint_triggers(schema, table, name) {
+                match trigger.options.deferrable {
+                    true => found.push(trigger.id),
                     false => fixed = true,
                 }
             }
@@ -101,8 +111,18 @@ fn deferrable_keys(
     Ok(found)
 }
 
-fn has_constraint(table: &Table, name: &str) -> bool {
-    matches!(&table.key, PrimaryKey::Declared { name: key, .. } if key == name)
+fn constraint_triggers<'a>(
+    schema: &'a Schema,
+    table: &Table,
+    name: &'a str,
+) -> impl Iterator<Item = &'a Arc<Trigger>> + use<'a> {
+    let triggers = schema.triggers_of(table.id).iter();
+    triggers.filter(move |it| it.options.is_constraint && it.name == name)
+}
+
+fn has_constraint(schema: &Schema, table: &Table, name: &str) -> bool {
+    constraint_triggers(schema, table, name).next().is_some()
+        || matches!(&table.key, PrimaryKey::Declared { name: key, .. } if key == name)
         || table
             .indexes
             .iter()

@@ -14,6 +14,7 @@ mod constraint;
 mod copy;
 mod counting;
 mod cursor;
+mod deferred;
 mod definition;
 mod definitions;
 mod effects;

@@ -53,6 +53,10 @@ impl Session {
     /// Commits the block. Its notifications are sent and its advisory locks are released when
     /// all replicas have its rows. The block has also ended if this fails.
     pub(super) async fn end_committed(&mut self) -> Result<()> {
+        if self.block.deferred.is_pending() && self.block.revoked.is_none() {
+            let called = Box::pin(self.call_deferred(true)).await;
+            called.inspect_err(|_| self.end_rolled_back())?;
+        }
         let action = |pending: &Pending| match pending {
             Pending::Commit { action, .. } => Some(action.clone()),
             Pending::Unlock(_) => None,

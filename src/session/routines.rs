@@ -2,10 +2,12 @@
 //! statement lends its transaction back for each call. CALL runs a procedure directly.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 
 use super::Session;
+use super::cancel::check_cancel;
 use super::reply::{Reply, Tag, done};
 use super::script::InSession;
 use super::variables::SessionVariables;
@@ -16,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::leader::transaction::OpenTransaction;
 use crate::plan::Plan;
 use crate::plan::interpreter::{self, Host};
-use crate::plan::invocation::{Invocation, too_deep};
+use crate::plan::invocation::{Firing, Invocation, too_deep};
 use crate::plan::statement::Statement;
 use crate::types::Value;
 
@@ -47,17 +49,24 @@ impl Caller for Session {
         })
     }
 
+    fn defer(&mut self, invocation: Invocation) -> Result<()> {
+        self.limits
+            .check_gathered(self.block.deferred.add(invocation))
+    }
+
     fn mark(&self) -> CallerMark {
         CallerMark {
             effects: self.effects.savepoint(),
             notices: self.notices.len(),
             cursors: self.cursors_opened,
+            deferred: self.block.deferred.mark(),
         }
     }
 
     fn rewind(&mut self, mark: CallerMark) {
         self.effects.roll_back(mark.effects);
         self.notices.truncate(mark.notices);
+        self.block.deferred.rewind(mark.deferred);
         self.cursors.retain(|_, it| it.number < mark.cursors);
     }
 }
@@ -118,6 +127,33 @@ impl Session {
             rows: RowStream::Ready(vec![row]),
             tag: Tag::Complete("CALL".to_owned()),
         })
+    }
+
+    /// Calls the deferred triggers: all, or those that SET CONSTRAINTS has made immediate.
+    pub(super) async fn call_deferred(&mut self, all: bool) -> Result<()> {
+        let (mut next, deferral) = (0, (!all).then(|| self.block.deferral.clone()));
+        while let Some((at, invocation)) = self.block.deferred.take(next, deferral.as_ref()) {
+            next = at + 1;
+            let (schema, firing) = (self.schema()?, invocation.firing.as_ref());
+            let exists = |it: &Firing| {
+                schema
+                    .triggers_of(it.table.id)
+                    .iter()
+                    .any(|own| own.id == it.trigger.id)
+            };
+            if firing.is_some_and(exists) {
+                check_cancel(&self.token())?;
+                self.enter_transaction(&Statement::Empty, false)?;
+                let transaction = self.block.transaction.take().map(Box::new);
+                let mut transaction =
+                    transaction.ok_or_else(|| Error::internal("no transaction is open"))?;
+                let called = Caller::call(self, &mut transaction, &invocation).await;
+                transaction.used_sequence |= self.used_sequence.swap(false, Ordering::Relaxed);
+                self.block.transaction = Some(*transaction);
+                called?;
+            }
+        }
+        Ok(())
     }
 
     /// Begins DO or CALL. Returns the value for [`Session::leave_script`].

@@ -111,6 +111,7 @@ impl Session {
         schema: Arc<Schema>,
     ) -> Result<Reply, Refused> {
         self.enter_transaction(&plan.statement, plan.locking || plan.needs_session)?;
+        self.block.deferred.expect_none_for(&plan.statement)?;
         let restarts = matches!(
             plan.statement,
             Statement::Schema(_) | Statement::Truncate { .. }

@@ -250,6 +250,7 @@ impl Session {
             variables: self.variables.clone(),
             outside: self.block.outside.clone(),
             deferral: self.block.deferral.clone(),
+            deferred: self.block.deferred.mark(),
         };
         self.block.savepoints.push(savepoint);
         Ok(done("SAVEPOINT"))
@@ -277,6 +278,7 @@ impl Session {
         self.close_cursors_since(place);
         let savepoint = &self.block.savepoints[place];
         self.block.deferral = savepoint.deferral.clone();
+        self.block.deferred.rewind(savepoint.deferred);
         self.effects.roll_back(savepoint.effects);
         self.block.outside = savepoint.outside.clone();
         self.variables = savepoint.variables.clone();

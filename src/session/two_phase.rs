@@ -39,6 +39,9 @@ impl Session {
     }
 
     async fn prepare_block(&mut self, name: &str) -> Result<()> {
+        if self.block.revoked.is_none() {
+            self.call_deferred(true).await?;
+        }
         self.check_preparable(name)?;
         self.enter_transaction(&Statement::Empty, false)?;
         let schema = self.schema()?;

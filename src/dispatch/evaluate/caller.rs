@@ -16,9 +16,12 @@ pub trait Caller: Send + Sync {
         invocation: &'a Invocation,
     ) -> BoxFuture<'a, Result<Vec<Value>>>;
 
+    /// Keeps the call of a constraint trigger for the end of the transaction.
+    fn defer(&mut self, invocation: Invocation) -> Result<()>;
+
     fn mark(&self) -> CallerMark;
 
-    /// Forgets the notices, notifications and cursors since a mark, because the statement starts again.
+    /// Forgets the notices, notifications, cursors and deferred calls since a mark, because the statement starts again.
     fn rewind(&mut self, mark: CallerMark);
 }
 
@@ -28,4 +31,8 @@ pub struct CallerMark {
     pub effects: usize,
     pub notices: usize,
     pub cursors: u64,
+    pub deferred: DeferredMark,
 }
+
+/// How many calls of triggers a transaction has deferred, and how many of them it has made.
+pub type DeferredMark = (usize, usize);

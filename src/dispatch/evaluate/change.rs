@@ -14,7 +14,7 @@ use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::evaluate::evaluate;
 use crate::plan::evaluation::Evaluation;
-use crate::plan::query::RelationId;
+use crate::plan::query::{Query, RelationId};
 use crate::plan::statement::CheckedRow;
 use crate::plan::visit::is_volatile;
 use crate::types::id::Index;
@@ -31,6 +31,9 @@ impl Evaluator<'_> {
         let query = self.settled(change.evaluation.query.clone()).await?;
         if change.table.includes_partitions() {
             return Box::pin(self.change_partitions(change, &rules, &query)).await;
+        }
+        if self.schema.views.contains_key(&change.table.id) {
+            return Box::pin(self.change_view(change, &rules, query)).await;
         }
         let portions = self.may_take_portions(change, &rules);
         let mut found = self.found(change.table.id, &query, portions).await?;
@@ -54,6 +57,33 @@ impl Evaluator<'_> {
                 )
                 .await?;
             }
+        }
+        self.finish_returning(change.returning, &mut done).await?;
+        Ok(done)
+    }
+
+    /// Passes the rows of a view to its INSTEAD OF triggers. They have no key and are not claimed.
+    async fn change_view(
+        &mut self,
+        change: &Change<'_>,
+        rules: &Rules,
+        query: Arc<Query>,
+    ) -> Attempt<Done> {
+        let mut done = Done::default();
+        for mut old in self.rows_of(query).await?.1 {
+            let rest = old.split_off(change.table.columns.len());
+            let mut new = self.updated_row(change, &old, &rest).await?;
+            if self
+                .before_row(rules, Some(&old), new.as_mut(), &[])
+                .await?
+            {
+                let (checks, row) = ((change.checks, CheckedRow::OfView), new.unwrap_or(old));
+                self.check_row(checks, (change.relation, change.table), &row)
+                    .await?;
+                done.rows += 1;
+                self.return_changed(change, &row, &rest, &mut done).await?;
+            }
+            tokio::task::consume_budget().await;
         }
         self.finish_returning(change.returning, &mut done).await?;
         Ok(done)

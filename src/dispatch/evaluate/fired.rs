@@ -1,5 +1,6 @@
 //! The AFTER triggers that wait for the end of a statement.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::catalog::trigger::Event;
@@ -15,6 +16,8 @@ pub struct Fired {
     /// The approximate size of `rows`.
     pub(super) bytes: usize,
     pub(super) statements: Vec<Due>,
+    /// The old and the new rows as records, for the events whose triggers have transition tables.
+    pub(super) transitions: BTreeMap<(TableId, Event), [Vec<Value>; 2]>,
 }
 
 /// A trigger whose condition holds, with the values of OLD and NEW.

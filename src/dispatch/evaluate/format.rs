@@ -38,6 +38,11 @@ fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
         SchemaChange::PutRoutine(it) if it.aggregate.is_some() => (FORMAT_AGGREGATES, "aggregates"),
         SchemaChange::PutRoutine(it) if it.is_procedure => (FORMAT_PROCEDURES, "procedures"),
         SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
+        SchemaChange::PutTriggers { triggers, .. }
+            if !triggers.iter().all(|it| it.options.is_usual()) =>
+        {
+            (FORMAT_PROCEDURES, "triggers of this kind")
+        }
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
         _ => return None,
     })

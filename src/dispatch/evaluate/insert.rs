@@ -117,6 +117,9 @@ impl Evaluator<'_> {
             touched,
             done,
         } = inserting;
+        if self.schema.views.contains_key(&insert.table.id) {
+            return Box::pin(self.insert_into_view(insert, rules, row, done)).await;
+        }
         let (target, mut row) = self.route(rules, row).await?;
         if !self.before_insert(&target, &mut row).await? {
             return Ok(());
@@ -150,6 +153,26 @@ impl Evaluator<'_> {
                 row.push(Value::Int(is_updated.into()));
             }
             self.return_row(returning, insert.relation, &row, &[], done)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Passes a row to the INSTEAD OF triggers of a view.
+    async fn insert_into_view(
+        &mut self,
+        insert: &Insert,
+        rules: &Rules,
+        mut row: Row,
+        done: &mut Done,
+    ) -> Attempt<()> {
+        if self.before_row(rules, None, Some(&mut row), &[]).await? {
+            let checks = (&insert.checks[..], CheckedRow::OfView);
+            self.check_row(checks, (insert.relation, &insert.table), &row)
+                .await?;
+            done.rows += 1;
+            row.push(Value::Int(0));
+            self.return_row(insert.returning.as_ref(), insert.relation, &row, &[], done)
                 .await?;
         }
         Ok(())

@@ -54,7 +54,7 @@ mod triggers;
 mod upsert;
 mod writing;
 
-pub use caller::{Caller, CallerMark};
+pub use caller::{Caller, CallerMark, DeferredMark};
 pub use evaluator::{Done, Evaluator};
 pub(super) use insert::row_of_values;
 pub(super) use scope::Relations;

@@ -4,6 +4,7 @@
 //! Their routines run here, once. What they write becomes part of the transaction, so replicas
 //! only ever get rows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::evaluator::{Attempt, Evaluator};
@@ -20,7 +21,7 @@ use crate::plan::evaluate::holds;
 use crate::plan::function::search::trigger::update_vector;
 use crate::plan::invocation::{Firing, Invocation};
 use crate::types::encode::row_hash;
-use crate::types::{Row, Value, row_bytes};
+use crate::types::{Array, Row, Value, row_bytes};
 
 /// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
 #[derive(Clone, Copy)]
@@ -76,7 +77,7 @@ impl Evaluator<'_> {
                 .filter(|it| !it.trigger.is_for_rows && it.fires(event, set))
             {
                 match self.due(armed, event, (None, None)).await? {
-                    Some(due) if armed.trigger.is_before => drop(self.fire(due).await?),
+                    Some(due) if armed.trigger.is_before => drop(self.fire(due, Vec::new()).await?),
                     due => after.extend(due),
                 }
             }
@@ -104,7 +105,7 @@ impl Evaluator<'_> {
             let Some(due) = self.due(armed, event, (old, new.as_deref())).await? else {
                 continue;
             };
-            match (self.fire(due).await?, &mut new) {
+            match (self.fire(due, Vec::new()).await?, &mut new) {
                 (Value::Record(fields), Some(new)) => armed.take_record(&fields, new),
                 (Value::Record(_), None) => {}
                 _ => return Ok(false),
@@ -155,6 +156,22 @@ impl Evaluator<'_> {
     /// Queues the triggers AFTER a row that was written.
     pub(super) async fn after_row(&mut self, rules: &Rules, change: RowEvent<'_>) -> Result<()> {
         let event = change.event();
+        let mut watching = rules
+            .triggers
+            .iter()
+            .filter(|it| it.trigger.options.has_transition_tables());
+        if let Some(armed) = watching.find(|it| it.fires(event, change.set)) {
+            let tables = self
+                .fired
+                .transitions
+                .entry((rules.table.id, event))
+                .or_default();
+            for (table, row) in tables.iter_mut().zip([change.old, change.new]) {
+                table.extend(row.map(|it| armed.record(Some(it))));
+                self.fired.bytes += row.map_or(0, |it| row_bytes(it));
+            }
+            self.context.limits.check_gathered(self.fired.bytes)?;
+        }
         for armed in for_rows(rules, false, event, change.set) {
             if let Some(due) = self.due(armed, event, (change.old, change.new)).await? {
                 let rows = change.old.into_iter().chain(change.new);
@@ -169,8 +186,24 @@ impl Evaluator<'_> {
     /// Fires the queued triggers, after the statement's foreign keys were checked.
     pub(super) async fn end_statement(&mut self) -> Result<()> {
         let fired = std::mem::take(&mut self.fired);
+        let mut tables = BTreeMap::new();
+        let mut transitions = fired.transitions;
         for due in fired.rows.into_iter().chain(fired.statements) {
-            self.fire(due).await?;
+            let (armed, mut named) = (due.armed.clone(), Vec::new());
+            let (key, options) = ((armed.table.id, due.event), &armed.trigger.options);
+            if options.has_transition_tables() {
+                let arrays = tables.entry(key).or_insert_with(|| {
+                    let rows = transitions.remove(&key).unwrap_or_default();
+                    rows.map(|it| {
+                        Value::Array(Arc::new(Array::one_dimensional(armed.row_type.clone(), it)))
+                    })
+                });
+                let pairs = options.transition_tables().into_iter().zip(arrays.iter());
+                named.extend(
+                    pairs.filter_map(|(name, rows)| Some((name?.to_owned(), rows.clone()))),
+                );
+            }
+            self.fire(due, named).await?;
             tokio::task::consume_budget().await;
         }
         Ok(())
@@ -217,6 +250,7 @@ impl Evaluator<'_> {
             old,
             new,
         }: Due,
+        tables: Vec<(String, Value)>,
     ) -> Result<Value> {
         let firing = Firing {
             trigger: armed.trigger.clone(),
@@ -224,6 +258,7 @@ impl Evaluator<'_> {
             event,
             old,
             new,
+            tables,
         };
         let Some(routine) = armed.routine.clone() else {
             return self.context.limits.run(|| update_vector(&firing));
@@ -234,6 +269,15 @@ impl Evaluator<'_> {
             result: armed.row_type.clone(),
             firing: Some(firing),
         };
+        if self
+            .transaction
+            .deferral
+            .is_trigger_deferred(&armed.trigger)
+        {
+            let elsewhere = || Error::unsupported("a deferred trigger at this place");
+            let caller = self.caller.as_mut().ok_or_else(elsewhere)?;
+            return caller.defer(invocation).map(|()| Value::Null);
+        }
         match armed.needs_session {
             true => Ok(Box::pin(self.call(&invocation))
                 .await?

@@ -79,7 +79,14 @@ impl Stage {
         change: &SchemaChange,
         schemas: Schemas<'_>,
     ) -> Result<()> {
-        let Some(id) = change.table() else {
+        // The triggers of a view change no table.
+        let Some(id) = change.table().filter(|id| {
+            schemas
+                .before
+                .table(*id)
+                .or(schemas.after.table(*id))
+                .is_some()
+        }) else {
             return Ok(());
         };
         let (old, new) = (table_of(schemas.before, id), table_of(schemas.after, id));

@@ -145,6 +145,9 @@ impl Binder<'_> {
                 items: vec![item],
             });
         }
+        if let Some((call, own)) = self.transition_table(path) {
+            return self.bind_function((&call, &[]), alias.or(Some(&own)), false, false);
+        }
         let shown = alias.map(|alias| alias.name.text.as_str());
         let Some((from, mut item)) = self.table_or_view(path, only, relation, shown)? else {
             let (query, own) = self.sequence_row(path)?;

@@ -187,22 +187,8 @@ impl<'a> Binder<'a> {
         {
             return Ok(None);
         }
-        let call = Call {
-            name,
-            arguments: vec![Expr {
-                place,
-                node: Node::Star(row),
-            }],
-            names: Vec::new(),
-            star: false,
-            distinct: false,
-            variadic: false,
-            has_keywords: false,
-            order_by: Vec::new(),
-            within: Vec::new(),
-            filter: None,
-            over: None,
-        };
+        let node = Node::Star(row);
+        let call = Call::plain(name, vec![Expr { place, node }]);
         self.function_call(&call, place).map(Some)
     }
 

@@ -114,10 +114,15 @@ impl<'a> Binder<'a> {
         let ends: Vec<usize> = written.levels.iter().filter_map(|it| it.barrier).collect();
         let mut relations: Vec<_> = ends.iter().map(|_| self.relation()).collect();
         relations.push(written.relation);
-        let mut rows = match self.has_row_security(opened)? {
-            true => self.filtered(opened, table, commands, (relations[0], &table.name))?,
-            false if ends.is_empty() => return Ok(None),
-            false => from_table(table, relations[0]),
+        let view = self.binding.schema.views.get(&table.id);
+        let mut rows = match (view, self.has_row_security(opened)?) {
+            (Some(view), _) => {
+                self.rows_of_view((view, table), relations[0], &table.name)?
+                    .0
+            }
+            (_, true) => self.filtered(opened, table, commands, (relations[0], &table.name))?,
+            _ if ends.is_empty() => return Ok(None),
+            _ => from_table(table, relations[0]),
         };
         let mut start = 0;
         for (end, pair) in ends.into_iter().zip(relations.windows(2)) {

@@ -6,6 +6,7 @@ use super::define::Definer;
 use super::drop::has_dependents;
 use super::scope::Clause;
 use super::trigger_condition::{NEW, OLD, canonical, names_column, trigger_condition};
+use super::trigger_kind::check_kind;
 use super::{Binding, dotted};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::TRIGGER;
@@ -20,16 +21,8 @@ use crate::types::id::{ObjectId, TableId};
 
 impl Definer<'_> {
     pub(super) fn create_trigger(&mut self, create: &CreateTrigger) -> Result<()> {
-        if self.table(&create.table)?.is_none() && self.heading(&create.table)?.is_some() {
-            return Err(Error::unsupported("a trigger on a view"));
-        }
         let table = self.table_with_triggers(&create.table)?;
-        if create.is_for_rows && create.events.contains(&Event::Truncate) {
-            return Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                "TRUNCATE FOR EACH ROW triggers are not supported",
-            ));
-        }
+        check_kind(create, &table, &self.schema)?;
         let condition = self.condition_text(create, &table)?;
         let routine = self.trigger_routine(&create.routine)?;
         self.enter(table.namespace);
@@ -56,6 +49,7 @@ impl Definer<'_> {
             routine,
             arguments: create.arguments.clone(),
             enabled: 'O',
+            options: create.options.clone(),
             comment: old.and_then(|it| it.comment),
         });
         self.put_triggers(table.id, all)
@@ -134,7 +128,7 @@ impl Definer<'_> {
                 .iter()
                 .all(|it| it.name != name.text)
         };
-        if may_lack && self.table(path)?.is_none_or(is_missing) {
+        if may_lack && self.heading(path)?.is_none_or(is_missing) {
             let object = match self.locate(path) {
                 Some(_) => format!("trigger \"{}\" for {relation}", name.text),
                 None => relation,
@@ -191,7 +185,8 @@ impl Definer<'_> {
         goes: impl Fn(&Trigger) -> bool,
     ) -> Result<Vec<String>> {
         let (going, kept): (Vec<_>, Vec<_>) = self.triggers(table).into_iter().partition(goes);
-        let of = self.current(table)?;
+        let of = self.schema.heading(table).cloned();
+        let of = of.ok_or_else(|| Error::internal("a trigger without a table"))?;
         let described = going
             .iter()
             .map(|it| self.trigger_in_words(it, &of))
@@ -271,11 +266,11 @@ impl Definer<'_> {
         for (id, old) in before
             .triggers
             .keys()
-            .filter_map(|id| Some((*id, before.table(*id)?)))
+            .filter_map(|id| Some((*id, before.heading(*id)?)))
         {
             let Some(new) = self
                 .schema
-                .table(id)
+                .heading(id)
                 .filter(|it| has_new_objects || *it != old)
                 .cloned()
             else {
@@ -321,9 +316,9 @@ impl Definer<'_> {
 
     fn table_with_triggers(&self, path: &Path) -> Result<Arc<Table>> {
         let table = self
-            .table(path)?
+            .heading(path)?
             .ok_or_else(|| self.unknown_relation(path))?;
-        match self.schema.views.contains_key(&table.id) {
+        match self.schema.kind_of(table.id.0) == "materialized view" {
             true => Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("relation \"{}\" cannot have triggers", table.name),
@@ -349,8 +344,9 @@ impl Definer<'_> {
 
     fn trigger_in_words(&self, trigger: &Trigger, table: &Table) -> String {
         format!(
-            "trigger {} on table {}",
+            "trigger {} on {} {}",
             trigger.name,
+            self.schema.kind_of(table.id.0),
             self.shown(table.namespace, &table.name)
         )
     }

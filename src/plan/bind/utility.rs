@@ -6,6 +6,7 @@ use super::Binder;
 use super::scope::{Item, Scope};
 use crate::catalog::privilege::Privileges;
 use crate::catalog::schema::Table;
+use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::expression::Expression;
@@ -306,6 +307,13 @@ impl Binder<'_> {
         path: &Path,
         names: Option<&[crate::plan::syntax::Name]>,
     ) -> Result<(CopyDirection, Vec<OutputColumn>)> {
+        let schema = self.binding.schema;
+        if self
+            .find_view(path)?
+            .is_some_and(|it| schema.has_instead_trigger(it.0.id, Event::Insert))
+        {
+            return Err(Error::unsupported("COPY into a view"));
+        }
         self.refuse_view(path, |kind, name| {
             format!("cannot copy to {kind} \"{name}\"")
         })?;

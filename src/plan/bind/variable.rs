@@ -9,8 +9,8 @@ use crate::error::{Result, SqlState};
 use crate::plan::Plan;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::parse::Parsed;
-use crate::plan::script::{Conflict, Named};
-use crate::plan::syntax::{Expr, Name, Node, Path, Place, Statement};
+use crate::plan::script::{Conflict, Named, TRANSITION};
+use crate::plan::syntax::{Alias, Call, Expr, Name, Node, Path, Place, Statement};
 use crate::types::Type;
 
 /// Plans a statement of a script. As in PostgreSQL, only queries, writes and CALL see its variables.
@@ -132,6 +132,36 @@ impl Binder<'_> {
         rows.iter()
             .map(|row| row.iter().flat_map(items).collect())
             .collect()
+    }
+
+    /// The call that returns the rows of the transition table with this name, and its alias.
+    pub(super) fn transition_table(&self, path: &Path) -> Option<(Expr, Alias)> {
+        let ([name], [_, ..]) = (&path[..], self.visible_variables()) else {
+            return None;
+        };
+        let (variable, place) = (format!("{TRANSITION} {}", name.text), name.place);
+        self.variable(&[&variable])?;
+        let named = |text: &str| Name {
+            text: text.to_owned(),
+            place,
+        };
+        let rows = Expr {
+            node: Node::Column(vec![named(&variable)]),
+            place,
+        };
+        let call = Call::plain(vec![named("pg_catalog"), named("unnest")], vec![rows]);
+        let alias = Alias {
+            name: name.clone(),
+            columns: Vec::new(),
+            types: Vec::new(),
+        };
+        Some((
+            Expr {
+                node: Node::Call(Box::new(call)),
+                place,
+            },
+            alias,
+        ))
     }
 
     pub(super) fn variable(&self, names: &[&str]) -> Option<Expression> {

@@ -78,32 +78,43 @@ impl<'a> Binder<'a> {
         let Some(view) = view.filter(|_| is_read) else {
             return Ok(Some((self.rows_to_read(table, relation, alias)?, item)));
         };
-        let mut query = Box::new(self.view_query(view)?);
-        for (column, output) in item.columns.iter_mut().zip(&query.columns) {
-            column.expression.ty = output.ty.clone();
+        let (rows, types) = self.rows_of_view((view, &table), relation, &alias)?;
+        for (column, ty) in item.columns.iter_mut().zip(types) {
+            column.expression.ty = ty;
         }
+        Ok(Some((rows, item)))
+    }
+
+    /// The query of a view as an item of FROM, and the types of its columns.
+    pub(super) fn rows_of_view(
+        &mut self,
+        (view, heading): (&'a View, &Table),
+        relation: RelationId,
+        alias: &str,
+    ) -> Result<(From, Vec<Type>)> {
+        let mut query = Box::new(self.view_query(view)?);
+        let types: Vec<Type> = query.columns.iter().map(|it| it.ty.clone()).collect();
         let is_barrier = view.has_option("security_barrier") && !barrier::seal_computed(&mut query);
         let inner = if is_barrier {
-            self.behind_barrier(&table)
+            self.behind_barrier(heading)
         } else {
             relation
         };
-        let columns = query.columns.iter().enumerate();
-        let row = columns.map(|(at, it)| Expression::column(inner, at, it.ty.clone()));
-        let row = is_barrier.then(|| row.collect());
         let rows = From::Subquery {
             relation: inner,
             query,
-            alias: alias.clone(),
+            alias: alias.to_owned(),
             lateral: false,
         };
-        Ok(Some(match row {
-            Some(row) => (
-                barrier::around((rows, row), Vec::new(), relation, &alias),
-                item,
-            ),
-            None => (rows, item),
-        }))
+        if !is_barrier {
+            return Ok((rows, types));
+        }
+        let row = types.iter().enumerate();
+        let row = row.map(|(at, ty)| Expression::column(inner, at, ty.clone()));
+        Ok((
+            barrier::around((rows, row.collect()), Vec::new(), relation, alias),
+            types,
+        ))
     }
 
     fn view_query(&mut self, view: &'a View) -> Result<Query> {

@@ -165,7 +165,12 @@ fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         _ => it.name().to_owned(),
     });
     Ok(Value::text(format!(
-        "CREATE TRIGGER {} {} {} ON {} FOR EACH {} {}{}",
+        "CREATE {}TRIGGER {} {} {} ON {} {}FOR EACH {} {}{}",
+        if trigger.options.is_constraint {
+            "CONSTRAINT "
+        } else {
+            ""
+        },
         quote_identifier(&trigger.name),
         trigger.timing(),
         events.collect::<Vec<_>>().join(" OR "),
@@ -174,12 +179,28 @@ fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         } else {
             names::full_name(table.namespace, &table.name)
         },
+        trigger_options(trigger),
         trigger.level(),
         condition(trigger, table, context, is_pretty)
             .map(|it| format!("WHEN ({it}) "))
             .unwrap_or_default(),
         action(trigger, context),
     )))
+}
+
+/// The clauses before FOR EACH, each with a blank after it.
+fn trigger_options(Trigger { options, .. }: &Trigger) -> String {
+    let mut text = String::from(match (options.deferrable, options.initially_deferred) {
+        _ if options.has_transition_tables() => "REFERENCING ",
+        _ if !options.is_constraint => "",
+        (false, _) => "NOT DEFERRABLE INITIALLY IMMEDIATE ",
+        (true, false) => "DEFERRABLE INITIALLY IMMEDIATE ",
+        (true, true) => "DEFERRABLE INITIALLY DEFERRED ",
+    });
+    for (age, name) in ["OLD", "NEW"].into_iter().zip(options.transition_tables()) {
+        text.extend(name.map(|it| format!("{age} TABLE AS {} ", quote_identifier(it))));
+    }
+    text
 }
 
 pub fn condition(

@@ -3,6 +3,7 @@
 use super::arguments::{int, text};
 use super::definition::{Definition, scalar};
 use super::{Call, names, shown};
+use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::types::Value;
 use crate::types::id::{ColumnId, TableId};
@@ -69,18 +70,29 @@ fn rule(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns a bit for each kind of write that a relation takes.
 fn events(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    const INSERT_AND_UPDATE: i64 = 12;
-    const DELETE: i64 = 16;
     let (schema, id) = (&call.context.schema, relation(&arguments[0])?);
+    let by_trigger =
+        |event| arguments[1] == Value::Bool(true) && schema.has_instead_trigger(id, event);
+    let kinds = [
+        (4, schema.is_insertable(id) || by_trigger(Event::Update)),
+        (8, schema.is_insertable(id) || by_trigger(Event::Insert)),
+        (
+            16,
+            schema.is_writable(id, None) || by_trigger(Event::Delete),
+        ),
+    ];
     Ok(Value::Int(
-        INSERT_AND_UPDATE * i64::from(schema.is_insertable(id))
-            + DELETE * i64::from(schema.is_writable(id, None)),
+        kinds.iter().filter(|it| it.1).map(|it| it.0).sum(),
     ))
 }
 
 fn is_assignable(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (id, number) = (relation(&arguments[0])?, u16::try_from(int(&arguments[1])?));
+    let schema = &call.context.schema;
+    let events = [Event::Update, Event::Delete];
+    let by_triggers = arguments[2] == Value::Bool(true)
+        && events.iter().all(|it| schema.has_instead_trigger(id, *it));
     Ok(Value::Bool(number.is_ok_and(|it| {
-        call.context.schema.is_writable(id, Some(ColumnId(it)))
+        by_triggers || schema.is_writable(id, Some(ColumnId(it)))
     })))
 }

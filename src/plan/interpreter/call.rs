@@ -9,7 +9,7 @@ use super::variables::{Typed, Variable, field_at, fields};
 use crate::catalog::routine::{Language, Routine, TRIGGER};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::invocation::{Firing, Invocation};
-use crate::plan::script::{Jump, Source};
+use crate::plan::script::{Jump, Source, TRANSITION};
 use crate::types::{Array, Type, Value, row_bytes};
 
 /// Runs a routine. Returns one value, unless it returns a set.
@@ -85,6 +85,11 @@ impl Script<'_> {
         for (name, row) in [("new", &firing.new), ("old", &firing.old)] {
             self.variables
                 .add(Variable::new(name, self.output.ty.clone(), row.clone()));
+        }
+        for (name, rows) in &firing.tables {
+            let ty = Type::Array(Box::new(self.output.ty.clone()));
+            let variable = Variable::new(&format!("{TRANSITION} {name}"), ty, rows.clone());
+            self.variables.add(variable);
         }
         if !has_details {
             return;

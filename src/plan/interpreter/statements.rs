@@ -8,7 +8,7 @@ use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::{evaluate, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::script::{Destination, Named, Source, Target};
+use crate::plan::script::{Conflict, Destination, Named, Source, Target};
 use crate::plan::statement::{RoutineCall, SessionStatement, Statement, TransactionStatement};
 use crate::plan::{Derived, Plan};
 use crate::plan::{parse, visit};
@@ -106,7 +106,7 @@ impl Script<'_> {
         Ok((sql, values))
     }
 
-    /// Runs a statement that sees no variables.
+    /// Runs a statement that sees no variables, but the transition tables of a trigger.
     pub(super) async fn run_with(
         &mut self,
         sql: &str,
@@ -122,11 +122,25 @@ impl Script<'_> {
         sql: &str,
         parameters: &[Typed],
     ) -> Result<(Arc<Plan>, Vec<Value>)> {
-        let (values, types): (Vec<_>, Vec<_>) = parameters
-            .iter()
-            .map(|(value, ty)| (value.clone(), Some(ty.clone())))
-            .unzip();
-        Ok((self.host.plan_with(sql, &types)?, values))
+        let tables = self.variables.transition_tables();
+        let (mut values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
+        if tables.is_empty() {
+            let types: Vec<_> = types.into_iter().map(Some).collect();
+            return Ok((self.host.plan_with(sql, &types)?, values));
+        }
+        let numbered = (1..)
+            .zip(types)
+            .map(|(number, ty)| (format!("${number}"), ty));
+        let named = numbered.chain(tables.iter().map(|it| (it.name.clone(), it.ty.clone())));
+        let named = named.map(|(name, ty)| Named {
+            path: vec![name],
+            ty,
+            conflict: Conflict::Column,
+        });
+        values.extend(tables.iter().map(|it| it.value.clone()));
+        let (plan, _) = self.host.plan(sql, &named.collect())?;
+        values.truncate(plan.parameters.len());
+        Ok((plan, values))
     }
 
     async fn run_written(&mut self, sql: &str, kept: usize) -> Result<Found> {

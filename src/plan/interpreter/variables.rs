@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::error::{Error, Result, SqlState};
-use crate::plan::script::{BoundCursor, Conflict, Named, no_field, not_assigned};
+use crate::plan::script::{BoundCursor, Conflict, Named, TRANSITION, no_field, not_assigned};
 use crate::types::{Type, Value};
 
 /// A value with its type.
@@ -106,6 +106,13 @@ impl Variables {
         let variable = &mut self.all[place];
         self.visible.take_if(|_| variable.ty != ty);
         (variable.value, variable.ty) = (value, ty);
+    }
+
+    pub(super) fn transition_tables(&self) -> Vec<&Variable> {
+        self.all
+            .iter()
+            .filter(|it| it.name.starts_with(TRANSITION))
+            .collect()
     }
 
     pub(super) fn set_found(&mut self, found: bool) {

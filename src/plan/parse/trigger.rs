@@ -1,33 +1,38 @@
 //! CREATE, ALTER and DROP TRIGGER, and enabling them.
 //!
-//! Not handled: INSTEAD OF, transition tables and constraint triggers.
+//! Not handled: FROM in a constraint trigger.
 
 use std::collections::BTreeSet;
 
 use super::Parser;
 use super::lexer::Token;
 use super::routine::statement;
-use crate::catalog::trigger::Event;
+use crate::catalog::trigger::{Event, Options};
 use crate::error::Result;
 use crate::plan::syntax::{
     AlterAction, CreateTrigger, Expr, Name, RoutineStatement, Statement, TriggerAction, Triggers,
 };
 
 impl Parser<'_> {
-    /// Parses the statement after CREATE [OR REPLACE] TRIGGER.
-    pub(super) fn create_trigger(&mut self, or_replace: bool) -> Result<Statement> {
+    /// Parses the statement after CREATE \[OR REPLACE\] \[CONSTRAINT\] TRIGGER.
+    pub(super) fn create_trigger(
+        &mut self,
+        or_replace: bool,
+        is_constraint: bool,
+    ) -> Result<Statement> {
         let name = self.name()?;
-        let is_before = match self.take_one_of(&["before", "after", "instead"]) {
-            Some("instead") => return self.unsupported("an INSTEAD OF trigger"),
-            Some(timing) => timing == "before",
-            None => return self.unexpected(),
-        };
+        let is_instead = !is_constraint && self.take_keywords(&["instead", "of"]);
+        let is_before = is_instead || !is_constraint && self.take_keyword("before");
+        if !is_before {
+            self.expect_keyword("after")?;
+        }
         let (events, columns) = self.events()?;
         self.expect_keyword("on")?;
         let table = self.path()?;
-        if self.is_keyword("referencing") {
-            return self.unsupported("a trigger with transition tables");
-        }
+        let options = Options {
+            is_instead,
+            ..self.trigger_options(is_constraint)?
+        };
         let mut is_for_rows = false;
         if self.take_keyword("for") {
             self.take_keyword("each");
@@ -61,7 +66,36 @@ impl Parser<'_> {
             condition,
             routine,
             arguments,
+            options,
         })))
+    }
+
+    /// Parses the clauses between the table and FOR EACH.
+    fn trigger_options(&mut self, is_constraint: bool) -> Result<Options> {
+        let mut options = Options {
+            is_constraint,
+            ..Options::default()
+        };
+        if is_constraint && self.is_keyword("from") {
+            return self.unsupported("FROM in a constraint trigger");
+        } else if is_constraint {
+            (options.deferrable, options.initially_deferred) = self.deferral()?.unwrap_or_default();
+            if !self.are_keywords(&["for", "each", "row"]) {
+                return self.unexpected();
+            }
+        } else if self.take_keyword("referencing") {
+            while !options.has_transition_tables() || matches!(self.word(0), Some("old" | "new")) {
+                let name = match self.take_one_of(&["old", "new"]) {
+                    Some("old") if options.old_table.is_none() => &mut options.old_table,
+                    Some("new") if options.new_table.is_none() => &mut options.new_table,
+                    _ => return self.unexpected(),
+                };
+                self.expect_keyword("table")?;
+                self.take_keyword("as");
+                *name = Some(self.name()?.text);
+            }
+        }
+        Ok(options)
     }
 
     /// Returns the columns of UPDATE OF, too.

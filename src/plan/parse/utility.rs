@@ -181,12 +181,15 @@ impl Parser<'_> {
             return self.create_view();
         }
         let or_replace = self.take_keywords(&["or", "replace"]);
+        if self.take_keywords(&["constraint", "trigger"]) {
+            return self.create_trigger(or_replace, true);
+        }
         match self.take_one_of(&["function", "procedure", "aggregate", "trigger"]) {
             Some("aggregate") => return self.create_aggregate(or_replace),
             Some(word @ ("function" | "procedure")) => {
                 return self.create_routine(or_replace, word == "procedure");
             }
-            Some(_) => return self.create_trigger(or_replace),
+            Some(_) => return self.create_trigger(or_replace, false),
             None if or_replace => return self.refused_object("CREATE OR REPLACE"),
             None => {}
         }

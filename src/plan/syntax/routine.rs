@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Expr, Name, Path, TypeName};
+use super::{Call, Expr, Name, Path, TypeName};
 use crate::catalog::routine::{Mode, Routine};
-use crate::catalog::trigger::Event;
+use crate::catalog::trigger::{Event, Options};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum RoutineStatement {
@@ -120,6 +120,7 @@ pub struct CreateTrigger {
     pub condition: Option<(Expr, String)>,
     pub routine: Path,
     pub arguments: Vec<String>,
+    pub options: Options,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -165,6 +166,25 @@ impl RoutineKind {
             RoutineKind::Aggregate => ("ALTER AGGREGATE", "DROP AGGREGATE"),
             RoutineKind::Procedure => ("ALTER PROCEDURE", "DROP PROCEDURE"),
             RoutineKind::Any => ("ALTER ROUTINE", "DROP ROUTINE"),
+        }
+    }
+}
+
+impl Call {
+    /// A call that has nothing but arguments by position.
+    pub fn plain(name: Path, arguments: Vec<Expr>) -> Call {
+        Call {
+            name,
+            arguments,
+            names: Vec::new(),
+            star: false,
+            distinct: false,
+            variadic: false,
+            has_keywords: false,
+            order_by: Vec::new(),
+            within: Vec::new(),
+            filter: None,
+            over: None,
         }
     }
 }

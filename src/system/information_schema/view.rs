@@ -7,6 +7,7 @@ use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::yes_or_no;
 use crate::catalog::schema::Table;
+use crate::catalog::trigger::Event;
 use crate::types::id::{ColumnId, TableId};
 use crate::types::{Row, Value};
 
@@ -23,7 +24,9 @@ pub(crate) fn views(view: &CatalogView) -> Rows {
             view.query_of(table),
             Value::text(option.unwrap_or("none").to_uppercase()),
         ]);
-        row.extend([is_simple, is_simple, false, false, false].map(yes_or_no));
+        let by_triggers = [Event::Update, Event::Delete, Event::Insert];
+        row.extend([is_simple, is_simple].map(yes_or_no));
+        row.extend(by_triggers.map(|it| yes_or_no(view.schema.has_instead_trigger(table.id, it))));
         row
     });
     Rows::new(&[], rows.collect())

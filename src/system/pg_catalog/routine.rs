@@ -93,9 +93,18 @@ pub(crate) fn triggers(view: &CatalogView) -> Rows {
         "tgattr",
         "tgargs",
         "tgqual",
+        "tgdeferrable",
+        "tginitdeferred",
+        "tgoldtable",
+        "tgnewtable",
     ];
     let rows = view.schema.all_triggers().map(|(table, it)| {
         let events: i64 = it.events.iter().map(|it| *it as i64).sum();
+        let timing = if it.options.is_instead {
+            64
+        } else {
+            2 * i64::from(it.is_before)
+        };
         let arguments: Vec<u8> = it
             .arguments
             .iter()
@@ -106,12 +115,16 @@ pub(crate) fn triggers(view: &CatalogView) -> Rows {
             oid(table.id.0),
             Value::text(it.name.as_str()),
             oid(it.routine.0),
-            Value::Int(i64::from(it.is_for_rows) + 2 * i64::from(it.is_before) + events),
+            Value::Int(i64::from(it.is_for_rows) + timing + events),
             letter(it.enabled),
             int(it.arguments.len() as u64),
             int2_vector(it.columns.iter().map(|it| it.0.into())),
             Value::Bytes(arguments.into()),
             optional(it.condition.as_deref()),
+            Value::Bool(it.options.deferrable),
+            Value::Bool(it.options.initially_deferred),
+            optional(it.options.old_table.as_deref()),
+            optional(it.options.new_table.as_deref()),
         ]
     });
     Rows::new(COLUMNS, rows.collect())

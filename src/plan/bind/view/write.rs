@@ -1,8 +1,10 @@
-//! INSERT, UPDATE and DELETE through simple views, which become writes to their tables.
+//! INSERT, UPDATE and DELETE through simple views, which become writes to their tables. A view with
+//! an INSTEAD OF trigger stays the target.
 
 use std::sync::Arc;
 
 use crate::catalog::schema::{Table, View};
+use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::arbiter::truth;
 use crate::plan::bind::checked::Level;
@@ -61,19 +63,16 @@ impl Binder<'_> {
                     format!("cannot change {kind} \"{name}\"")
                 })?;
             }
-            let item = Item::table(&table, relation, alias);
-            return Ok(Written {
-                named: table.clone(),
-                levels: vec![self.level(table.id, &item, None)],
-                table,
-                relation,
-                item,
-                conditions: Vec::new(),
-                is_view: false,
-                depth: 0,
-                verb,
-            });
+            return Ok(self.written_directly(table, (relation, alias), verb));
         };
+        let event = match verb {
+            "update" => Event::Update,
+            "delete from" => Event::Delete,
+            _ => Event::Insert,
+        };
+        if self.binding.schema.has_instead_trigger(view.id, event) {
+            return Ok(self.written_directly(heading.clone(), (relation, alias), verb));
+        }
         if let Err(reason) = &view.base {
             let message = format!("cannot {verb} view \"{}\"", heading.name);
             return Err(
@@ -110,6 +109,26 @@ impl Binder<'_> {
             return Ok(written);
         }
         Err(Error::internal("a simple view without a table"))
+    }
+
+    fn written_directly(
+        &mut self,
+        table: Arc<Table>,
+        (relation, alias): (RelationId, Option<&str>),
+        verb: &'static str,
+    ) -> Written {
+        let item = Item::table(&table, relation, alias);
+        Written {
+            named: table.clone(),
+            levels: vec![self.level(table.id, &item, None)],
+            table,
+            relation,
+            item,
+            conditions: Vec::new(),
+            is_view: false,
+            depth: 0,
+            verb,
+        }
     }
 
     /// Makes a view the target, in place of the relation in its FROM.
