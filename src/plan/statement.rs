@@ -111,6 +111,9 @@ pub struct Compound {
 #[derive(Clone, Debug)]
 pub struct Merge {
     pub table: Arc<Table>,
+    pub relation: RelationId,
+    /// For each WHEN clause with a step, the checks of the row that it changes.
+    pub checks: Vec<Vec<ViewCheck>>,
     /// The query returns the table's row, followed by the columns of this relation. The first of
     /// these is a record that begins with the position of the step, or NULL for DO NOTHING.
     pub results: RelationId,
@@ -252,6 +255,8 @@ pub enum CheckedRow {
     Conflicting,
     /// What that row is about to become.
     Upserted,
+    /// The existing row that MERGE is about to update or delete.
+    Merged,
 }
 
 /// The condition of a view WITH CHECK OPTION or of policies, which must be true for each row.

@@ -14,6 +14,7 @@ use crate::leader::transaction::ReadState;
 use crate::plan::constraints::Rules;
 use crate::plan::query::Query;
 use crate::plan::statement::CheckedRow;
+use crate::types::id::Index;
 use crate::types::{Row, Value, row_bytes};
 
 /// What has become of a row.
@@ -59,21 +60,11 @@ impl Evaluator<'_> {
                 if is_changed || !seen.is_first(rules, &old) {
                     continue;
                 }
-                let new = self.updated_row(change, &row, &rest).await?;
-                let (rows, read) = (
-                    (old, new.map(|it| source.narrow(it))),
-                    ReadState::Read(found.index),
-                );
-                let Some(Changed { stored, shown }) =
-                    self.change_in(change, (named, &source), rows, read).await?
-                else {
+                let one = (found.index, row, rest);
+                let stored = self.change_in_partition(change, (named, &source), one, &mut done);
+                let Some(stored) = stored.await? else {
                     continue;
                 };
-                if let Some(shown) = shown {
-                    done.rows += 1;
-                    self.return_changed(change, &shown, &rest, &mut done)
-                        .await?;
-                }
                 if portions {
                     self.act_on_changes(rules, &[stored], 0).await?;
                     self.spill_if_large().await?;
@@ -93,6 +84,28 @@ impl Evaluator<'_> {
         self.spill_if_large().await?;
         self.finish_returning(change.returning, &mut done).await?;
         Ok(done)
+    }
+
+    /// Changes a row that was read at an index, with the further values of the query. Returns the
+    /// old and the new row in its partition, on which foreign keys have yet to act.
+    pub(super) async fn change_in_partition(
+        &mut self,
+        change: &Change<'_>,
+        (named, source): (&Arc<Rules>, &Target),
+        (index, row, rest): (Index, Row, Row),
+        done: &mut Done,
+    ) -> Attempt<Option<(Row, Option<Row>)>> {
+        let new = self.updated_row(change, &row, &rest).await?;
+        let rows = (source.narrow(row), new.map(|it| source.narrow(it)));
+        let changed = self.change_in(change, (named, source), rows, ReadState::Read(index));
+        let Some(Changed { stored, shown }) = changed.await? else {
+            return Ok(None);
+        };
+        if let Some(shown) = shown {
+            done.rows += 1;
+            self.return_changed(change, &shown, &rest, done).await?;
+        }
+        Ok(Some(stored))
     }
 
     /// Returns `None` if a trigger has left the row as it is.

@@ -8,9 +8,10 @@ use super::insert::Inserting;
 use super::writing::{Change, places};
 use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::Mode;
 use crate::plan::constraints::Rules;
 use crate::plan::evaluation::Evaluation;
-use crate::plan::statement::{Merge, Statement, Step};
+use crate::plan::statement::{CheckedRow, Merge, Statement, Step};
 use crate::types::{Row, Value};
 
 enum Action<'a> {
@@ -20,14 +21,20 @@ enum Action<'a> {
 
 impl Evaluator<'_> {
     pub(super) async fn merge(&mut self, merge: &Merge, steps: &[Step]) -> Attempt<Done> {
-        let rules = self.rules(&merge.table)?;
+        let rules = self.named_rules(&merge.table)?;
         let (evaluation, mut actions) = actions_of(merge, steps, &rules)?;
         self.begin_merge(&rules, &actions).await?;
-        let portions = actions.iter().all(|action| match action {
-            Action::Insert(_) => true,
-            Action::Change(change) => self.may_take_portions(change, &rules),
-        });
+        let has_partitions = merge.table.includes_partitions();
+        let portions = !has_partitions
+            && actions.iter().all(|action| match action {
+                Action::Insert(_) => true,
+                Action::Change(change) => self.may_take_portions(change, &rules),
+            });
         let query = self.settled(evaluation.query.clone()).await?;
+        if has_partitions {
+            self.claim_partitions(&query, merge.relation, Mode::Intent)
+                .await?;
+        }
         let mut found = self.found(merge.table.id, &query, portions).await?;
         let mut done = Done::default();
         loop {
@@ -37,11 +44,30 @@ impl Evaluator<'_> {
             }
             for mut row in rows {
                 let result = row.split_off(merge.table.columns.len());
-                match chosen(&result).and_then(|at| actions.get_mut(at)) {
+                let at = chosen(&result);
+                if let Some(checks) = at.and_then(|at| merge.checks.get(at)) {
+                    self.check_row(
+                        (checks, CheckedRow::Merged),
+                        (merge.relation, &merge.table),
+                        &row,
+                    )
+                    .await?;
+                }
+                match at.and_then(|at| actions.get_mut(at)) {
                     None => {}
                     Some(Action::Insert(inserting)) => {
                         self.insert_result(inserting, &result).await?;
                         done.rows += std::mem::take(&mut inserting.done.rows);
+                    }
+                    Some(Action::Change(change)) if has_partitions => {
+                        let source = self.source_of(&rules, &row)?;
+                        self.check_unchanged(&source.rules, &source.narrow(row.clone()))?;
+                        let one = (found.index, row, result);
+                        let stored =
+                            self.change_in_partition(change, (&rules, &source), one, &mut done);
+                        let stored = Box::pin(stored).await?;
+                        self.act_on_changes(&source.rules, stored.as_slice(), 0)
+                            .await?;
                     }
                     Some(Action::Change(change)) => {
                         self.check_unchanged(&rules, &row)?;

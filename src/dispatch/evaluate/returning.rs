@@ -95,9 +95,7 @@ impl Evaluator<'_> {
             _ if check.row == CheckedRow::OfView => {
                 Err(violation::check_option(table, &check.name, row, self.context.io()).into())
             }
-            _ => Err(
-                violation::policy(table, &check.name, check.row == CheckedRow::Conflicting).into(),
-            ),
+            _ => Err(violation::policy(table, &check.name, check.row).into()),
         }
     }
 

@@ -15,13 +15,16 @@ use crate::plan::evaluate::is_evaluable;
 use crate::plan::evaluation::{of_select, plain, whole_row};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{From, JoinKind, OutputColumn, Query, RelationId};
-use crate::plan::statement::{Compound, InsertColumn, InsertSource, Merge as Planned, Statement};
+use crate::plan::statement::{
+    CheckedRow, Compound, InsertColumn, InsertSource, Merge as Planned, Statement, ViewCheck,
+};
 use crate::plan::syntax::{Merge, MergeAction, MergeClause, Place};
 use crate::types::{Type, Value};
 
 /// The actions of the WHEN clauses, and what the query computes for them.
 struct Actions {
     statements: Vec<Statement>,
+    checks: Vec<Vec<ViewCheck>>,
     results: RelationId,
     /// The columns of `results`. The first stands for the CASE of `branches`.
     columns: Vec<Expression>,
@@ -37,6 +40,7 @@ impl Binder<'_> {
         let join = self.merge_join(merge, &written)?;
         let mut actions = Actions {
             statements: Vec::new(),
+            checks: Vec::new(),
             results: self.relation(),
             columns: vec![Expression::constant(Value::Null, Type::Record)],
             branches: Vec::new(),
@@ -64,6 +68,8 @@ impl Binder<'_> {
             main: 0,
             merge: Some(Planned {
                 table: written.table,
+                relation: written.relation,
+                checks: actions.checks,
                 results: actions.results,
             }),
         };
@@ -82,15 +88,9 @@ impl Binder<'_> {
         }
         let relation = self.relation();
         let written = self.written(&merge.table, merge.alias.as_ref(), relation, "merge into")?;
-        // The join reads whole rows, and applies no policies.
+        // The join reads whole rows.
         let columns = Vec::from_iter(0..written.table.columns.len());
         self.secure(&written, Privileges::SELECT, &columns)?;
-        if self.has_row_security(&written.levels[0].opened)? {
-            return Err(Error::unsupported("MERGE into a table with row security"));
-        }
-        if schema.is_partitioned(written.table.id) {
-            return Err(Error::unsupported("MERGE into a partitioned table"));
-        }
         self.scopes.push(Scope {
             items: vec![written.item.clone()],
             relations: vec![relation],
@@ -117,14 +117,16 @@ impl Binder<'_> {
             true => JoinKind::Inner,
             false => JoinKind::Left,
         };
+        let visible = self.rows_to_change(written, &[Privileges::SELECT])?;
+        let all = || From::Table {
+            relation: written.relation,
+            table: written.table.clone(),
+            alias: written.item.alias.clone(),
+        };
         Ok(From::Join {
             kind,
             left: Box::new(source),
-            right: Box::new(From::Table {
-                relation: written.relation,
-                table: written.table.clone(),
-                alias: written.item.alias.clone(),
-            }),
+            right: Box::new(visible.unwrap_or_else(all)),
             on: written.restricted(Some(on)),
         })
     }
@@ -138,7 +140,11 @@ impl Binder<'_> {
 
     /// The condition under which a clause applies to a row of the join.
     fn merge_condition(&mut self, clause: &MergeClause, written: &Written) -> Result<Expression> {
-        let key = written.table.key_positions().first().copied();
+        // The last column of a partitioned table has the oid of the partition.
+        let key = match written.table.includes_partitions() {
+            true => written.table.columns.len().checked_sub(1),
+            false => written.table.key_positions().first().copied(),
+        };
         let key = key.ok_or_else(|| Error::unsupported("MERGE into a table without a key"))?;
         let ty = written.table.columns[key].ty.clone();
         let applies = boolean(ExpressionKind::IsNull {
@@ -176,6 +182,9 @@ impl Binder<'_> {
             MergeAction::Delete(delete) => self.delete(delete)?,
             MergeAction::Nothing => return Ok(Expression::constant(Value::Null, Type::Record)),
         };
+        actions
+            .checks
+            .push(self.merge_checks(&mut statement, written)?);
         let step = Value::Int(actions.statements.len() as i64 + 1);
         let mut fields = vec![Expression::constant(step, Type::Int4)];
         for value in values_of(&mut statement, written, actions.results)? {
@@ -192,6 +201,25 @@ impl Binder<'_> {
             kind: ExpressionKind::Record(fields),
             ty: Type::Record,
         })
+    }
+
+    /// Returns the checks by policies of the row that an action changes. Unlike UPDATE and DELETE,
+    /// it fails for a row that it can see but must not change.
+    fn merge_checks(
+        &mut self,
+        action: &mut Statement,
+        written: &Written,
+    ) -> Result<Vec<ViewCheck>> {
+        let command = match action {
+            Statement::Update(update) => {
+                let commands = [Privileges::UPDATE, Privileges::SELECT];
+                update.checks = self.policy_checks(written, CheckedRow::New, &commands)?;
+                Privileges::UPDATE
+            }
+            Statement::Delete(_) => Privileges::DELETE,
+            _ => return Ok(Vec::new()),
+        };
+        self.policy_checks(written, CheckedRow::Merged, &[command])
     }
 }
 

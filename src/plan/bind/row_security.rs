@@ -149,7 +149,8 @@ impl<'a> Binder<'a> {
             return Ok(checks);
         }
         for command in commands {
-            let is_new = row != CheckedRow::Conflicting && *command != Privileges::SELECT;
+            let is_new = !matches!(row, CheckedRow::Conflicting | CheckedRow::Merged)
+                && *command != Privileges::SELECT;
             let target = (opened, &written.table, written.relation);
             for (name, condition) in self.policies(target, *command, is_new)? {
                 checks.push(self.check_of(written, (row, name.unwrap_or_default()), condition)?);

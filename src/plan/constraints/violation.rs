@@ -4,6 +4,7 @@
 
 use crate::catalog::schema::{Column, Table};
 use crate::error::{Error, SqlState};
+use crate::plan::statement::CheckedRow;
 use crate::types::settings::Io;
 use crate::types::{Type, Value, text};
 
@@ -71,19 +72,19 @@ pub fn check_option(table: &Table, view: &str, row: &[Value], io: Io<'_>) -> Err
 }
 
 /// The error 42501 for a row that policies refuse. `name` is that of a restrictive one, or empty.
-pub fn policy(table: &Table, name: &str, is_existing: bool) -> Error {
+pub fn policy(table: &Table, name: &str, row: CheckedRow) -> Error {
     let name = if name.is_empty() {
         String::new()
     } else {
         format!(" \"{name}\"")
     };
-    let part = if is_existing {
-        " (USING expression)"
-    } else {
-        ""
+    let (which, part) = match row {
+        CheckedRow::Merged => ("target", " (USING expression)"),
+        CheckedRow::Conflicting => ("new", " (USING expression)"),
+        _ => ("new", ""),
     };
     let message = format!(
-        "new row violates row-level security policy{name}{part} for table \"{}\"",
+        "{which} row violates row-level security policy{name}{part} for table \"{}\"",
         table.name
     );
     Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
