@@ -34,6 +34,8 @@ pub struct Policy {
     pub roles: Vec<Role>,
     pub using: Option<Condition>,
     pub check: Option<Condition>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
 }
 
 /// The expression of a policy. It is stored like a view, so that it may have subqueries.
@@ -112,6 +114,7 @@ impl Policy {
             roles: vec![Role::Public],
             using: None,
             check: None,
+            comment: None,
         }
     }
 

@@ -7,9 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::id::{ColumnId, ObjectId};
 
-/// The oid and name of the only built-in function that a trigger can call.
 pub const UPDATE_VECTOR: ObjectId = ObjectId(3752);
-pub const UPDATE_VECTOR_NAME: &str = "tsvector_update_trigger";
+pub const SUPPRESS_REDUNDANT: ObjectId = ObjectId(1291);
+
+/// The oids and names of the built-in functions that a trigger can call.
+pub const BUILT_IN: [(ObjectId, &str); 2] = [
+    (UPDATE_VECTOR, "tsvector_update_trigger"),
+    (SUPPRESS_REDUNDANT, "suppress_redundant_updates_trigger"),
+];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trigger {
@@ -77,12 +82,19 @@ impl Trigger {
     }
 
     pub fn calls_built_in(&self) -> bool {
-        self.routine == UPDATE_VECTOR
+        self.built_in_name().is_some()
+    }
+
+    pub fn built_in_name(&self) -> Option<&'static str> {
+        BUILT_IN
+            .iter()
+            .find(|it| it.0 == self.routine)
+            .map(|it| it.1)
     }
 
     /// Whether its function does anything for an UPDATE that sets the columns that pass a test.
     pub fn acts_on_update(&self, is_set: impl Fn(&str) -> bool) -> bool {
-        !self.calls_built_in() || self.arguments.iter().skip(2).any(|it| is_set(it))
+        self.routine != UPDATE_VECTOR || self.arguments.iter().skip(2).any(|it| is_set(it))
     }
 
     pub fn timing(&self) -> &'static str {

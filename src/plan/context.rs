@@ -69,6 +69,8 @@ pub struct Calling {
     pub replay: Option<Arc<Replay>>,
     /// The number of triggers whose routines are running.
     pub trigger_depth: u32,
+    /// In a script, when its current step began. The statement's time is that of the client's.
+    pub step_time: Option<i64>,
 }
 
 /// Runs routines that need no session.

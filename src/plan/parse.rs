@@ -150,8 +150,17 @@ fn split(sql: &str) -> Result<Vec<Part>> {
     check_size(sql)?;
     let mut statements = Vec::new();
     let mut current: Vec<Spanned> = Vec::new();
+    // The number of ENDs that the body of a routine still needs.
+    let mut open = 0;
     for token in lexer::tokens(sql)? {
-        if !matches!(token.token, Token::End | Token::Punctuation(";")) {
+        if open > 0 {
+            open += i32::from(is_word(&token, "case")) - i32::from(is_word(&token, "end"));
+        } else if let [first, .., last] = &current[..] {
+            open = i32::from(
+                is_word(&token, "atomic") && is_word(last, "begin") && is_word(first, "create"),
+            );
+        }
+        if token.token != Token::End && (open > 0 || token.token != Token::Punctuation(";")) {
             current.push(token);
         } else if let Some(first) = current.first() {
             let semicolon = (token.token != Token::End).then_some(token.start);
@@ -159,6 +168,10 @@ fn split(sql: &str) -> Result<Vec<Part>> {
         }
     }
     Ok(statements)
+}
+
+fn is_word(spanned: &Spanned, word: &str) -> bool {
+    matches!(&spanned.token, Token::Word { text, class: Some(_) } if text == word)
 }
 
 /// A parser for the tokens of one statement.

@@ -336,6 +336,7 @@ impl Session {
                 routines: Some(self.programs.clone()),
                 replay: None,
                 trigger_depth: self.trigger_depth,
+                step_time: self.statement_time.map(|_| self.now()),
             },
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),

@@ -160,7 +160,8 @@ impl Session {
     pub(super) fn enter_script(&mut self) -> Option<i64> {
         self.call_depth += 1;
         let outer = self.statement_time;
-        self.statement_time = outer.or(Some(self.now()));
+        let began = self.block.time().filter(|_| self.may_commit);
+        self.statement_time = outer.or(began).or(Some(self.now()));
         outer
     }
 

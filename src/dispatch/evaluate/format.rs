@@ -7,6 +7,7 @@ use crate::catalog::group::{
     FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
 use crate::catalog::schema::{Column, Index, IndexKey, Table};
+use crate::catalog::trigger::SUPPRESS_REDUNDANT;
 use crate::error::Result;
 use crate::plan::function::{Returns, registry};
 use crate::plan::parse::uses::Uses;
@@ -39,7 +40,9 @@ fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
         SchemaChange::PutRoutine(it) if it.is_procedure => (FORMAT_PROCEDURES, "procedures"),
         SchemaChange::PutRoutine(_) => (FORMAT_ROUTINES, "functions"),
         SchemaChange::PutTriggers { triggers, .. }
-            if !triggers.iter().all(|it| it.options.is_usual()) =>
+            if triggers
+                .iter()
+                .any(|it| !it.options.is_usual() || it.routine == SUPPRESS_REDUNDANT) =>
         {
             (FORMAT_PROCEDURES, "triggers of this kind")
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Evaluator};
 use super::fired::Due;
 use super::scope::Relations;
-use crate::catalog::trigger::Event;
+use crate::catalog::trigger::{Event, SUPPRESS_REDUNDANT};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
 use crate::leader::transaction::ReadState;
@@ -261,7 +261,10 @@ impl Evaluator<'_> {
             tables,
         };
         let Some(routine) = armed.routine.clone() else {
-            return self.context.limits.run(|| update_vector(&firing));
+            return match armed.trigger.routine {
+                SUPPRESS_REDUNDANT => unless_redundant(firing),
+                _ => self.context.limits.run(|| update_vector(&firing)),
+            };
         };
         let invocation = Invocation {
             routine,
@@ -286,6 +289,17 @@ impl Evaluator<'_> {
             false => self.context.run_alone(&invocation),
         }
     }
+}
+
+/// Returns the new row, or NULL if it is identical to the old one.
+fn unless_redundant(firing: Firing) -> Result<Value> {
+    if !(firing.trigger.is_before && firing.trigger.is_for_rows && firing.event == Event::Update) {
+        let message =
+            "suppress_redundant_updates_trigger: must be called before update for each row";
+        return Err(Error::new(SqlState::TRIGGER_PROTOCOL_VIOLATED, message));
+    }
+    let [old, new] = [&firing.old, &firing.new].map(|it| row_hash(std::slice::from_ref(it)));
+    Ok(if old == new { Value::Null } else { firing.new })
 }
 
 fn for_rows<'r>(

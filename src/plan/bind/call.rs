@@ -8,7 +8,7 @@ use crate::plan::expression::{Aggregate, Expression, ExpressionKind};
 use crate::plan::function::registry;
 use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::procedure::Procedure;
-use crate::plan::syntax::{Call, Place, SortItem, TypeName};
+use crate::plan::syntax::{Call, Node, Place, SortItem, TypeName};
 use crate::plan::visit;
 use crate::types::{Type, Value};
 
@@ -87,16 +87,21 @@ impl Binder<'_> {
     /// The defined type to which a call such as `mood('ok')` is a cast.
     fn called_type(&self, call: &Call, place: Place) -> Option<TypeName> {
         let is_plain = call.names.is_empty() && call.within.is_empty() && call.over.is_none();
-        if !is_plain
-            || call.arguments.len() != 1
-            || registry::named(&call.name.last()?.text).next().is_some()
-        {
+        let ([argument], true) = (&call.arguments[..], is_plain) else {
+            return None;
+        };
+        // A function with the name of the type comes first, except for a literal: `hstore('')`.
+        let is_literal = matches!(argument.node, Node::String(_));
+        if !is_literal && registry::named(&call.name.last()?.text).next().is_some() {
             return None;
         }
         let path: Vec<String> = call.name.iter().map(|it| it.text.clone()).collect();
         self.defined_type(&path, place)
             .ok()?
-            .filter(|it| !it.is_composite())?;
+            .filter(|it| !it.is_composite())
+            .filter(|it| {
+                it.is_of_extension() || registry::named(&it.catalog_name()).next().is_none()
+            })?;
         Some(TypeName {
             place,
             path,

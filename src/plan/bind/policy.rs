@@ -74,6 +74,10 @@ impl Definer<'_> {
                 rights.policies[at].name.clone_from(&new.text);
                 "ALTER POLICY"
             }
+            (PolicyAction::Comment(text), Some(at)) => {
+                rights.policies[at].comment.clone_from(text);
+                "COMMENT"
+            }
             (PolicyAction::Alter(clauses), Some(at)) => {
                 self.set_clauses(&mut rights.policies[at], clauses)?;
                 "ALTER POLICY"

@@ -225,7 +225,7 @@ impl Definer<'_> {
                     let message = "ROWS is not applicable when function does not return a set";
                     return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
                 }
-                RoutineOption::Set(name, _)
+                RoutineOption::Set(name, _) | RoutineOption::SetFromCurrent(name)
                     if !name.contains('.')
                         && self.binding.context.variables.get(name).is_none() =>
                 {
@@ -237,6 +237,15 @@ impl Definer<'_> {
                     options
                         .settings
                         .extend(values.clone().map(|it| (name.clone(), it)));
+                }
+                RoutineOption::SetFromCurrent(name) => {
+                    let context = self.binding.context;
+                    let values = match name.as_str() {
+                        "search_path" => context.settings.search_path.clone(),
+                        _ => vec![context.variables.get(name).unwrap_or_default()],
+                    };
+                    options.settings.retain(|it| it.0 != *name);
+                    options.settings.push((name.clone(), values));
                 }
                 RoutineOption::ResetAll => options.settings.clear(),
             }
@@ -439,8 +448,11 @@ impl Definer<'_> {
 }
 
 fn is_for_procedures(option: &RoutineOption) -> bool {
-    use RoutineOption::{ResetAll, SecurityDefiner, Set};
-    matches!(option, SecurityDefiner(_) | Set(..) | ResetAll)
+    use RoutineOption::{ResetAll, SecurityDefiner, Set, SetFromCurrent};
+    matches!(
+        option,
+        SecurityDefiner(_) | Set(..) | SetFromCurrent(_) | ResetAll
+    )
 }
 
 pub(super) fn check_heading(routine: &Routine) -> Result<()> {

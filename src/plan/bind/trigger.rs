@@ -11,7 +11,7 @@ use super::{Binding, dotted};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::TRIGGER;
 use crate::catalog::schema::{Column, Table};
-use crate::catalog::trigger::{Event, Trigger, UPDATE_VECTOR, UPDATE_VECTOR_NAME};
+use crate::catalog::trigger::{BUILT_IN, Event, Trigger};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{
     CreateTrigger, Name, Path, RoutineKind, Signature, TriggerAction, Triggers,
@@ -57,12 +57,11 @@ impl Definer<'_> {
 
     fn trigger_routine(&self, path: &Path) -> Result<ObjectId> {
         let name = dotted(path);
-        match name.strip_prefix("pg_catalog.").unwrap_or(&name) {
-            UPDATE_VECTOR_NAME => return Ok(UPDATE_VECTOR),
-            "tsvector_update_trigger_column" => {
-                return Err(Error::unsupported(format!("the function {name}()")));
-            }
-            _ => {}
+        let plain = name.strip_prefix("pg_catalog.").unwrap_or(&name);
+        if let Some((id, _)) = BUILT_IN.iter().find(|it| it.1 == plain) {
+            return Ok(*id);
+        } else if plain == "tsvector_update_trigger_column" {
+            return Err(Error::unsupported(format!("the function {name}()")));
         }
         let routine = self.routine(&Signature {
             path: path.clone(),

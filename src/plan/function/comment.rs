@@ -90,6 +90,18 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .and_then(|(_, it)| it.comment.as_deref())
                 .map_or(Value::Null, Value::text)
         }
+        "pg_policy" => {
+            let mut policies = call
+                .context
+                .schema
+                .rights
+                .values()
+                .flat_map(|it| &it.policies);
+            let found = policies.find(|it| it.id.0 == oid);
+            found
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
         "pg_type" => comment(call, CommentTarget::Type(ObjectId(oid))),
         "pg_constraint" => comment(call, CommentTarget::Constraint(ObjectId(oid))),
         "pg_namespace" if oid != Namespace::Public.oid() => {

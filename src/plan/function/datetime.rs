@@ -202,7 +202,10 @@ const CLOCK: &[Definition] = &[
     })
     .stable(),
     scalar("clock_timestamp", "-> timestamptz", |call, _| {
-        Ok(Value::Timestamptz(call.context.statement_time))
+        let in_script = call.context.calling.step_time;
+        Ok(Value::Timestamptz(
+            in_script.unwrap_or(call.context.statement_time),
+        ))
     })
     .volatile(),
     scalar("current_date", "-> date", |call, _| {

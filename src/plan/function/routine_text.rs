@@ -8,7 +8,7 @@ use super::string::{quote_identifier, quote_literal};
 use super::{Call, names, shown, type_names};
 use crate::catalog::routine::{Mode, Options, PSEUDO_TYPES, Parameter, Routine};
 use crate::catalog::schema::{Namespace, Table};
-use crate::catalog::trigger::{Event, Trigger, UPDATE_VECTOR_NAME};
+use crate::catalog::trigger::{Event, Trigger};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
 use crate::plan::procedure::Procedure;
@@ -226,7 +226,9 @@ pub fn action(trigger: &Trigger, context: &Context) -> String {
         .collect();
     format!(
         "EXECUTE FUNCTION {}({})",
-        name.as_deref().unwrap_or(UPDATE_VECTOR_NAME),
+        name.as_deref()
+            .or(trigger.built_in_name())
+            .unwrap_or_default(),
         arguments.join(", ")
     )
 }

@@ -82,35 +82,49 @@ impl Script<'_> {
         let place = self.variables.find(target)?;
         let mut value = self.value(value).await?;
         if !subscripts.is_empty() {
-            let array = self.variables.get(place);
-            if !matches!(array.1, Type::Array(_)) {
-                return Err(Error::unsupported(format!(
-                    "an assignment to an element of the type {}",
-                    array.1
-                )));
-            }
-            let (ty, element) = (array.1.clone(), array.1.element().by_itself().clone());
-            let mut arguments = vec![array, (self.converted(value, &element)?, element)];
-            for subscript in subscripts {
-                let index = self
-                    .integer(subscript, "array subscript in assignment")
-                    .await?;
-                arguments.push((Value::Int(index), Type::Int8));
-            }
-            let numbers: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
-            let sql = format!("SELECT pyql_set_element({})", numbers.join(", "));
-            let found = self.run_with(&sql, &arguments, 1).await?;
-            value = (
-                found
-                    .rows
-                    .into_iter()
-                    .flatten()
-                    .next()
-                    .unwrap_or(Value::Null),
-                ty,
-            );
+            value = self
+                .with_part(self.variables.get(place), subscripts, value)
+                .await?;
         }
         self.set(place, value)
+    }
+
+    /// Returns an array or a value of `jsonb` with a new value for one of its parts.
+    async fn with_part(
+        &mut self,
+        whole: Typed,
+        subscripts: &[Query],
+        value: Typed,
+    ) -> Result<Typed> {
+        let ty = whole.1.clone();
+        let (function, part) = match &ty {
+            Type::Array(_) => ("pyql_set_element", ty.element().by_itself().clone()),
+            Type::Jsonb => ("pyql_set_json", Type::Jsonb),
+            _ => {
+                return Err(Error::unsupported(format!(
+                    "an assignment to an element of the type {ty}"
+                )));
+            }
+        };
+        let mut arguments = vec![whole, (self.converted(value, &part)?, part)];
+        for subscript in subscripts {
+            arguments.push(match ty {
+                Type::Jsonb => match self.value(subscript).await? {
+                    index if index.1.is_integer() => index,
+                    key => (self.converted(key, &Type::Text)?, Type::Text),
+                },
+                _ => {
+                    let index = self
+                        .integer(subscript, "array subscript in assignment")
+                        .await?;
+                    (Value::Int(index), Type::Int8)
+                }
+            });
+        }
+        let numbers: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
+        let sql = format!("SELECT {function}({})", numbers.join(", "));
+        let found = self.run_with(&sql, &arguments, 1).await?;
+        Ok((found.rows.concat().pop().unwrap_or(Value::Null), ty))
     }
 
     pub(super) fn store(&mut self, target: &Target, value: Typed) -> Result<()> {

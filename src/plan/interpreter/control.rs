@@ -95,6 +95,7 @@ impl Script<'_> {
     /// Runs the statements once. Returns the jump that ends the loop, if any.
     async fn round(&mut self, body: Body<'_>) -> Flow {
         self.host.pause().await?;
+        self.context = self.host.context()?;
         let jump = self.steps(body.steps).await?;
         Ok(jump
             .filter(|it| !matches!(it, Jump::Continue(named) if body.is_named(named.as_deref()))))

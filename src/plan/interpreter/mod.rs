@@ -35,7 +35,7 @@ use variables::{Variable, Variables};
 /// A block while it runs.
 struct Script<'a> {
     host: &'a mut dyn Host,
-    /// Renewed after each statement of the host.
+    /// Renewed after each statement of the host, and in each round of a loop.
     context: Arc<Context>,
     /// `None` in DO.
     routine: Option<ObjectId>,

@@ -15,6 +15,9 @@ impl Parser<'_> {
         ) {
             return self.comment_on_routine();
         }
+        if self.is_keyword("policy") {
+            return self.policy("comment");
+        }
         if self.take_keyword("trigger") {
             return self.comment_on_trigger();
         }

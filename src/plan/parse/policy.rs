@@ -18,6 +18,7 @@ impl Parser<'_> {
         let table = self.path()?;
         let action = match verb {
             "create" => self.new_policy(&table)?,
+            "comment" => PolicyAction::Comment(self.comment_text()?),
             "drop" => {
                 self.cascade();
                 PolicyAction::Drop { if_exists }

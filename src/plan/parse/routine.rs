@@ -1,6 +1,4 @@
 //! CREATE, ALTER and DROP FUNCTION and PROCEDURE.
-//!
-//! Not handled: BEGIN ATOMIC and SET … FROM CURRENT.
 
 use super::Parser;
 use super::lexer::Token;
@@ -76,7 +74,10 @@ impl Parser<'_> {
                 create.language.get_or_insert_with(|| "sql".to_owned());
                 create.body.replace(body).is_some()
             }
-            Some("begin") => return self.unsupported("BEGIN ATOMIC"),
+            Some("begin") => {
+                create.language.get_or_insert_with(|| "sql".to_owned());
+                create.body.replace(self.atomic_body()?).is_some()
+            }
             Some(word) => {
                 return self.unsupported(&format!("{} in CREATE FUNCTION", word.to_uppercase()));
             }
@@ -92,6 +93,28 @@ impl Parser<'_> {
             )),
             false => Ok(()),
         }
+    }
+
+    /// Takes the statements after BEGIN, up to the END of the whole statement.
+    fn atomic_body(&mut self) -> Result<String> {
+        self.expect_keyword("atomic")?;
+        let (mut body, mut is_first) = (String::new(), true);
+        let mut from = self.place().0 as usize;
+        while !matches!(self.token(1), Token::End) {
+            if is_first && self.is_keyword("return") {
+                body += &self.text[from..self.place().0 as usize];
+                body += "SELECT";
+                self.advance();
+                from = self.end();
+            }
+            is_first = self.is_mark(";");
+            self.advance();
+        }
+        body += self
+            .text
+            .get(from..self.place().0 as usize)
+            .unwrap_or_default();
+        self.expect_keyword("end").map(|()| body)
     }
 
     fn routine_option(&mut self) -> Result<RoutineOption> {
@@ -122,8 +145,8 @@ impl Parser<'_> {
             Some("reset") => RoutineOption::Set(self.setting_name()?, None),
             Some(_) => {
                 let name = self.setting_name()?;
-                if self.is_keyword("from") {
-                    return self.unsupported("SET … FROM CURRENT");
+                if self.take_keywords(&["from", "current"]) {
+                    return Ok(RoutineOption::SetFromCurrent(name));
                 }
                 if !self.take_operator("=") {
                     self.expect_keyword("to")?;

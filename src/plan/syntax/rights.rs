@@ -75,6 +75,7 @@ pub enum PolicyAction {
         clauses: PolicyClauses,
     },
     Alter(PolicyClauses),
+    Comment(Option<String>),
     Rename(Name),
     Drop {
         if_exists: bool,

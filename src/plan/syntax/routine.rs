@@ -104,6 +104,7 @@ pub enum RoutineOption {
     Rows(f32),
     /// `None` stands for RESET.
     Set(String, Option<Vec<String>>),
+    SetFromCurrent(String),
     ResetAll,
 }
 

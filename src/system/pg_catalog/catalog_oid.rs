@@ -12,3 +12,4 @@ pub(super) const OPERATOR: u32 = 2617;
 pub(super) const RULE: u32 = 2618;
 pub(super) const TRIGGER: u32 = 2620;
 pub(super) const EXTENSION: u32 = 3079;
+pub(super) const POLICY: u32 = 3256;

@@ -4,7 +4,9 @@ use super::super::CatalogView;
 use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
-use super::catalog_oid::{CLASS, CONSTRAINT, DEFAULT, FUNCTION, NAMESPACE, RULE, TRIGGER, TYPE};
+use super::catalog_oid::{
+    CLASS, CONSTRAINT, DEFAULT, FUNCTION, NAMESPACE, POLICY, RULE, TRIGGER, TYPE,
+};
 use crate::catalog::routine::{Mode, Routine, called_in};
 use crate::catalog::schema::FIRST_USER_OID;
 use crate::plan::function::names::INTERNAL_LANGUAGE;
@@ -130,7 +132,7 @@ pub(crate) fn triggers(view: &CatalogView) -> Rows {
     Rows::new(COLUMNS, rows.collect())
 }
 
-/// The rows of `pg_description`.
+/// The rows of `pg_description`, with those for policies.
 pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
     let routines = view
         .schema
@@ -141,14 +143,19 @@ pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
         .schema
         .all_triggers()
         .map(|(_, it)| (it.id, TRIGGER, &it.comment));
-    routines.chain(triggers).filter_map(|(id, class, text)| {
-        Some(vec![
-            oid(id.0),
-            oid(class),
-            Value::Int(0),
-            Value::text(text.as_deref()?),
-        ])
-    })
+    let policies = view.schema.rights.values().flat_map(|it| &it.policies);
+    let policies = policies.map(|it| (it.id, POLICY, &it.comment));
+    routines
+        .chain(triggers)
+        .chain(policies)
+        .filter_map(|(id, class, text)| {
+            Some(vec![
+                oid(id.0),
+                oid(class),
+                Value::Int(0),
+                Value::text(text.as_deref()?),
+            ])
+        })
 }
 
 /// The rows of `pg_depend`, by which pg_dump orders its output.
