@@ -21,6 +21,8 @@ pub struct Reach {
     pub is_volatile: bool,
     /// Whether it may change rows, sequences, locks or its session.
     pub changes: bool,
+    /// Whether it has EXECUTE or cursors, of which the text does not tell what they do.
+    pub is_opaque: bool,
 }
 
 impl Reach {
@@ -96,10 +98,10 @@ impl Reach {
             step.queries()
                 .into_iter()
                 .for_each(|it| uses.add_statement(it));
-            uses.has_changes |= step.changes_session();
+            self.is_opaque |= step.changes_session();
             match step.source() {
                 Some(Source::Written(sql)) => uses.add_statement(sql),
-                Some(Source::Computed { .. }) => uses.has_changes = true,
+                Some(Source::Computed { .. }) => self.is_opaque = true,
                 None => {
                     self.needs_session |= matches!(step, Step::Raise(it) if it.level != "exception")
                 }
@@ -108,7 +110,7 @@ impl Reach {
     }
 
     fn add_built_in(&mut self, uses: &Uses) {
-        self.needs_session |= uses.has_clauses || uses.has_changes;
+        self.needs_session |= uses.has_clauses || uses.has_changes || self.is_opaque;
         self.changes |= uses.has_changes;
         for function in uses.calls.iter().flat_map(|it| registry::named(it)) {
             self.needs_session |= !function.is_scalar() || function.has_effects || function.waits();

@@ -204,8 +204,9 @@ impl Reads {
         if let ExpressionKind::Call { function, .. } = &expression.kind {
             self.calls.has_effects |= function.has_effects;
             self.calls.needs_session |= function.needs_session();
-            self.calls.has_stable |=
-                function.needs_session() && function.volatility != Volatility::Volatile;
+            self.calls.has_stable |= function.needs_session()
+                && (function.volatility != Volatility::Volatile
+                    || function.name.ends_with("stable_changing"));
             self.calls.has_writer |= function.needs_session() && function.changes();
         }
         self.expressions(walk::children(expression));

@@ -34,6 +34,8 @@ pub enum Repetition {
     /// The result may differ, but the call changes nothing.
     Harmless,
     Changing,
+    /// The same for a STABLE routine, which may open a cursor but must not see what its caller writes.
+    StableChanging,
 }
 
 /// Which calls a round may collect after the first.
@@ -115,7 +117,10 @@ impl Replay {
         let state = &mut *self.0.lock();
         let (place, number) = state.count(key);
         let calls = &mut state.calls[place];
-        calls.changes = repetition == Repetition::Changing;
+        calls.changes = matches!(
+            repetition,
+            Repetition::Changing | Repetition::StableChanging
+        );
         let is_same = repetition == Repetition::Same;
         if let Some(result) = calls.results.get(if is_same { 0 } else { number }) {
             return Ok(Some(result.clone()));
@@ -132,7 +137,7 @@ impl Replay {
             state.wanted.push(Wanted {
                 invocation,
                 is_guess,
-                is_stable: is_same,
+                is_stable: is_same || repetition == Repetition::StableChanging,
                 place,
             });
         }

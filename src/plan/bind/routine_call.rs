@@ -292,6 +292,8 @@ impl<'a> Binder<'a> {
                     changes: true,
                     ..
                 } => "_changing",
+                _ if reach.is_opaque && routine.is_volatile() => "_changing",
+                _ if reach.is_opaque => "_stable_changing",
                 _ if reach.is_volatile || routine.is_volatile() => "_volatile",
                 _ => "",
             },

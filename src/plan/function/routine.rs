@@ -9,7 +9,7 @@ use super::definition::{Definition, rows, scalar};
 use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::invocation::Invocation;
-use crate::plan::replay::Repetition::{self, Changing, Harmless, Same};
+use crate::plan::replay::Repetition::{self, Changing, Harmless, Same, StableChanging};
 use crate::types::{Row, Value};
 
 const ANY: &str = "oid variadic any -> text";
@@ -29,6 +29,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     .volatile(),
     scalar("pyql_call_session_changing", ANY, |call, a| {
         value(call, a, Changing)
+    })
+    .lenient()
+    .volatile(),
+    scalar("pyql_call_session_stable_changing", ANY, |call, a| {
+        value(call, a, StableChanging)
+    })
+    .lenient()
+    .volatile(),
+    rows("pyql_call_session_rows_stable_changing", ANY, |call, a| {
+        set(call, a, StableChanging)
     })
     .lenient()
     .volatile(),
