@@ -1,10 +1,12 @@
-//! Tests of Python drivers against the real program, in a virtual environment
-//! that is created here.
+//! Tests of drivers against the real program. Those of Python are installed here, in a virtual
+//! environment; `./test` installs the others from Debian's packages.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::cluster::Sandbox;
+use crate::isolation::postgres::Postgres;
+use crate::nodes::{Group, PASSWORD};
 
 /// The drivers that the tests use, and their modules.
 const DRIVERS: &[&str] = &[
@@ -26,6 +28,58 @@ pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
     command.arg(scripts.join(script)).arg(port);
     // Keeps Python from creating files beside the scripts.
     finish(command.env("PYTHONDONTWRITEBYTECODE", "1"))
+}
+
+/// Runs scripts on a real PostgreSQL, which shows that they expect the right answers, and through
+/// a node that does not lead. Each gets a new database. Returns the output of those that fail.
+pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {
+    let (postgres, group) = (Postgres::start(), Group::start(2).await);
+    let servers = [
+        ("PostgreSQL", postgres.port, "test", "postgres"),
+        ("pyql", group.nodes[1].pg, "admin", "pyql"),
+    ];
+    let mut failed = Vec::new();
+    for (number, script) in scripts.iter().enumerate() {
+        for (server, port, user, first) in servers {
+            let (database, port) = (format!("drivers_{number}"), port.to_string());
+            let variables = [
+                ("PGHOST", "127.0.0.1"),
+                ("PGPORT", &port),
+                ("PGUSER", user),
+                ("PGPASSWORD", PASSWORD),
+                ("PGDATABASE", &database),
+            ];
+            let create = ["-Xd", first, "-c", &format!("CREATE DATABASE {database}")];
+            let ran = finish(Command::new("psql").args(create).envs(variables))
+                .and_then(|()| finish(command_for(script).envs(variables)));
+            failed.extend(ran.err().map(|it| format!("{script} on {server}: {it}")));
+        }
+    }
+    failed
+}
+
+fn command_for(script: &str) -> Command {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let (program, flags): (_, &[&str]) = match script.rsplit('.').next() {
+        Some("java") => (
+            "java",
+            &[
+                "-XX:TieredStopAtLevel=1",
+                "-cp",
+                "/usr/share/java/postgresql.jar",
+            ],
+        ),
+        Some("js") => ("node", &[]),
+        Some("rb") => ("ruby", &[]),
+        Some("php") => ("php", &[]),
+        _ => ("perl", &[]),
+    };
+    let mut command = Command::new(program);
+    command
+        .args(flags)
+        .arg(root.join("sql-tests/drivers").join(script));
+    command.env("NODE_PATH", root.join("target/node/usr/share/nodejs"));
+    command
 }
 
 /// The interpreter of the environment, in which the drivers are installed.

@@ -317,6 +317,17 @@ async fn python_drivers_work_unmodified() {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drivers_of_java_javascript_and_ruby_work_unmodified() {
+    report(&drivers::on_both(&["Jdbc.java", "node_pg.js", "active_record.rb"]).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs more packages; runs with PYQL_TEST_ALL=1"]
+async fn drivers_of_php_and_perl_work_unmodified() {
+    report(&drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await);
+}
+
 #[test]
 fn administration_through_the_system_database() {
     report(&dump::administration(&Sandbox::start()));
