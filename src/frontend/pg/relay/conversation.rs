@@ -385,12 +385,13 @@ impl Conversation {
         complete && !self.is_waiting() && !self.from_leader.is_within() && self.status == b'I'
     }
 
-    /// What to tell the client at the end. `None` if the leader has said it, or if
+    /// What to tell the client at the end. `None` if it has left, if the leader has said it, or if
     /// an answer was cut off, after which nothing can be said.
     pub(super) fn error(&self, ended: Ended) -> Option<Error> {
         let explained = ended == Ended::Leader && self.explained;
         let may_have_committed = self.may_have_committed();
         match () {
+            () if self.has_left && !self.is_waiting() => None,
             () if ended == Ended::Full && !may_have_committed => Some(too_many_clients()),
             () if self.from_leader.is_within() || explained => None,
             () if ended == Ended::Here && !may_have_committed => Some(Error::new(
