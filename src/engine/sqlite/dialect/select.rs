@@ -4,6 +4,7 @@ use super::expression::UNPADDED;
 use super::{Relation, Renderer, joins, walk};
 use crate::engine::sqlite::values::collation;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::evaluate::is_immutable;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{
     Body, CommonTable, Distinct, From, JoinKind, Query, Select, SetOperator, SortBy, SortKey,
@@ -136,9 +137,19 @@ impl Renderer<'_> {
             .take(query.columns.len())
             .enumerate()
         {
-            let mut sql = match collated {
-                true => self.collated(column)?,
-                false => self.expression(column)?,
+            let render = |renderer: &mut Self| match collated {
+                true => renderer.collated(column),
+                false => renderer.expression(column),
+            };
+            // As in PostgreSQL, a stable function fails only if a row passes WHERE.
+            let is_guarded = select.filter.is_some()
+                && walk::is_fixed(column)
+                && !walk::is_cast_value(column)
+                && !is_immutable(column);
+            let mut sql = if is_guarded {
+                self.lazily(render)?
+            } else {
+                render(self)?
             };
             if place == 0 && is_unseen_total(select) {
                 sql = format!("CASE WHEN count(*) >= 0 THEN {sql} END");
