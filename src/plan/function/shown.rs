@@ -240,9 +240,9 @@ impl Printer<'_> {
             } => {
                 let distinct = |printer: &mut Self| {
                     printer.mark("(");
-                    printer.operand(left, Around::Other);
+                    printer.converted(left, printer.common_type(left, right), Around::Other);
                     printer.push(" IS DISTINCT FROM ");
-                    printer.operand(right, Around::Other);
+                    printer.converted(right, printer.common_type(right, left), Around::Other);
                     printer.mark(")");
                 };
                 match negated {
