@@ -210,6 +210,10 @@ impl SessionVariables {
                     let bounds = [quantity.least, quantity.most];
                     setting.range = Some(bounds.map(|bound| quantity.shown_bound(bound)));
                 }
+                Kind::Fixed | Kind::ReadOnly if matches!(default, "on" | "off") => {
+                    setting.ty = "bool"
+                }
+                Kind::ReadOnly if default.parse::<u32>().is_ok() => setting.ty = "integer",
                 _ => setting.ty = "string",
             }
             setting
