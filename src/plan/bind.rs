@@ -40,6 +40,7 @@ mod index;
 mod index_method;
 mod inline;
 mod insert;
+mod listing_call;
 mod literal;
 mod lock;
 mod lone;

@@ -233,6 +233,12 @@ impl Binder<'_> {
         ordinality: bool,
         lateral: bool,
     ) -> Result<Bound> {
+        if more.is_empty()
+            && !ordinality
+            && let Some((query, own)) = super::listing_call::query_for(call)?
+        {
+            return self.unnoted(|it| it.bind_subquery(&query, alias.or(Some(&own)), false));
+        }
         if let Some(alias) = alias.filter(|alias| !alias.types.is_empty()) {
             let (from, item) = self.bind_defined(call, alias, ordinality, lateral)?;
             return Ok(Bound {
