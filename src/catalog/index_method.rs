@@ -1,7 +1,8 @@
 //! The access methods and operator classes that indexes can name.
 //!
 //! `operator_classes.txt` has a line for each class: its oid, method, name and input type,
-//! whether it is the default for that type, and its extension or `-`.
+//! whether it is the default for that type, its extension or `-`, the oid and name of its
+//! family, and the oid of the type of its keys or 0.
 
 use std::sync::LazyLock;
 
@@ -80,6 +81,10 @@ pub struct OperatorClass {
     pub input: &'static str,
     pub is_default: bool,
     pub extension: Option<&'static str>,
+    pub family: u32,
+    pub family_name: &'static str,
+    /// The oid of the type of the keys in PostgreSQL's index; 0 if that is the input type.
+    pub key_type: u32,
 }
 
 /// The operator class that a column of an index names.
@@ -123,6 +128,9 @@ impl OperatorClass {
             input: words.next()?,
             is_default: words.next()? == "t",
             extension: words.next().filter(|it| *it != "-"),
+            family: words.next()?.parse().ok()?,
+            family_name: words.next()?,
+            key_type: words.next()?.parse().ok()?,
         })
     }
 }

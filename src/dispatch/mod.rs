@@ -13,7 +13,6 @@
 
 pub mod admin;
 mod compact;
-mod counted;
 pub mod detour;
 pub mod evaluate;
 mod explain;
@@ -21,6 +20,7 @@ mod following;
 mod handover;
 mod jobs;
 pub mod joining;
+mod live;
 pub mod members;
 mod nodes;
 mod partitions;
@@ -98,6 +98,7 @@ pub struct NodeParts {
 /// open transactions, the order of writes, and the state of all replicas. A
 /// node that is elected again begins with a new one.
 pub struct Dispatch {
+    this: Weak<Dispatch>,
     pub(crate) node: NodeId,
     pub(crate) runtime: Runtime,
     /// The log on behalf of this term's sequencers.
@@ -188,7 +189,8 @@ impl Dispatch {
     fn new(parts: &NodeParts, log: Arc<Log>, leadership: Arc<Leadership>) -> Arc<Dispatch> {
         let ended = parts.stopped.child_token();
         let leaving = ended.child_token();
-        Arc::new(Dispatch {
+        Arc::new_cyclic(|this| Dispatch {
+            this: this.clone(),
             node: parts.log.node(),
             runtime: parts.runtime.clone(),
             log,

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::counted::SessionCounters;
+use super::Dispatch;
+use super::live::Viewpoint;
 use super::run::{Call, RunResult};
-use super::{Dispatch, transactions};
 use crate::catalog::schema::Arrival;
 use crate::catalog::{Cluster, Place, Replica, ReplicaState};
 use crate::endpoint::RowStream;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::Refused;
 use crate::leader::replica::lease::LEASE;
@@ -76,65 +76,23 @@ impl Dispatch {
         for (id, counter) in counters.chain(call.sequences.iter().flat_map(|own| own.moved())) {
             Arc::make_mut(&mut definition).counters.insert(id, counter);
         }
-        let shown = self.shown(cluster, call);
-        // They are rows of any table, whatever its privileges and policies are.
-        let actor = &call.context.actor;
-        let is_open = |it: &Cluster| {
-            let is_own = actor
-                .user
-                .as_ref()
-                .is_some_and(|user| it.is_shared_with(user.id));
-            is_own && (it.schema.rights.is_empty() || actor.is_superuser)
+        let dispatch = self.this.upgrade();
+        let live = Viewpoint {
+            dispatch: dispatch.ok_or_else(|| Error::unavailable("the node is stopping"))?,
+            own: cluster.clone(),
+            user: call.user.clone(),
+            context: call.context.clone(),
         };
-        let open = shown
-            .iter()
-            .filter(|it| it.definition().is_ok_and(|it| is_open(&it)));
-        let differences = open.flat_map(|shown| shown.replicas.members());
-        let differences = differences.flat_map(|member| {
-            let kept = member.endpoint.kept().into_iter();
-            kept.map(move |row| (member.id, row))
-        });
         Ok(CatalogView {
-            differences: differences.collect(),
             catalog: self.catalog(),
-            nodes: self.node_views(),
-            replicas: shown
-                .iter()
-                .flat_map(|shown| self.replicas_of(shown))
-                .collect(),
             cluster: definition,
             schema: call.schema.clone(),
             system: self.system.schema().clone(),
             user: call.user.clone(),
             context: call.context.clone(),
-            sessions: self.presences.views(),
-            locks: cluster.advisory.views(),
-            prepared: cluster.log.with_signals(cluster.id, |it| it.prepared.all()),
-            quorum: self.quorum_view(),
-            jobs: self.jobs(&shown),
-            transactions: Box::new(move |sessions| transactions::views(&shown, sessions)),
-            counted: Box::new(SessionCounters {
-                own: cluster.clone(),
-                others: self.data_clusters(),
-                limits: call.context.limits.clone(),
-            }),
+            live: Box::new(live),
             session: call.session.clone().unwrap_or_default(),
-            claims: cluster.claims.count().1,
-            applied: *self.log.applied().borrow(),
         })
-    }
-
-    /// Returns the data clusters whose replicas a session sees: its own, or in
-    /// the system cluster all that its user may access.
-    fn shown(&self, cluster: &Arc<DataCluster>, call: &Call<'_>) -> Vec<Arc<DataCluster>> {
-        if !cluster.is_system() {
-            return vec![cluster.clone()];
-        }
-        let may_see = |shown: &Arc<DataCluster>| {
-            let definition = shown.definition();
-            definition.is_ok_and(|it| it.is_visible_to(&call.user))
-        };
-        self.data_clusters().into_iter().filter(may_see).collect()
     }
 
     /// Returns all data clusters that are served.

@@ -155,6 +155,9 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         {
             return true;
         }
+        (Type::Int2Vector | Type::OidVector, Type::Array(_)) => {
+            return vector_as_array(from).is_some_and(|it| can_coerce(&it, to, strength));
+        }
         (Type::Defined(_), Type::Record) if from.is_composite() => return true,
         (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,
         (Type::Defined(_), Type::Text | Type::Varchar(_)) if from.is_citext() => return true,
@@ -167,14 +170,23 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         || (category(from) == STRING && strength == Strength::Explicit && category(to) != PSEUDO)
 }
 
+/// The array type with the same values as int2vector or oidvector.
+pub fn vector_as_array(ty: &Type) -> Option<Type> {
+    match ty {
+        Type::Int2Vector => Some(Type::Array(Box::new(Type::Int2))),
+        Type::OidVector => Some(Type::Array(Box::new(Type::Oid))),
+        _ => None,
+    }
+}
+
 /// Returns the context that a cast in `pg_cast` requires, or `None` if there is
 /// no such cast.
 pub fn in_catalog(from: &Type, to: &Type) -> Option<Strength> {
     use Strength::{Assignment, Explicit, Implicit};
     use Type::{
         Array, Bool, Char, Date, Float4, Float8, Int2, Int2Vector, Int4, Int8, InternalChar,
-        Interval, Json, Jsonb, Name, Numeric, Oid, OidVector, Regclass, Regnamespace, Regproc,
-        Regprocedure, Regrole, Regtype, Text, Time, Timestamp, Timestamptz, Varchar,
+        Interval, Json, Jsonb, Name, Numeric, Oid, OidVector, Regclass, Regproc, Regprocedure,
+        Text, Time, Timestamp, Timestamptz, Varchar,
     };
     Some(match (from, to) {
         (Int2, Int4 | Int8 | Float4 | Float8 | Numeric(_)) => Implicit,
@@ -183,17 +195,10 @@ pub fn in_catalog(from: &Type, to: &Type) -> Option<Strength> {
         (Numeric(_), Float4 | Float8) | (Float4, Float8) => Implicit,
         (Int4, Int2) | (Int8, Int2 | Int4) | (Numeric(_), Int2 | Int4 | Int8) => Assignment,
         (Float4 | Float8, Int2 | Int4 | Int8 | Numeric(_)) | (Float8, Float4) => Assignment,
-        (
-            Int2 | Int4 | Int8,
-            Oid | Regclass | Regtype | Regproc | Regnamespace | Regprocedure | Regrole,
-        ) => Implicit,
+        (Int2 | Int4 | Int8, _) if *to == Oid || to.is_reg() => Implicit,
         (Regproc, Regprocedure) | (Regprocedure, Regproc) => Implicit,
-        (Oid, Regclass | Regtype | Regproc | Regnamespace | Regprocedure | Regrole) => Implicit,
-        (Regclass | Regtype | Regproc | Regnamespace | Regprocedure | Regrole, Oid) => Implicit,
-        (
-            Oid | Regclass | Regtype | Regproc | Regnamespace | Regprocedure | Regrole,
-            Int4 | Int8,
-        ) => Assignment,
+        (Oid, other) | (other, Oid) if other.is_reg() => Implicit,
+        (_, Int4 | Int8) if *from == Oid || from.is_reg() => Assignment,
         (Bool, Int4) | (Int4, Bool) | (InternalChar, Int4) | (Int4, InternalChar) => Explicit,
         (Bool, Text | Varchar(_) | Char(_)) => Assignment,
         (Text, Char(_) | Varchar(_) | Name | Regclass) => Implicit,
@@ -235,6 +240,10 @@ fn of_packed(from: &Type, to: &Type) -> Option<Strength> {
         (Int4 | Int8 | Numeric(_), Packed(Money, _)) | (Packed(Money, _), Numeric(_)) => Assignment,
         (Int2 | Int4 | Int8 | Oid, Packed(Regconfig, _)) | (Packed(Regconfig, _), Oid) => Implicit,
         (Packed(Regconfig, _), Int4 | Int8) => Assignment,
+        (Packed(Inet | Cidr | Kind::Xml, _), Type::Text | Type::Varchar(_) | Type::Char(_)) => {
+            Assignment
+        }
+        (Type::Text | Type::Varchar(_) | Type::Char(_), Packed(Kind::Xml, _)) => Explicit,
         _ => return None,
     })
 }
@@ -255,15 +264,7 @@ pub fn is_relabel(from: &Type, to: &Type) -> bool {
         (InternalChar | Unknown, Text | Varchar(None)) => true,
         (Type::Int2, Type::Int4 | Type::Int8) | (Type::Int4, Type::Int8) => true,
         (Oid, Type::Int8) | (Type::Float4, Type::Float8) => true,
-        (
-            Type::Regclass
-            | Type::Regtype
-            | Type::Regproc
-            | Type::Regnamespace
-            | Type::Regprocedure
-            | Type::Regrole,
-            Oid | Type::Int8,
-        ) => true,
+        (_, Oid | Type::Int8) if from.is_reg() => true,
         (Type::Array(from), Type::Array(to)) => {
             matches!(**from, Text | Varchar(_)) && is_relabel(from, to)
         }
@@ -278,6 +279,7 @@ pub fn category(ty: &Type) -> char {
         Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8 => 'N',
         Type::Numeric(_) | Type::Oid | Type::Regclass | Type::Regtype => 'N',
         Type::Regproc | Type::Regnamespace | Type::Regprocedure | Type::Regrole => 'N',
+        Type::Regoperator | Type::Regdictionary => 'N',
         Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name => STRING,
         Type::Date
         | Type::Time(_)

@@ -1,5 +1,8 @@
 //! What functions can do to their session: locks, notifications and settings.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+
 use super::monitor::{Interrupt, Monitor};
 use crate::error::Result;
 
@@ -24,6 +27,10 @@ pub trait Effects: Send + Sync {
     /// process id. Fails with 42501 if the user may not.
     fn interrupt(&self, process: i32, how: Interrupt) -> Result<bool>;
     fn monitor(&self) -> &dyn Monitor;
+    /// The address of the client, and the one to which it has connected. A REST request has neither.
+    fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>);
+    /// The text of the client's statement that is running.
+    fn statement(&self) -> Option<Arc<str>>;
     /// Fills a buffer with bytes that are suitable for keys.
     fn random_bytes(&self, bytes: &mut [u8]);
     /// The number of effects that the statement has had so far.

@@ -67,6 +67,7 @@ impl Session {
         self.update_activity(|activity, now| {
             activity.statement.clear();
             activity.statement += &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)];
+            activity.whole = (activity.statement != sql).then(|| Arc::from(sql));
             (activity.statement_at, activity.is_active) = (Some(now), true);
         });
         let is_counted = self.present.is_some() && self.counts_statements(plan);
@@ -75,7 +76,7 @@ impl Session {
 
     pub fn show_idle(&mut self) {
         self.counting.running = None;
-        self.update_activity(|activity, _| activity.is_active = false);
+        self.update_activity(|activity, _| (activity.is_active, activity.whole) = (false, None));
     }
 
     fn update_activity(&self, change: impl FnOnce(&mut Activity, i64)) {

@@ -6,6 +6,7 @@
 //! else happens when the statement has ended.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -234,6 +235,12 @@ impl SessionEffects {
         }
         Ok(state)
     }
+
+    fn presence(&self) -> Option<Arc<Presence>> {
+        let process = self.state.lock().process;
+        let found = self.observer.dispatch.presences().get(process);
+        found.filter(|it| (it.database, it.owner) == (self.observer.cluster.id.oid(), self.owner.0))
+    }
 }
 
 impl Running {
@@ -255,6 +262,18 @@ impl Effects for SessionEffects {
         let effect = Effect::Interrupt(process, found);
         self.running()?.statement.journal.push(effect);
         Ok(exists)
+    }
+
+    fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
+        let client = self.presence().map(|it| it.client).unwrap_or_default();
+        (client.address, client.server)
+    }
+
+    fn statement(&self) -> Option<Arc<str>> {
+        let presence = self.presence()?;
+        let activity = presence.activity.lock();
+        let shown = || Arc::from(activity.statement.as_str());
+        Some(activity.whole.clone().unwrap_or_else(shown))
     }
 
     fn monitor(&self) -> &dyn Monitor {

@@ -36,11 +36,12 @@ use crate::limits;
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
 use crate::plan::effects::AdvisoryLock;
+use crate::plan::expression::Expression;
 use crate::plan::function::{names, shown};
 use crate::plan::query::Query;
 use crate::plan::visit;
 use crate::types::difference::Difference;
-use crate::types::id::{ColumnId, Index, NodeId, ReplicaId};
+use crate::types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId};
 use crate::types::two_phase::PreparedTransaction;
 use crate::types::{Row, Type, Value};
 use filled::{Filled, Kept};
@@ -118,21 +119,28 @@ pub struct CatalogView {
     pub system: Arc<Schema>,
     pub user: Arc<User>,
     pub context: Arc<Context>,
-    pub nodes: BTreeMap<NodeId, NodeView>,
-    pub replicas: Vec<ReplicaView>,
-    /// Differing rows of replicas that were outvoted.
-    pub differences: Vec<(ReplicaId, Difference)>,
-    pub sessions: Vec<SessionView>,
-    pub locks: BTreeSet<LockView>,
-    pub prepared: Vec<Arc<PreparedTransaction>>,
-    pub quorum: work::QuorumView,
-    pub jobs: Vec<work::JobView>,
-    pub transactions: work::ListTransactions,
-    pub counted: Box<dyn statistics::Counted>,
+    pub live: Box<dyn Live>,
     pub session: Arc<SessionObjects>,
-    /// The number of transactions that hold claims.
-    pub claims: usize,
-    pub applied: Index,
+}
+
+/// What changes all the time, as one session may see it. It is collected only when a relation
+/// asks, since that takes time and may delay writes.
+pub trait Live: Send + Sync {
+    fn nodes(&self) -> BTreeMap<NodeId, NodeView>;
+    fn quorum(&self) -> work::QuorumView;
+    fn jobs(&self) -> Vec<work::JobView>;
+    fn replicas(&self) -> Vec<ReplicaView>;
+    /// Differing rows of replicas that were outvoted.
+    fn differences(&self) -> Vec<(ReplicaId, Difference)>;
+    fn sessions(&self) -> Vec<SessionView>;
+    fn transactions(&self) -> Vec<work::TransactionView>;
+    fn locks(&self) -> BTreeSet<LockView>;
+    fn prepared(&self) -> Vec<Arc<PreparedTransaction>>;
+    /// `None` if the data cluster is not served.
+    fn database(&self, cluster: ClusterId) -> Option<statistics::DatabaseCounts>;
+    fn statements(&self) -> Vec<statistics::StatementCounts>;
+    /// The number of rows of a table; `None` if this node has no replica.
+    fn rows(&self, table: TableId) -> Option<u64>;
 }
 
 impl CatalogView {
@@ -196,25 +204,27 @@ impl CatalogView {
     }
 
     fn used_columns(&self, table: &Arc<Table>, expression: &str) -> Vec<ColumnId> {
-        let context = &self.context;
-        let binding = Binding {
+        let bound = bind::table_expression(expression, table, &self.binding());
+        bound.map_or_else(|_| Vec::new(), |it| columns_in(&it.0, table))
+    }
+
+    fn binding(&self) -> Binding<'_> {
+        Binding {
             schema: &self.schema,
             system: &self.system,
-            context,
-        };
-        let Ok((expression, _)) = bind::table_expression(expression, table, &binding) else {
-            return Vec::new();
-        };
-        let mut places = BTreeSet::new();
-        visit::columns(&expression, &mut |_, place| {
-            places.insert(place);
-        });
-        places
-            .iter()
-            .filter_map(|place| table.columns.get(*place))
-            .map(|c| c.id)
-            .collect()
+            context: &self.context,
+        }
     }
+}
+
+/// The columns that an expression over a table uses, in the order of the table.
+fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
+    let mut places = BTreeSet::new();
+    visit::columns(expression, &mut |_, place| {
+        places.insert(place);
+    });
+    let columns = places.iter().filter_map(|place| table.columns.get(*place));
+    columns.map(|it| it.id).collect()
 }
 
 /// What the leader knows about a node, as `pyql.nodes` shows it.

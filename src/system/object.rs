@@ -1,6 +1,7 @@
 //! The objects that the catalogs list: relations, indexes and sequences as
 //! users see them.
 
+use crate::catalog::index_method::OperatorClass;
 use crate::catalog::schema::{
     Column, ForeignKey, Index, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence,
     Table,
@@ -147,9 +148,9 @@ impl ShownIndex<'_> {
             .oid()
     }
 
-    /// The oid of the operator class of a key column, unless this is the primary key.
-    pub(crate) fn class(&self, table: &Table, column: usize) -> Option<u32> {
-        Some(self.definition?.classes(table).nth(column)??.oid)
+    /// The operator class of a key column, unless this is the primary key.
+    pub(crate) fn class(&self, table: &Table, column: usize) -> Option<&'static OperatorClass> {
+        self.definition?.classes(table).nth(column)?
     }
 
     /// The attnums of the key columns; 0 for an expression.
@@ -178,7 +179,7 @@ impl ShownIndex<'_> {
     /// The name and type of each column, as in `pg_attribute`.
     pub(crate) fn attributes(&self, table: &Table) -> Vec<(String, Type)> {
         let stored = |id: &ColumnId| match table.column(*id) {
-            Some(column) => (column.name.clone(), column.ty.clone()),
+            Some(column) => (column.name.clone(), column.declared().clone()),
             None => ("?".to_owned(), Type::Unknown),
         };
         let attributes = self.columns.iter().map(|column| match &column.key {

@@ -11,7 +11,7 @@ use super::value::{letter, oid};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::schema::Namespace;
 use crate::catalog::user_type::UserType;
-use crate::plan::function::{names, oids};
+use crate::plan::function::oids;
 use crate::types::ty::Shape;
 use crate::types::{Row, Type, Value};
 
@@ -139,18 +139,6 @@ const ENUM_FUNCTIONS: [u32; 4] = [3506, 3507, 3532, 3533];
 const DOMAIN_IN: u32 = 2597;
 const DOMAIN_RECEIVE: u32 = 2598;
 
-/// The oid of a type by its name in function signatures; 0 if it is unknown.
-pub(crate) fn oid_named(name: &str) -> u32 {
-    let name = name.trim_matches('"');
-    let listed = TYPES.iter().find(|described| described.name == name);
-    match (names::type_named(name), listed) {
-        (_, Some(listed)) if listed.kind == 'p' => listed.oid,
-        (Some(ty), _) => ty.oid(),
-        (None, Some(listed)) => listed.oid,
-        (None, None) => 0,
-    }
-}
-
 const COLUMNS: &[&str] = &[
     "oid",
     "typname",
@@ -274,115 +262,7 @@ fn definition(user: &UserType, view: &CatalogView) -> Row {
     ]
 }
 
-/// The default btree operator classes: oid, name, family, input type, stored
-/// type.
-const OPERATOR_CLASSES: [(u32, &str, u32, u32, u32); 25] = [
-    (1978, "int4_ops", 1976, 23, 0),
-    (1979, "int2_ops", 1976, 21, 0),
-    (1981, "oid_ops", 1989, 26, 0),
-    (3122, "date_ops", 434, 1082, 0),
-    (3123, "float8_ops", 1970, 701, 0),
-    (3124, "int8_ops", 1976, 20, 0),
-    (3125, "numeric_ops", 1988, 1700, 0),
-    (3126, "text_ops", 1994, 25, 0),
-    (3127, "timestamptz_ops", 434, 1184, 0),
-    (3128, "timestamp_ops", 434, 1114, 0),
-    (10000, "array_ops", 397, 2277, 0),
-    (10003, "bool_ops", 424, 16, 0),
-    (10004, "bpchar_ops", 426, 1042, 0),
-    (10006, "bytea_ops", 428, 17, 0),
-    (10007, "char_ops", 429, 18, 0),
-    (10012, "float4_ops", 1970, 700, 0),
-    (10022, "interval_ops", 1982, 1186, 0),
-    (10028, "name_ops", 1994, 19, 2275),
-    (10032, "oidvector_ops", 1991, 30, 0),
-    (10034, "record_ops", 2994, 2249, 0),
-    (10038, "time_ops", 1996, 1083, 0),
-    (10041, "timetz_ops", 2000, 1266, 0),
-    (10065, "uuid_ops", 2968, 2950, 0),
-    (10069, "enum_ops", 3522, 3500, 0),
-    (10088, "jsonb_ops", 4033, 3802, 0),
-];
-
-const OPERATOR_FAMILIES: [(u32, &str); 19] = [
-    (397, "array_ops"),
-    (424, "bool_ops"),
-    (426, "bpchar_ops"),
-    (428, "bytea_ops"),
-    (429, "char_ops"),
-    (434, "datetime_ops"),
-    (1970, "float_ops"),
-    (1976, "integer_ops"),
-    (1982, "interval_ops"),
-    (1988, "numeric_ops"),
-    (1989, "oid_ops"),
-    (1991, "oidvector_ops"),
-    (1994, "text_ops"),
-    (1996, "time_ops"),
-    (2000, "timetz_ops"),
-    (2968, "uuid_ops"),
-    (2994, "record_ops"),
-    (3522, "enum_ops"),
-    (4033, "jsonb_ops"),
-];
-
-const BTREE: u32 = 403;
-
-/// The operator class by which an index orders a type.
+/// The oid of the operator class by which an index orders a type; 0 if there is none.
 pub(crate) fn operator_class(ty: &Type) -> u32 {
-    let wanted = match ty {
-        // Indexes treat varchar as text.
-        Type::Varchar(_) => Type::Text.oid(),
-        Type::Array(_) => 2277,
-        ty if ty.is_enum() => 3500,
-        ty if ty.is_composite() => Type::Record.oid(),
-        ty if ty.is_citext() => Type::Text.oid(),
-        Type::Packed(..) => return IndexMethod::Btree.default_class(ty).map_or(0, |it| it.oid),
-        other => other.oid(),
-    };
-    let found = OPERATOR_CLASSES.iter().find(|class| class.3 == wanted);
-    found.map_or(0, |class| class.0)
-}
-
-pub(crate) fn operator_classes(_: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "oid",
-        "opcmethod",
-        "opcname",
-        "opcnamespace",
-        "opcowner",
-        "opcfamily",
-        "opcintype",
-        "opcdefault",
-        "opckeytype",
-    ];
-    let row = |(number, name, family, input, kept): &(u32, &str, u32, u32, u32)| {
-        vec![
-            oid(*number),
-            oid(BTREE),
-            Value::text(*name),
-            oid(Namespace::PgCatalog.oid()),
-            oid(SYSTEM_ROLE),
-            oid(*family),
-            oid(*input),
-            Value::Bool(true),
-            oid(*kept),
-        ]
-    };
-    Rows::new(COLUMNS, OPERATOR_CLASSES.iter().map(row).collect())
-}
-
-pub(crate) fn operator_families(_: &CatalogView) -> Rows {
-    let row = |(number, name): &(u32, &str)| {
-        let namespace = Namespace::PgCatalog.oid();
-        vec![
-            oid(*number),
-            oid(BTREE),
-            Value::text(*name),
-            oid(namespace),
-            oid(SYSTEM_ROLE),
-        ]
-    };
-    let columns = &["oid", "opfmethod", "opfname", "opfnamespace", "opfowner"];
-    Rows::new(columns, OPERATOR_FAMILIES.iter().map(row).collect())
+    IndexMethod::Btree.default_class(ty).map_or(0, |it| it.oid)
 }

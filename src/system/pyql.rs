@@ -136,10 +136,10 @@ fn sequences(view: &CatalogView) -> Vec<Row> {
 }
 
 fn nodes(view: &CatalogView) -> Vec<Row> {
-    let nodes = view.catalog.nodes.values();
+    let (nodes, states) = (view.catalog.nodes.values(), view.live.nodes());
     nodes
         .map(|node| {
-            let seen = view.nodes.get(&node.id);
+            let seen = states.get(&node.id);
             vec![
                 int(node.id.0),
                 Value::text(&*node.name),
@@ -201,7 +201,7 @@ fn replicas(view: &CatalogView) -> Vec<Row> {
             replica.encrypted.map_or(Value::Null, Value::Bool),
         ]
     };
-    view.replicas.iter().map(row).collect()
+    view.live.replicas().iter().map(row).collect()
 }
 
 /// The differing rows of replicas that were outvoted, with the rows that the
@@ -216,7 +216,7 @@ fn differences(view: &CatalogView) -> Vec<Row> {
             optional(difference.agreed.as_deref()),
         ]
     };
-    view.differences.iter().map(row).collect()
+    view.live.differences().iter().map(row).collect()
 }
 
 /// The user itself, or all users for an admin. Secrets are not included.

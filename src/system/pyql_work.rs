@@ -51,7 +51,7 @@ pub(super) fn relations() -> [Relation; 3] {
 }
 
 fn quorum(view: &CatalogView) -> Rows {
-    let quorum = &view.quorum;
+    let quorum = view.live.quorum();
     let mut row = vec![quorum.leader.map_or(Value::Null, |it| int(it.0))];
     row.extend(
         [
@@ -95,13 +95,7 @@ fn transactions(view: &CatalogView) -> Rows {
             list(Type::Int8, open.blocked_by.into_iter().map(int)),
         ]
     };
-    Rows::new(
-        &[],
-        (view.transactions)(&view.sessions)
-            .into_iter()
-            .map(row)
-            .collect(),
-    )
+    Rows::new(&[], view.live.transactions().into_iter().map(row).collect())
 }
 
 fn jobs(view: &CatalogView) -> Rows {
@@ -120,5 +114,8 @@ fn jobs(view: &CatalogView) -> Rows {
         ]
     };
     let is_shown = |job: &&JobView| job.cluster.is_some() || view.user.kind == UserKind::Admin;
-    Rows::new(&[], view.jobs.iter().filter(is_shown).map(row).collect())
+    Rows::new(
+        &[],
+        view.live.jobs().iter().filter(is_shown).map(row).collect(),
+    )
 }

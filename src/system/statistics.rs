@@ -3,16 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::types::id::{ClusterId, TableId};
-
-/// Collects counters when a relation asks for them.
-pub trait Counted: Send + Sync {
-    /// `None` if the data cluster is not served.
-    fn database(&self, cluster: ClusterId) -> Option<DatabaseCounts>;
-    fn statements(&self) -> Vec<StatementCounts>;
-    /// The number of rows of a table; `None` if this node has no replica.
-    fn rows(&self, table: TableId) -> Option<u64>;
-}
+use crate::types::id::TableId;
 
 #[derive(Clone, Default)]
 pub struct DatabaseCounts {

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::types::{Array, Type, Value};
+use crate::catalog::schema::Namespace;
+use crate::plan::function::oids;
+use crate::types::{Array, Row, Type, Value};
 
 pub(crate) fn int(number: u64) -> Value {
     Value::Int(i64::try_from(number).unwrap_or(i64::MAX))
@@ -10,6 +12,17 @@ pub(crate) fn int(number: u64) -> Value {
 
 pub(crate) fn oid(oid: u32) -> Value {
     Value::Int(oid.into())
+}
+
+/// The oid of the built-in function with a name; 0 if there is none.
+pub(crate) fn function(name: &str) -> Value {
+    oid(oids::named(name).pop().unwrap_or(0))
+}
+
+/// A row that begins with the oid, the name and the schema of a built-in object.
+pub(crate) fn built_in((id, name): (u32, &str), rest: impl IntoIterator<Item = Value>) -> Row {
+    let start = [oid(id), Value::text(name), oid(Namespace::PgCatalog.oid())];
+    start.into_iter().chain(rest).collect()
 }
 
 /// A value of the one-byte type `"char"`.

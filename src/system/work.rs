@@ -1,6 +1,7 @@
 //! What a group is doing at the moment, as plain data for relations and metrics.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId};
 
@@ -42,6 +43,9 @@ pub struct SessionView {
 #[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Client {
     pub address: Option<SocketAddr>,
+    /// The address to which it has connected.
+    #[serde(default)]
+    pub server: Option<SocketAddr>,
     pub is_encrypted: bool,
 }
 
@@ -52,6 +56,8 @@ pub struct Activity {
     /// The beginning of the running or last statement, and its time.
     pub statement: String,
     pub statement_at: Option<i64>,
+    /// The running statement, if that is shown only in part. It is for the session itself.
+    pub whole: Option<Arc<str>>,
     /// When the session last became active or idle.
     pub changed_at: i64,
     pub is_active: bool,
@@ -68,9 +74,6 @@ pub enum Awaited {
     Schema,
     Row,
 }
-
-/// Lists the transactions. That delays writes, so it is done only for queries that ask.
-pub type ListTransactions = Box<dyn Fn(&[SessionView]) -> Vec<TransactionView> + Send + Sync>;
 
 /// A session that has an open transaction, holds locks or waits for one.
 pub struct TransactionView {

@@ -54,8 +54,7 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "a register names all that define an entry of it, and they look others up in it",
         &[
-            ("plan/function/definitions.rs", "plan/function/registry.rs"),
-            ("plan/function/description.rs", "plan/function/registry.rs"),
+            ("plan/function/built_in.rs", "plan/function/registry.rs"),
             ("plan/function/oids.rs", "plan/function/registry.rs"),
             ("plan/function/shown.rs", "plan/function/registry.rs"),
             (

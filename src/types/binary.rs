@@ -58,7 +58,9 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
         | Type::Regproc
         | Type::Regnamespace
         | Type::Regprocedure
-        | Type::Regrole => Value::Int(i64::from(u32::from_be_bytes(take(input)?))),
+        | Type::Regrole
+        | Type::Regoperator
+        | Type::Regdictionary => Value::Int(i64::from(u32::from_be_bytes(take(input)?))),
         Type::Float4 => Value::Float(f64::from(f32::from_be_bytes(take(input)?))),
         Type::Float8 => Value::Float(f64::from_be_bytes(take(input)?)),
         Type::Numeric(_) => Value::Numeric(receive_numeric(input)?),

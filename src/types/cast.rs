@@ -230,7 +230,9 @@ fn integer_to(value: i64, to: &Type) -> Result<Option<Value>> {
         | Type::Regproc
         | Type::Regnamespace
         | Type::Regprocedure
-        | Type::Regrole => Value::Int(match value {
+        | Type::Regrole
+        | Type::Regoperator
+        | Type::Regdictionary => Value::Int(match value {
             -0x8000_0000..0 => i64::from(value as i32 as u32),
             0..=0xffff_ffff => value,
             _ => return Err(out_of_range("OID")),

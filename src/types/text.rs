@@ -67,7 +67,9 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
         | Type::Regproc
         | Type::Regnamespace
         | Type::Regprocedure
-        | Type::Regrole => match text.trim() {
+        | Type::Regrole
+        | Type::Regoperator
+        | Type::Regdictionary => match text.trim() {
             "-" => Ok(Value::Int(0)),
             number if number.bytes().all(|b| b.is_ascii_digit()) => input_oid(text, "oid"),
             _ => Err(Error::unsupported(format_args!("a name as {ty} here"))),

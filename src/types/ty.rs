@@ -66,6 +66,10 @@ pub enum Type {
     Timetz(Option<u8>),
     /// One of the types of [`super::packed`], with the length of bit(n) or varbit(n).
     Packed(Kind, Option<u32>),
+    /// An operator with its operand types.
+    Regoperator,
+    /// A dictionary of text search.
+    Regdictionary,
 }
 
 /// A type of CREATE TYPE, CREATE DOMAIN or CREATE EXTENSION, with all that is needed to read
@@ -156,6 +160,8 @@ impl Type {
             "regnamespace" => Type::Regnamespace,
             "regprocedure" => Type::Regprocedure,
             "regrole" => Type::Regrole,
+            "regoperator" => Type::Regoperator,
+            "regdictionary" => Type::Regdictionary,
             "int2vector" => Type::Int2Vector,
             "oidvector" => Type::OidVector,
             "record" => Type::Record,
@@ -202,6 +208,8 @@ impl Type {
             Type::Regnamespace => 4089,
             Type::Regprocedure => 2202,
             Type::Regrole => 4096,
+            Type::Regoperator => 2204,
+            Type::Regdictionary => 3769,
             Type::Array(element) => element.array_oid(),
             Type::Defined(defined) => defined.oid,
             Type::Packed(kind, _) => kind.oid(),
@@ -243,6 +251,8 @@ impl Type {
             Type::Regnamespace => 4090,
             Type::Regprocedure => 2207,
             Type::Regrole => 4097,
+            Type::Regoperator => 2209,
+            Type::Regdictionary => 3770,
             Type::Array(_) | Type::Unknown | Type::Void => 0,
             Type::Defined(defined) => defined.oid + 1,
             Type::Packed(kind, _) => kind.array_oid(),
@@ -260,7 +270,7 @@ impl Type {
 
     /// All built-in types except arrays, without modifiers.
     pub fn built_in() -> impl Iterator<Item = Type> {
-        static ALL: [Type; 34] = [
+        static ALL: [Type; 36] = [
             Type::Bool,
             Type::Bytea,
             Type::InternalChar,
@@ -295,6 +305,8 @@ impl Type {
             Type::Regnamespace,
             Type::Regprocedure,
             Type::Regrole,
+            Type::Regoperator,
+            Type::Regdictionary,
         ];
         let packed = Kind::all().map(|kind| Type::Packed(kind, None));
         ALL.iter().cloned().chain(packed)
@@ -324,8 +336,8 @@ impl Type {
             Type::Bool | Type::InternalChar => 1,
             Type::Int2 => 2,
             Type::Int4 | Type::Float4 | Type::Date | Type::Oid => 4,
-            Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Void => 4,
-            Type::Regprocedure | Type::Regrole => 4,
+            Type::Void => 4,
+            ty if ty.is_reg() => 4,
             Type::Int8 | Type::Float8 | Type::Time(_) => 8,
             Type::Timestamp(_) | Type::Timestamptz(_) => 8,
             Type::Interval(_) | Type::Uuid => 16,
@@ -425,6 +437,8 @@ impl Type {
                 | Type::Regnamespace
                 | Type::Regprocedure
                 | Type::Regrole
+                | Type::Regoperator
+                | Type::Regdictionary
         )
     }
 
@@ -495,6 +509,8 @@ impl Type {
             Type::Regnamespace => "regnamespace",
             Type::Regprocedure => "regprocedure",
             Type::Regrole => "regrole",
+            Type::Regoperator => "regoperator",
+            Type::Regdictionary => "regdictionary",
             Type::Int2Vector => "int2vector",
             Type::OidVector => "oidvector",
             Type::Record | Type::Row(_) => "record",

@@ -173,7 +173,9 @@ fn from_integer(i: i64, ty: &Type) -> Result<Value> {
         | Type::Regproc
         | Type::Regnamespace
         | Type::Regprocedure
-        | Type::Regrole => Value::Int(i),
+        | Type::Regrole
+        | Type::Regoperator
+        | Type::Regdictionary => Value::Int(i),
         Type::Bool => Value::Bool(i != 0),
         Type::Float4 | Type::Float8 => Value::Float(i as f64),
         Type::Numeric(_) => Value::Numeric(Numeric::from_i64(i)),

@@ -33,30 +33,31 @@ struct State {
     is_at_end: Mutex<Option<Box<dyn Fn() -> bool + Send>>>,
     /// Whether the client has sent messages that were not processed yet.
     has_sent_more: AtomicBool,
-    /// `None` if the client is at another node.
-    address: Option<SocketAddr>,
+    /// Those of the client and of this end. `None` if the client is at another node.
+    addresses: Option<(SocketAddr, SocketAddr)>,
 }
 
 impl ClientSocket {
     /// `ClientSocket::close` must be called before the stream is dropped.
     pub(super) fn of(stream: &TcpStream) -> ClientSocket {
         let socket = stream.as_raw_fd();
-        ClientSocket::watching(stream.peer_addr().ok(), move || is_at_end(socket))
+        let addresses = stream.peer_addr().ok().zip(stream.local_addr().ok());
+        ClientSocket::watching(addresses, move || is_at_end(socket))
     }
 
     pub(super) fn watching(
-        address: Option<SocketAddr>,
+        addresses: Option<(SocketAddr, SocketAddr)>,
         is_at_end: impl Fn() -> bool + Send + 'static,
     ) -> ClientSocket {
         ClientSocket(Arc::new(State {
             is_at_end: Mutex::new(Some(Box::new(is_at_end))),
             has_sent_more: AtomicBool::new(false),
-            address,
+            addresses,
         }))
     }
 
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.0.address
+    pub(super) fn addresses(&self) -> Option<(SocketAddr, SocketAddr)> {
+        self.0.addresses
     }
 
     pub(super) fn close(&self) {

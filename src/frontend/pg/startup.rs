@@ -247,7 +247,8 @@ impl Protection {
             session: Some(rand::random()),
             takes_answers_ahead: true,
             client: Client {
-                address: client.address(),
+                address: client.addresses().map(|it| it.0),
+                server: client.addresses().map(|it| it.1),
                 is_encrypted: matches!(self, Protection::Tls),
             },
             ..Introduction::default()

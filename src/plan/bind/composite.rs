@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use super::Binder;
 use super::scope::{Item, ItemColumn};
-use crate::catalog::schema::Table;
+use crate::catalog::schema::{Namespace, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::{FunctionRef, Returns};
@@ -377,8 +377,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns a system column of a stored table. Only `tableoid` is supported, and `xmax`
-    /// of an inserted row. The former is null where an outer join found no row.
+    /// Returns a system column of a stored table. Only `tableoid` is supported, `xmax` of an
+    /// inserted row, and `xmin` of a catalog. They are null where an outer join found no row.
     pub(super) fn system_column(&self, item: &Item, name: &Name) -> Result<Option<ItemColumn>> {
         let (Some(table), Some(relation)) = (&item.table, item.relation) else {
             return Ok(None);
@@ -394,29 +394,31 @@ impl Binder<'_> {
                 hidden: false,
             }));
         }
-        match name.text.as_str() {
-            "tableoid" => {}
+        let (value, ty) = match name.text.as_str() {
+            "tableoid" => (i64::from(table.id.0), Type::Oid),
+            // Like the number of a transaction, it changes whenever the row does.
+            "xmin" if describes_schema(table) => (self.binding.schema.version.0 as i64, Type::Int8),
             "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {
                 return self.unsupported(&format!("the system column {}", name.text), name.place);
             }
             _ => return Ok(None),
-        }
+        };
         if table.includes_partitions() {
             return Ok(item.columns.last().cloned());
         }
         let Some(there) = presence_in(table, relation) else {
-            return self.unsupported("tableoid of this relation", name.place);
+            return self.unsupported(&format!("{} of this relation", name.text), name.place);
         };
-        let oid = Expression::constant(Value::Int(i64::from(table.id.0)), Type::Oid);
+        let value = Expression::constant(Value::Int(value), ty.clone());
         Ok(Some(ItemColumn {
             name: name.text.clone(),
             expression: Expression {
                 kind: ExpressionKind::Case {
                     operand: None,
-                    branches: vec![(there, oid)],
+                    branches: vec![(there, value)],
                     otherwise: None,
                 },
-                ty: Type::Oid,
+                ty,
             },
             origin: None,
             domain: None,
@@ -472,6 +474,12 @@ fn marked(item: From, relation: RelationId, mut columns: Vec<OutputColumn>) -> Q
         columns,
         ..Query::nothing()
     }
+}
+
+/// Whether a relation is a catalog whose rows change only with the schema.
+fn describes_schema(table: &Table) -> bool {
+    const SHARED: [&str; 4] = ["pg_auth_members", "pg_authid", "pg_database", "pg_shdepend"];
+    table.namespace == Namespace::PgCatalog && !SHARED.contains(&table.name.as_str())
 }
 
 /// Returns a condition that is true if the table has a row here: one of its NOT

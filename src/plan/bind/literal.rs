@@ -98,11 +98,13 @@ impl Binder<'_> {
         }
         let oid = match (text.parse::<u32>(), to) {
             (Ok(oid), _) => oid,
+            _ if &**text == "-" => 0,
             (Err(_), Type::Regclass) => self.relation_oid(text, place)?,
             (Err(_), Type::Regtype) => {
                 let name =
                     parse::parse_type(text).map_err(|e| e.with_position(self.position(place)))?;
-                self.declared_type(&name)?.oid()
+                let declared = self.declared_type(&name).map(|it| it.oid());
+                declared.or_else(|error| names::pseudo_type_oid(text).ok_or(error))?
             }
             (Err(_), _) => names::schema_oid(text, self.binding.context)
                 .map_err(|error| error.with_position(self.position(place)))?,

@@ -521,16 +521,5 @@ fn shown_name(name: &str) -> String {
 }
 
 fn shows_a_name(ty: &Type) -> bool {
-    match ty {
-        Type::Array(element) => shows_a_name(element),
-        ty => matches!(
-            ty,
-            Type::Regclass
-                | Type::Regtype
-                | Type::Regproc
-                | Type::Regprocedure
-                | Type::Regnamespace
-                | Type::Regrole
-        ),
-    }
+    ty.element().is_reg()
 }

@@ -7,8 +7,10 @@ use crate::error::{Error, Result};
 use crate::plan::coerce;
 use crate::plan::context::Context;
 use crate::plan::function::Volatility;
+use crate::plan::function::built_in;
 use crate::plan::function::names;
 use crate::plan::function::routine_text;
+use crate::plan::function::search::dictionary::Dictionary;
 use crate::plan::function::type_names;
 use crate::types::packed::Kind;
 use crate::types::{Array, Type, Value};
@@ -23,6 +25,9 @@ pub fn cast(
 ) -> Result<Value> {
     if value.is_null() || coerce::is_relabel(from, to) {
         return Ok(value);
+    }
+    if let (Type::Array(_), Some(array)) = (to, coerce::vector_as_array(from)) {
+        return cast(value, &array, to, explicit, context);
     }
     if is_reg(from) || is_reg(to) {
         return cast_reg(value, from, to, explicit, context);
@@ -111,9 +116,11 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
         Type::Regtype => type_names::oid(text, context)?,
         Type::Regnamespace => names::schema_oid(text, context)?,
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
+        Type::Regoperator => built_in::operator_oid(text, context)?,
+        Type::Regdictionary => Dictionary::oid_named(text)?,
         _ => match routine_text::oid(text, context)? {
             Some(oid) => oid,
-            None if *ty == Type::Regprocedure => names::procedure_oid(text)?,
+            None if *ty == Type::Regprocedure => built_in::function_oid(text, context)?,
             None => names::function_oid(text)?,
         },
     };
@@ -128,8 +135,11 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
         Type::Regtype => type_names::of_oid(oid, context),
         Type::Regnamespace => names::schema_name(oid, context),
         Type::Regprocedure => {
-            routine_text::name(oid, true, context).unwrap_or_else(|| names::procedure_name(oid))
+            let name = routine_text::name(oid, true, context);
+            names::or_number(name.or_else(|| built_in::function_name(oid, context)), oid)
         }
+        Type::Regoperator => names::or_number(built_in::operator_name(oid, context), oid),
+        Type::Regdictionary => names::or_number(Dictionary::name_of(oid), oid),
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
         _ => routine_text::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
     }

@@ -7,9 +7,7 @@ use super::arguments::{boolean, int, text};
 use super::definition::{Definition, scalar};
 use super::partition_text::bound_text;
 use super::string::{quote_identifier, quote_literal};
-use super::{
-    Call, Function, FunctionRef, Parameter, Returns, names, oids, registry, routine_text, shown,
-};
+use super::{Call, built_in, names, routine_text, shown};
 use crate::catalog::index_method::{ChosenClass, IndexMethod, Parameters};
 use crate::catalog::properties::Collation;
 use crate::catalog::schema::{
@@ -68,7 +66,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         if let Some(routine) = call.context.schema.routine_with(int(&a[0])?) {
             return Ok(routine_text::result(routine, call.context).map_or(Value::Null, Value::text));
         }
-        Ok(function(&a[0])?.map_or(Value::Null, |f| Value::text(returned(&f))))
+        Ok(built_in::result(int(&a[0])?, call.context).map_or(Value::Null, Value::text))
     })
     .stable(),
     scalar("pg_get_function_arguments", "oid -> text", |call, a| {
@@ -156,12 +154,6 @@ fn index_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     })
 }
 
-/// Finds a built-in function by its oid.
-fn function(oid: &Value) -> Result<Option<FunctionRef>> {
-    let oid = int(oid)?;
-    Ok(registry::all().find(|function| i64::from(oids::of(function)) == oid))
-}
-
 /// Returns the types of a function's arguments as text, or the parameters of a
 /// procedure.
 fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value> {
@@ -172,50 +164,12 @@ fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value>
             call.context,
         )));
     }
-    let Some(function) = function(oid)? else {
-        let oid = int(oid)?;
-        let mut procedures = Procedure::ALL.into_iter();
-        let procedure = procedures.find(|it| i64::from(it.oid()) == oid);
-        let shown = procedure.map(|it| it.shown_parameters(with_defaults));
-        return Ok(shown.map_or(Value::Null, Value::text));
+    let (oid, mut procedures) = (int(oid)?, Procedure::ALL.into_iter());
+    let shown = match procedures.find(|it| i64::from(it.oid()) == oid) {
+        Some(procedure) => Some(procedure.shown_parameters(with_defaults)),
+        None => built_in::arguments(oid, call.context),
     };
-    let last = function.arguments.len().saturating_sub(1);
-    let shown = function
-        .arguments
-        .iter()
-        .enumerate()
-        .map(|(place, parameter)| {
-            let shown = match parameter {
-                Parameter::Of(ty) => names::type_name(ty),
-                other => other.to_string(),
-            };
-            match function.variadic && place == last {
-                true => format!("VARIADIC {shown}[]"),
-                false => shown,
-            }
-        });
-    Ok(Value::text(shown.collect::<Vec<_>>().join(", ")))
-}
-
-/// Returns the result type of a function as text.
-fn returned(function: &Function) -> String {
-    let set = if function.is_set() { "SETOF " } else { "" };
-    match &function.result {
-        Returns::Of(ty) => format!("{set}{}", names::type_name(ty)),
-        Returns::Element => format!("{set}anyelement"),
-        Returns::Array => format!("{set}anyarray"),
-        Returns::Range => format!("{set}anyrange"),
-        Returns::Multirange => format!("{set}anymultirange"),
-        Returns::Compatible => format!("{set}anycompatible"),
-        Returns::CompatibleArray => format!("{set}anycompatiblearray"),
-        Returns::Columns(columns) if columns.len() == 1 => {
-            format!("{set}{}", names::type_name(&columns[0].1))
-        }
-        Returns::Columns(columns) => {
-            let columns = columns.iter().map(|(name, ty)| format!("{name} {ty}"));
-            format!("TABLE({})", columns.collect::<Vec<_>>().join(", "))
-        }
-    }
+    Ok(shown.map_or(Value::Null, Value::text))
 }
 
 /// Returns `CREATE INDEX` for an index or primary key.

@@ -11,6 +11,7 @@ mod arguments;
 mod array;
 mod bit_string;
 mod bits;
+pub mod built_in;
 mod citext;
 mod comment;
 mod compare;
@@ -36,7 +37,7 @@ mod json_build;
 mod like;
 mod memo;
 mod money;
-mod monitor;
+pub mod monitor;
 pub mod names;
 mod network;
 mod notation;
@@ -280,6 +281,11 @@ impl Function {
     /// Whether only the binder may call it, since it skips a check of privileges.
     pub fn is_internal(&self) -> bool {
         self.calls_routine() || self.name == "pyql_next_key"
+    }
+
+    /// Whether the catalogs list it. They leave out those that only implement some syntax.
+    pub fn is_listed(&self) -> bool {
+        !self.name.starts_with("pyql_")
     }
 
     /// Whether that routine runs in the session; see [`crate::plan::replay`].

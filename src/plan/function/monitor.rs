@@ -1,16 +1,21 @@
 //! Functions for monitoring: other sessions, locks and sizes on disk.
 
+use std::net::SocketAddr;
+
 use super::Call;
 use super::arguments::{int, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
+use super::names::TABLESPACES;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::monitor::{Counters, Interrupt, Monitor, Stored};
 use crate::types::id::{ObjectId, TableId};
+use crate::types::packed::Kind;
+use crate::types::packed::network::Network;
 use crate::types::{Type, Value};
 
-pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, SIZES];
+pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, CONNECTION, SIZES];
 
 const SESSIONS: &[Definition] = &[
     scalar("pg_cancel_backend", "int4 -> bool", |call, a| {
@@ -38,6 +43,39 @@ const SESSIONS: &[Definition] = &[
     .volatile(),
 ];
 
+/// They are volatile so that the node with the session evaluates them.
+const CONNECTION: &[Definition] = &[
+    scalar("inet_client_addr", "-> inet", |call, _| {
+        Ok(host(call.effects()?.addresses().0))
+    })
+    .volatile(),
+    scalar("inet_client_port", "-> int4", |call, _| {
+        Ok(port(call.effects()?.addresses().0))
+    })
+    .volatile(),
+    scalar("inet_server_addr", "-> inet", |call, _| {
+        Ok(host(call.effects()?.addresses().1))
+    })
+    .volatile(),
+    scalar("inet_server_port", "-> int4", |call, _| {
+        Ok(port(call.effects()?.addresses().1))
+    })
+    .volatile(),
+    scalar("current_query", "-> text", |call, _| {
+        Ok(call.effects()?.statement().map_or(Value::Null, Value::Text))
+    })
+    .volatile(),
+];
+
+/// The host of an address as an inet.
+pub fn host(address: Option<SocketAddr>) -> Value {
+    address.map_or(Value::Null, |it| Network::from(it.ip()).pack(Kind::Inet))
+}
+
+pub fn port(address: Option<SocketAddr>) -> Value {
+    address.map_or(Value::Null, |it| Value::Int(it.port().into()))
+}
+
 /// The functions of the extension `pg_stat_statements`.
 pub(super) const STATEMENTS: &[Definition] =
     &[scalar("pg_stat_statements_reset", "-> void", |call, _| {
@@ -62,6 +100,8 @@ const SIZES: &[Definition] = &[
     })
     .volatile(),
     scalar("pg_database_size", "name -> int8", database_size).volatile(),
+    scalar("pg_tablespace_size", "oid -> int8", tablespace_size).volatile(),
+    scalar("pg_tablespace_size", "name -> int8", tablespace_size).volatile(),
 ];
 
 #[derive(Clone, Copy)]
@@ -145,6 +185,29 @@ fn database_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             SqlState::INVALID_CATALOG_NAME,
             format!("database \"{name}\" does not exist"),
         )),
+    }
+}
+
+/// The default tablespace has all data clusters that the user may see, and the other one nothing.
+fn tablespace_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let found = TABLESPACES
+        .iter()
+        .position(|(oid, name)| match &arguments[0] {
+            Value::Text(text) => **text == **name,
+            other => *other == Value::Int((*oid).into()),
+        });
+    let catalog = &call.context.catalog;
+    let user = catalog.user_named(&call.context.actor.login);
+    let clusters = catalog.clusters.values();
+    let seen = clusters.filter(|it| user.is_some_and(|user| it.is_visible_to(user)));
+    match (found, &arguments[0]) {
+        (Some(0), _) => sum(call, seen.map(|it| Stored::Database(it.id.oid()))),
+        (Some(_), _) => Ok(Value::Int(0)),
+        (None, Value::Text(name)) => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("tablespace \"{name}\" does not exist"),
+        )),
+        (None, _) => Ok(Value::Null),
     }
 }
 

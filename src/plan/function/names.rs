@@ -1,7 +1,5 @@
 //! Names and oids of relations, types, functions, roles and schemas, as the reg
 //! types parse and print them.
-//!
-//! Not handled: operators by oid.
 
 use super::oids;
 use super::string::quote_identifier;
@@ -10,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::catalog::User;
-use crate::catalog::routine::{Routine, pseudo_type_name};
+use crate::catalog::routine::{PSEUDO_TYPES, Routine};
 use crate::catalog::schema::{Namespace, Relation};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
@@ -335,52 +333,16 @@ pub fn function_oid(text: &str) -> Result<u32> {
     }
 }
 
-/// Returns the oid of the function that a regprocedure literal names, with its
-/// argument types.
-pub fn procedure_oid(text: &str) -> Result<u32> {
-    if text == "-" {
-        return Ok(0);
-    }
-    if let Ok(oid) = text.trim().parse() {
-        return Ok(oid);
-    }
-    let call = text
-        .trim()
-        .strip_suffix(')')
-        .and_then(|text| text.split_once('('));
-    let Some((name, arguments)) = call else {
-        let message = "expected a left parenthesis";
-        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
-    };
-    let name = name.trim();
-    let name = name.strip_prefix("pg_catalog.").unwrap_or(name);
-    let types = arguments
-        .split(',')
-        .map(str::trim)
-        .filter(|name| !name.is_empty());
-    let plain = |name: &str| match type_named(name) {
-        // Pseudo-types occur only in signatures.
-        Some(ty) => ty.to_string(),
-        None => name.to_owned(),
-    };
-    let types: Vec<String> = types.map(plain).collect();
-    let signature = format!("{name}({})", types.join(","));
-    oids::with_signature(&signature).ok_or_else(|| unknown_function(text))
-}
-
 pub(super) fn function_exists(oid: i64) -> bool {
     u32::try_from(oid).is_ok_and(|oid| oids::signature(oid).is_some())
 }
 
-/// Returns the name and argument types of a function as regprocedure prints
-/// them.
-pub fn procedure_name(oid: i64) -> String {
-    let found = u32::try_from(oid).ok().and_then(oids::signature);
-    match found {
-        None if oid == 0 => "-".to_owned(),
-        None => oid.to_string(),
-        Some(signature) => signature.to_owned(),
-    }
+/// Returns what a reg type prints for an oid, which may be that of no object.
+pub fn or_number(name: Option<String>, oid: i64) -> String {
+    name.unwrap_or_else(|| match oid {
+        0 => "-".to_owned(),
+        _ => oid.to_string(),
+    })
 }
 
 /// Returns the oid of the role that a regrole literal names.
@@ -410,14 +372,10 @@ pub fn role_shown(oid: i64, users: &BTreeMap<UserId, Arc<User>>) -> String {
     let found = u32::try_from(oid)
         .ok()
         .and_then(|oid| role_name(oid, users));
-    match found {
-        None if oid == 0 => "-".to_owned(),
-        None => oid.to_string(),
-        Some(name) => quote_identifier(name),
-    }
+    or_number(found.map(quote_identifier), oid)
 }
 
-fn unknown_function(text: &str) -> Error {
+pub(super) fn unknown_function(text: &str) -> Error {
     Error::new(
         SqlState::UNDEFINED_FUNCTION,
         format!("function \"{text}\" does not exist"),
@@ -428,11 +386,12 @@ fn unknown_function(text: &str) -> Error {
 /// there is no such function.
 pub fn function_name(oid: i64) -> String {
     let found = u32::try_from(oid).ok().and_then(oids::name);
-    match found {
-        None if oid == 0 => "-".to_owned(),
-        None => oid.to_string(),
-        Some(name) => quote_identifier(name),
-    }
+    let is_member = oids::function(oid).is_some_and(|it| it.extension.is_some());
+    let shown = |name| match !is_member && oids::is_overloaded(name) {
+        true => full_name(Namespace::PgCatalog, name),
+        false => quote_identifier(name),
+    };
+    or_number(found.map(shown), oid)
 }
 
 /// Returns the type that a regtype literal names, by its SQL name or its name
@@ -493,28 +452,59 @@ pub fn type_name(ty: &Type) -> String {
 
 /// Returns the name of the type with this oid as regtype prints it.
 pub fn type_name_of(oid: i64) -> String {
-    match u32::try_from(oid).ok().and_then(Type::from_oid) {
-        Some(ty) => type_name(&ty),
-        None if oid == 0 => "-".to_owned(),
-        None => u32::try_from(oid)
-            .ok()
-            .and_then(pseudo_type_name)
-            .map_or_else(|| oid.to_string(), str::to_owned),
-    }
+    let known = u32::try_from(oid).ok().and_then(Type::from_oid);
+    let name = known.as_ref().map(type_name);
+    or_number(name.or_else(|| valueless_name(oid).map(str::to_owned)), oid)
 }
+
+/// The types that only the catalogs name, beside those of [`PSEUDO_TYPES`].
+const CATALOG_TYPES: [(u32, &str); 11] = [
+    (269, "table_am_handler"),
+    (325, "index_am_handler"),
+    (603, "box"),
+    (1263, "cstring[]"),
+    (2275, "cstring"),
+    (2276, "\"any\""),
+    (2280, "language_handler"),
+    (2281, "internal"),
+    (3642, "gtsvector"),
+    (3831, "anyrange"),
+    (4537, "anymultirange"),
+];
+
+/// Returns the name of a type that has no values here, such as a pseudo-type.
+pub(super) fn valueless_name(oid: i64) -> Option<&'static str> {
+    let mut all = PSEUDO_TYPES.iter().chain(&CATALOG_TYPES);
+    all.find(|it| i64::from(it.0) == oid).map(|it| it.1)
+}
+
+/// Returns the oid of the pseudo-type that a regtype literal names.
+pub fn pseudo_type_oid(text: &str) -> Option<u32> {
+    let path = split_name(text).ok()?;
+    let name = match path.as_slice() {
+        [schema, name] if schema == "pg_catalog" => name,
+        [name] => name,
+        _ => return None,
+    };
+    let mut all = PSEUDO_TYPES.iter().chain(&CATALOG_TYPES);
+    let found = all.find(|it| it.1.trim_matches('"') == name);
+    found
+        .map(|it| it.0)
+        .filter(|it| !STORED_IN_INDEXES.contains(it))
+}
+
+/// Those of [`CATALOG_TYPES`] that are no pseudo-types: operator classes name them.
+const STORED_IN_INDEXES: [u32; 2] = [603, 3642];
 
 pub fn type_oid(text: &str) -> Result<u32> {
     if let Ok(oid) = text.trim().parse() {
         return Ok(oid);
     }
-    match type_named(text) {
-        Some(ty) => Ok(ty.oid()),
-        None if text.trim() == "trigger" => Ok(crate::catalog::routine::TRIGGER),
-        None => Err(Error::new(
-            SqlState::UNDEFINED_OBJECT,
-            format!("type \"{}\" does not exist", text.trim()),
-        )),
-    }
+    let found = type_named(text).map(|it| it.oid());
+    found.or_else(|| pseudo_type_oid(text)).ok_or_else(|| {
+        let message = format!("type \"{}\" does not exist", text.trim());
+        Error::new(SqlState::UNDEFINED_OBJECT, message)
+    })
 }
 
 /// Returns the type with the modifier that `atttypmod` encodes.

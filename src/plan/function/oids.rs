@@ -1,16 +1,17 @@
 //! The oids of functions and operators. Those that exist in PostgreSQL have the
 //! same oids there.
 //!
-//! In addition to the functions of this system, `oids.txt` lists the input and
-//! output functions of PostgreSQL's types. Drivers look them up in `pg_type`,
+//! In addition to the functions of this system, `oids.txt` lists those that the
+//! catalogs name for types, casts, access methods, languages and text search. Clients look them up,
 //! but nobody calls them. Each line has the oid, the oid of the operator or 0,
 //! the signature and, if this system does not implement the function, its
 //! result type.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
-use super::{Function, registry};
+use super::{Function, FunctionRef, registry};
+use crate::types::id::{ColumnId, TableId};
 
 /// The first oid for functions that PostgreSQL does not have.
 const FIRST_OWN: u32 = 15_000;
@@ -19,8 +20,13 @@ static OIDS: LazyLock<Oids> = LazyLock::new(Oids::new);
 
 struct Oids {
     by_signature: HashMap<String, (u32, u32)>,
-    by_oid: HashMap<u32, String>,
+    by_oid: BTreeMap<u32, String>,
+    /// Each list is in ascending order.
+    by_name: HashMap<String, Vec<u32>>,
     support: Vec<TypeFunction>,
+    functions: HashMap<i64, FunctionRef>,
+    /// The function of each operator.
+    operators: HashMap<i64, FunctionRef>,
 }
 
 /// An input, output or similar function of a type, which exists only by name.
@@ -46,6 +52,23 @@ pub fn operator(function: &Function) -> u32 {
     }
 }
 
+/// Finds an implemented function by its oid.
+pub fn function(oid: i64) -> Option<FunctionRef> {
+    OIDS.functions.get(&oid).copied()
+}
+
+/// Finds the function that an operator calls.
+pub fn operator_function(oid: i64) -> Option<FunctionRef> {
+    OIDS.operators.get(&oid).copied()
+}
+
+/// The oid of a column default, which has no id here. It is computed from the
+/// ids of the table and column and lies above the range of other oids.
+pub fn of_default(table: TableId, column: ColumnId) -> u32 {
+    const ABOVE: u32 = 0x8000_0000;
+    ABOVE | (table.0 << 11) | u32::from(column.0)
+}
+
 /// Returns the functions that this system lists but does not implement.
 pub fn support() -> &'static [TypeFunction] {
     &OIDS.support
@@ -62,21 +85,14 @@ pub fn signature(oid: u32) -> Option<&'static str> {
     OIDS.by_oid.get(&oid).map(String::as_str)
 }
 
-/// Finds the function with exactly this signature.
-pub fn with_signature(signature: &str) -> Option<u32> {
-    OIDS.by_signature.get(signature).map(|(oid, _)| *oid)
-}
-
 /// Returns the oids of the functions with this name.
 pub fn named(name: &str) -> Vec<u32> {
-    let mut oids: Vec<u32> = OIDS
-        .by_oid
-        .iter()
-        .filter(|(_, signature)| named_in(signature) == name)
-        .map(|(oid, _)| *oid)
-        .collect();
-    oids.sort_unstable();
-    oids
+    OIDS.by_name.get(name).cloned().unwrap_or_default()
+}
+
+/// Whether several of the functions that PostgreSQL has too have this name.
+pub fn is_overloaded(name: &str) -> bool {
+    named(name).iter().filter(|it| **it < FIRST_OWN).count() > 1
 }
 
 fn named_in(signature: &str) -> &str {
@@ -87,8 +103,11 @@ impl Oids {
     fn new() -> Oids {
         let mut oids = Oids {
             by_signature: HashMap::new(),
-            by_oid: HashMap::new(),
+            by_oid: BTreeMap::new(),
+            by_name: HashMap::new(),
             support: Vec::new(),
+            functions: HashMap::new(),
+            operators: HashMap::new(),
         };
         for line in include_str!("oids.txt").lines() {
             oids.add(line)
@@ -99,9 +118,19 @@ impl Oids {
             let signature = function.signature();
             if !oids.by_signature.contains_key(&signature) {
                 oids.by_signature.insert(signature.clone(), (own, 0));
-                oids.by_oid.insert(own, signature);
+                oids.by_oid.insert(own, signature.clone());
                 own += 1;
             }
+            let (oid, operator) = oids.by_signature[&signature];
+            oids.functions.insert(oid.into(), function);
+            if function.operator.is_some() {
+                let operator = if operator == 0 { oid } else { operator };
+                oids.operators.insert(operator.into(), function);
+            }
+        }
+        for (oid, signature) in &oids.by_oid {
+            let name = named_in(signature).to_owned();
+            oids.by_name.entry(name).or_default().push(*oid);
         }
         oids
     }

@@ -360,7 +360,7 @@ fn on_function(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         Value::Int(oid) => *oid,
         name => match super::routine_text::oid(text(name)?, call.context)? {
             Some(oid) => oid.into(),
-            None => names::procedure_oid(text(name)?)?.into(),
+            None => super::built_in::function_oid(text(name)?, call.context)?.into(),
         },
     };
     let held = match schema.routine_with(oid) {

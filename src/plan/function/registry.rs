@@ -47,6 +47,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     datetime::TABLES,
     super::timetz::TABLES,
     super::search::functions::TABLES,
+    super::search::dictionary::TABLES,
     super::network::TABLES,
     super::range::TABLES,
     super::bit_string::TABLES,

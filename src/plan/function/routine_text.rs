@@ -5,8 +5,8 @@ use std::fmt::Write;
 use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar};
 use super::string::{quote_identifier, quote_literal};
-use super::{Call, names, shown, type_names};
-use crate::catalog::routine::{Mode, Options, PSEUDO_TYPES, Parameter, Routine};
+use super::{Call, names, oids, shown, type_names};
+use crate::catalog::routine::{Mode, Options, Parameter, Routine};
 use crate::catalog::schema::{Namespace, Table};
 use crate::catalog::trigger::{Event, Trigger};
 use crate::error::{Error, Result, SqlState};
@@ -32,7 +32,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
             None if Procedure::ALL.iter().any(|it| i64::from(it.oid()) == oid) => {
                 names::search_path(context).contains(&Namespace::Pyql)
             }
-            None => true,
+            None => {
+                let extension = oids::function(oid).and_then(|it| it.extension);
+                names::extension_prefix(extension, context).is_empty()
+            }
         }))
     })
     .stable(),
@@ -256,12 +259,7 @@ pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
         _ => Vec::new(),
     };
     if let Some(types) = types.filter(|_| !found.is_empty()) {
-        let oid = |name| {
-            PSEUDO_TYPES
-                .iter()
-                .find(|it| it.1 == name)
-                .map_or_else(|| type_names::oid(name, context), |it| Ok(it.0))
-        };
+        let oid = |name| type_names::oid(name, context);
         let types = types.map(oid).collect::<Result<Vec<_>>>()?;
         found.retain(|it| it.signature() == types);
     }

@@ -6,9 +6,9 @@ use super::arguments::{array, boolean, int, numeric, text};
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use super::type_names;
-use super::{Call, names};
+use super::{Call, names, oids};
+use crate::catalog::index_method::OperatorClass;
 use crate::catalog::properties::INTERVAL_FIELDS;
-use crate::catalog::routine::pseudo_type_name;
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::cast::read_reg;
@@ -134,6 +134,10 @@ const TYPES: &[Definition] = &[
         to_reg(call, a, &Type::Regprocedure)
     })
     .stable(),
+    scalar("to_regoperator", "text -> regoperator", |call, a| {
+        to_reg(call, a, &Type::Regoperator)
+    })
+    .stable(),
     scalar("to_regnamespace", "text -> regnamespace", |call, a| {
         to_reg(call, a, &Type::Regnamespace)
     })
@@ -169,9 +173,23 @@ const VISIBLE: &[Definition] = &[
         })))
     })
     .stable(),
-    scalar("pg_operator_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_opclass_is_visible", "oid -> bool", yes).stable(),
-    scalar("pg_opfamily_is_visible", "oid -> bool", yes).stable(),
+    scalar("pg_operator_is_visible", "oid -> bool", |call, a| {
+        let found = oids::operator_function(int(&a[0])?);
+        Ok(member_is_visible(call, found.map(|it| it.extension)))
+    })
+    .stable(),
+    scalar("pg_opclass_is_visible", "oid -> bool", |call, a| {
+        let oid = int(&a[0])?;
+        let found = OperatorClass::all().find(|it| i64::from(it.oid) == oid);
+        Ok(member_is_visible(call, found.map(|it| it.extension)))
+    })
+    .stable(),
+    scalar("pg_opfamily_is_visible", "oid -> bool", |call, a| {
+        let oid = int(&a[0])?;
+        let found = OperatorClass::all().find(|it| i64::from(it.family) == oid);
+        Ok(member_is_visible(call, found.map(|it| it.extension)))
+    })
+    .stable(),
     scalar("pg_collation_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_conversion_is_visible", "oid -> bool", yes).stable(),
     scalar("pg_statistics_obj_is_visible", "oid -> bool", yes).stable(),
@@ -186,18 +204,16 @@ const VISIBLE: &[Definition] = &[
     scalar("pg_relation_is_publishable", "regclass -> bool", yes).stable(),
 ];
 
-/// Functions about tablespaces, files and sizes, for which there is no
-/// information.
+/// Functions about files and scans, for which there is no information.
 const UNKNOWN: &[Definition] = &[
-    scalar("pg_tablespace_location", "oid -> text", null).stable(),
+    // As in PostgreSQL, the built-in tablespaces have no location.
+    scalar("pg_tablespace_location", "oid -> text", |_, _| {
+        Ok(Value::text(""))
+    })
+    .stable(),
     scalar("pg_relation_filepath", "regclass -> text", null).stable(),
     scalar("pg_relation_filenode", "regclass -> oid", null).stable(),
-    scalar("pg_tablespace_size", "oid -> int8", null).volatile(),
-    scalar("pg_tablespace_size", "name -> int8", null).volatile(),
-    scalar("inet_server_addr", "-> inet", null).stable(),
-    scalar("inet_client_addr", "-> inet", null).stable(),
-    scalar("inet_server_port", "-> int4", null).stable(),
-    scalar("inet_client_port", "-> int4", null).stable(),
+    scalar("pg_stat_get_numscans", "oid -> int8", null).stable(),
 ];
 
 const SIZES: &[Definition] = &[
@@ -215,6 +231,12 @@ fn user(call: &Call<'_>, _: &[Value]) -> Result<Value> {
 
 fn database(call: &Call<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Text(Arc::clone(&call.context.database)))
+}
+
+/// Whether an object of this extension, or of none, is found without its schema. NULL if there is no object.
+fn member_is_visible(call: &Call<'_>, extension: Option<Option<&str>>) -> Value {
+    let prefix = extension.map(|it| names::extension_prefix(it, call.context));
+    prefix.map_or(Value::Null, |it| Value::Bool(it.is_empty()))
 }
 
 fn yes(_: &Call<'_>, _: &[Value]) -> Result<Value> {
@@ -256,8 +278,7 @@ fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::text("-"));
     }
     let Some(ty) = type_names::with_oid(oid, call.context) else {
-        let pseudo = u32::try_from(oid).ok().and_then(pseudo_type_name);
-        return Ok(Value::text(pseudo.unwrap_or("???")));
+        return Ok(Value::text(names::valueless_name(oid).unwrap_or("???")));
     };
     Ok(Value::text(match modifier {
         None => type_names::of_oid(oid, call.context),

@@ -5,7 +5,6 @@
 const NAMES: &[&str] = &[
     "armor",
     "cash_words",
-    "current_query",
     "currtid2",
     "dearmor",
     "decrypt",

@@ -7,6 +7,7 @@ use super::super::relation::Rows;
 use super::super::value::{int, oid, optional};
 use super::super::work::{Awaited, SessionView, TransactionView};
 use crate::catalog::UserKind;
+use crate::plan::function::monitor;
 use crate::types::id::TableId;
 use crate::types::{Row, Value};
 
@@ -14,9 +15,9 @@ use crate::types::{Row, Value};
 pub(super) const HIDDEN: &str = "<insufficient privilege>";
 
 /// The user's own sessions; for an admin all.
-fn visible(view: &CatalogView) -> impl Iterator<Item = &SessionView> {
+fn visible(view: &CatalogView) -> impl Iterator<Item = SessionView> {
     let is_admin = view.user.kind == UserKind::Admin;
-    let sessions = view.sessions.iter();
+    let sessions = view.live.sessions().into_iter();
     sessions.filter(move |it| is_admin || it.user == view.user.name)
 }
 
@@ -40,11 +41,11 @@ pub(crate) fn sessions(view: &CatalogView) -> Rows {
         "query",
         "backend_type",
     ];
-    let transactions = (view.transactions)(&view.sessions).into_iter();
+    let transactions = view.live.transactions().into_iter();
     let waits: HashMap<u64, Awaited> = transactions
         .filter_map(|it| Some((it.client?.id, it.awaited?)))
         .collect();
-    let row = |session: &SessionView| {
+    let row = |session: SessionView| {
         let database = view.clusters().find(|it| it.id.oid() == session.database);
         let user = view.catalog.user_named(&session.user);
         let (activity, address) = (&session.activity, session.client.address);
@@ -68,10 +69,8 @@ pub(crate) fn sessions(view: &CatalogView) -> Rows {
             user.map_or(Value::Null, |it| oid(it.id.oid())),
             Value::text(session.user.as_str()),
             Value::text(session.application.as_str()),
-            address.map_or(Value::Null, |it| {
-                Value::text(it.ip().to_canonical().to_string())
-            }),
-            address.map_or(Value::Null, |it| int(it.port().into())),
+            monitor::host(address),
+            monitor::port(address),
             time(Some(activity.connected_at)),
             time(session.began.or(running)),
             time(activity.statement_at),
@@ -91,18 +90,18 @@ pub(crate) fn sessions(view: &CatalogView) -> Rows {
 }
 
 pub(crate) fn ssl(view: &CatalogView) -> Rows {
-    let row = |it: &SessionView| vec![int(it.id), Value::Bool(it.client.is_encrypted)];
+    let row = |it: SessionView| vec![int(it.id), Value::Bool(it.client.is_encrypted)];
     Rows::new(&["pid", "ssl"], visible(view).map(row).collect())
 }
 
 pub(crate) fn gssapi(view: &CatalogView) -> Rows {
-    let row = |it: &SessionView| vec![int(it.id), Value::Bool(false), Value::Bool(false)];
+    let row = |it: SessionView| vec![int(it.id), Value::Bool(false), Value::Bool(false)];
     let columns = &["pid", "gss_authenticated", "encrypted"];
     Rows::new(columns, visible(view).map(row).collect())
 }
 
 pub(crate) fn prepared_transactions(view: &CatalogView) -> Rows {
-    let rows = view.prepared.iter().map(|it| {
+    let rows = view.live.prepared().into_iter().map(|it| {
         vec![
             Value::Int(it.number),
             Value::text(it.name.as_str()),
@@ -144,7 +143,7 @@ pub(crate) fn locks(view: &CatalogView) -> Rows {
         "virtualtransaction",
     ];
     let mut rows = Vec::new();
-    let transactions = (view.transactions)(&view.sessions);
+    let transactions = view.live.transactions();
     for transaction in transactions
         .iter()
         .filter(|it| it.cluster == view.cluster.id)
@@ -159,7 +158,7 @@ pub(crate) fn locks(view: &CatalogView) -> Rows {
             rows.push(row);
         }
     }
-    rows.extend(view.locks.iter().map(|it| {
+    rows.extend(view.live.locks().into_iter().map(|it| {
         let key = it.lock.key;
         let target = Target::Advisory((key >> 32) as u32, key as u32, it.lock.is_pair);
         let process = Value::Int(it.process.into());

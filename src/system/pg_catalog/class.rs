@@ -6,10 +6,12 @@ use super::super::object::{self, Shown, ShownIndex};
 use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
+use crate::catalog::index_method::{IndexMethod, OperatorClass};
 use crate::catalog::properties::Collation;
 use crate::catalog::schema::{Column, CommentTarget, IndexKey, Namespace, Sequence, Table};
 use crate::catalog::user_type::UserType;
-use crate::plan::bind::{self, Binding};
+use crate::plan::bind;
+use crate::plan::function::oids;
 use crate::plan::function::shown::CONVERTED;
 use crate::types::id::TEMPORARY_IDS;
 use crate::types::{Row, Type, Value};
@@ -28,7 +30,7 @@ pub(crate) fn classes(view: &CatalogView) -> Rows {
         row.extend([rights.has_row_security, rights.is_forced].map(Value::Bool));
         rows.push(row);
         for index in object::indexes(shown.table) {
-            let natts = index.columns.len() as i64;
+            let natts = index.all_numbers().count() as i64;
             let what = Class {
                 oid: index.id.0,
                 name: index.name,
@@ -210,10 +212,10 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
         Value::Bool(!object::indexes(table).is_empty()),
         Value::Bool(keyed),
         Value::Int(table.checks.len() as i64),
+        Value::Bool(shown.kind != 'r'),
     ]);
     if let Some(defined) = view.schema.views.get(&table.id) {
         row[10] = Value::Bool(defined.is_populated());
-        row.push(Value::Bool(true));
         row.extend((!defined.options.is_empty()).then(|| options(&defined.options)));
     }
     row
@@ -266,7 +268,10 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
         }
         for index in object::indexes(shown.table) {
             for (place, (name, ty)) in index.attributes(shown.table).iter().enumerate() {
-                rows.push(attribute(index.id.0, name, ty, place as u16 + 1));
+                let stored = key_type(index.class(shown.table, place), ty);
+                let mut row = attribute(index.id.0, name, &stored, place as u16 + 1);
+                row[13] = oid(key_collation(view, shown.table, &index, place, ty));
+                rows.push(row);
             }
         }
     }
@@ -291,6 +296,20 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
         );
     }
     Rows::new(ATTRIBUTE_COLUMNS, rows)
+}
+
+/// The type that PostgreSQL stores in an index for a column, as far as that type exists here.
+fn key_type(class: Option<&OperatorClass>, column: &Type) -> Type {
+    match class {
+        Some(it) if it.method == IndexMethod::Hash => Type::Int4,
+        Some(it) if it.method == IndexMethod::Gin && it.input == "anyarray" => {
+            column.element().clone()
+        }
+        _ => class
+            .and_then(|it| Type::from_oid(it.key_type))
+            .filter(|it| !it.same_base(column))
+            .unwrap_or_else(|| column.clone()),
+    }
 }
 
 fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row: &mut Row) {
@@ -346,20 +365,13 @@ fn dropped(relation: u32, number: u16) -> Row {
     row
 }
 
-/// The oid of a column default, which has no id here. It is computed from the
-/// ids of the table and column and lies above the range of other oids.
-pub(crate) fn default_oid(table: u32, column: &Column) -> u32 {
-    const ABOVE: u32 = 0x8000_0000;
-    ABOVE | (table << 11) | u32::from(column.id.0)
-}
-
 pub(crate) fn defaults(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for column in shown.columns() {
             if let Some(text) = column.default.as_ref().or(column.generated.as_ref()) {
                 rows.push(vec![
-                    oid(default_oid(shown.oid(), column)),
+                    oid(oids::of_default(shown.table.id, column.id)),
                     oid(shown.oid()),
                     Value::Int(column.id.0.into()),
                     Value::text(
@@ -375,12 +387,7 @@ pub(crate) fn defaults(view: &CatalogView) -> Rows {
 /// The number of casts to a column's type for which PostgreSQL encloses its expression, if
 /// that is an operation. A string gets one for its type and one for its length.
 fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -> usize {
-    let context = &view.context;
-    let binding = Binding {
-        schema: &view.schema,
-        system: &context.system,
-        context,
-    };
+    let binding = view.binding();
     let table = view
         .schema
         .heading(table.id)
@@ -394,20 +401,23 @@ fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -
     }
 }
 
-/// The collation of a key of an index, if it or its column names one.
+/// The oid of the collation of an index's column of this type; 0 if it has none.
 fn key_collation(
     view: &CatalogView,
     table: &Table,
     index: &ShownIndex<'_>,
     at: usize,
-) -> Option<Collation> {
+    ty: &Type,
+) -> u32 {
     let named = index
         .definition
         .and_then(|it| *it.options.collations.get(at)?);
-    match index.columns[at].key {
-        IndexKey::Column(id) => named.or(view.schema.column_collation(table, id)),
-        IndexKey::Expression(..) => named,
-    }
+    let chosen = match index.columns.get(at).map(|it| &it.key) {
+        Some(IndexKey::Column(id)) => named.or(view.schema.column_collation(table, *id)),
+        Some(IndexKey::Expression(..)) => named,
+        None => return 0,
+    };
+    chosen.map_or(pg_type::described(ty).collation, Collation::oid)
 }
 
 const INDEX_COLUMNS: &[&str] = &[
@@ -462,14 +472,16 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
                 Value::Bool(true),
                 Value::Bool(true),
                 int2_vector(index.all_numbers()),
-                oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
-                    key_collation(view, shown.table, &index, at)
-                        .map_or(pg_type::described(ty).collation, Collation::oid)
-                })),
+                oid_vector(
+                    types[..keys]
+                        .iter()
+                        .enumerate()
+                        .map(|(at, (_, ty))| key_collation(view, shown.table, &index, at, ty)),
+                ),
                 oid_vector(types[..keys].iter().enumerate().map(|(at, (_, ty))| {
                     index
                         .class(shown.table, at)
-                        .unwrap_or_else(|| pg_type::operator_class(ty))
+                        .map_or_else(|| pg_type::operator_class(&ty.base()), |it| it.oid)
                 })),
                 int2_vector(index.columns.iter().map(option)),
                 optional(expressions.as_deref()),

@@ -90,6 +90,15 @@ fn visible_users(view: &CatalogView) -> Vec<&User> {
 const HIDDEN_PASSWORD: &str = "********";
 
 pub(crate) fn roles(view: &CatalogView) -> Rows {
+    roles_with(view, &Value::text(HIDDEN_PASSWORD))
+}
+
+/// `pg_authid`, which does not have the passwords here.
+pub(crate) fn identities(view: &CatalogView) -> Rows {
+    roles_with(view, &Value::Null)
+}
+
+fn roles_with(view: &CatalogView, password: &Value) -> Rows {
     const COLUMNS: &[&str] = &[
         "rolname",
         "rolsuper",
@@ -114,7 +123,7 @@ pub(crate) fn roles(view: &CatalogView) -> Rows {
             Value::Bool(options.is_some_and(|it| !it.no_login)),
             Value::Bool(false),
             Value::Int(-1),
-            Value::text(HIDDEN_PASSWORD),
+            password.clone(),
             Value::Bool(options.is_some_and(|it| it.bypasses_row_security)),
             oid(number),
         ]

@@ -1,12 +1,15 @@
-//! Extensions, and the operator classes that they and the access methods bring.
+//! Extensions and their members.
 
+use super::super::CatalogView;
 use super::super::object::SYSTEM_ROLE;
 use super::super::relation::Rows;
 use super::super::value::{oid, optional};
-use super::super::{CatalogView, pg_type};
-use super::catalog_oid::{EXTENSION, FUNCTION, OPERATOR, OPERATOR_CLASS};
+use super::catalog_oid::{
+    EXTENSION, FUNCTION, LANGUAGE, OPERATOR, OPERATOR_CLASS, OPERATOR_FAMILY,
+};
 use crate::catalog::extension::{AVAILABLE, Available};
 use crate::catalog::index_method::OperatorClass;
+use crate::catalog::routine::Language;
 use crate::plan::function::{oids, registry};
 use crate::types::{Row, Value};
 
@@ -87,8 +90,17 @@ pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
 /// them to CREATE EXTENSION.
 pub(super) fn members(name: &str) -> Vec<(u32, u32)> {
     let classes = OperatorClass::all().filter(|it| it.extension == Some(name));
-    let mut members: Vec<_> = classes.map(|it| (OPERATOR_CLASS, it.oid)).collect();
-    for function in registry::all().filter(|it| it.extension == Some(name)) {
+    let mut members: Vec<_> = classes
+        .flat_map(|it| [(OPERATOR_CLASS, it.oid), (OPERATOR_FAMILY, it.family)])
+        .collect();
+    if name == Language::PlPgSql.name() {
+        let functions = super::support::PLPGSQL_FUNCTIONS
+            .into_iter()
+            .flat_map(oids::named);
+        members.extend(functions.map(|it| (FUNCTION, it)));
+        members.push((LANGUAGE, Language::PlPgSql.oid()));
+    }
+    for function in registry::all().filter(|it| it.extension == Some(name) && it.is_listed()) {
         members.push((FUNCTION, oids::of(&function)));
         members.extend(
             function
@@ -97,29 +109,4 @@ pub(super) fn members(name: &str) -> Vec<(u32, u32)> {
         );
     }
     members
-}
-
-/// All operator classes. Only the default ones of B-trees have a family.
-pub(crate) fn operator_classes(view: &CatalogView) -> Rows {
-    let mut all = pg_type::operator_classes(view);
-    for class in OperatorClass::all() {
-        if let Some(namespace) = view.schema.namespace_of(class.extension)
-            && all.rows.iter().all(|row| row[0] != oid(class.oid))
-        {
-            all.rows.push(vec![
-                oid(class.oid),
-                oid(class.method.oid()),
-                Value::text(class.name),
-                oid(namespace.oid()),
-                oid(SYSTEM_ROLE),
-                oid(0),
-                oid(view
-                    .schema
-                    .user_type_named(namespace, class.input)
-                    .map_or_else(|| pg_type::oid_named(class.input), |it| it.defined.oid)),
-                Value::Bool(class.is_default),
-            ]);
-        }
-    }
-    all
 }

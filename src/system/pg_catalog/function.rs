@@ -2,24 +2,13 @@
 
 use super::super::CatalogView;
 use super::super::object::SYSTEM_ROLE;
-use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{letter, list, oid, oid_vector};
 use crate::catalog::schema::Namespace;
-use crate::plan::function::{Function, Parameter, Returns, Volatility, names, oids, registry};
+use crate::plan::function::built_in::Types;
+use crate::plan::function::{Function, Returns, Volatility, names, oids, registry};
 use crate::plan::procedure::Procedure;
 use crate::types::{Row, Type, Value};
-
-/// `pg_proc.prolang` of built-in functions.
-pub(crate) const INTERNAL: u32 = names::INTERNAL_LANGUAGE;
-
-const ANY: u32 = 2276;
-const ANY_ELEMENT: u32 = 2283;
-const ANY_ARRAY: u32 = 2277;
-const ANY_RANGE: u32 = 3831;
-const ANY_MULTIRANGE: u32 = 4537;
-const ANY_COMPATIBLE: u32 = 5077;
-const ANY_COMPATIBLE_ARRAY: u32 = 5078;
 
 const COLUMNS: &[&str] = &[
     "oid",
@@ -58,19 +47,17 @@ struct Described<'a> {
     strict: bool,
     set: bool,
     volatility: char,
-    variadic: u32,
-    arguments: Vec<u32>,
-    result: u32,
+    types: Types,
 }
 
 pub(crate) fn functions(view: &CatalogView) -> Rows {
     let own = registry::all()
-        .filter_map(|it| Some(described(&it, view.schema.namespace_of(it.extension)?)));
+        .filter(|it| it.is_listed())
+        .filter_map(|it| {
+            let namespace = view.schema.namespace_of(it.extension)?;
+            Some(described(&it, namespace, Types::of(&it, &view.schema)))
+        });
     let support = oids::support().iter().map(|function| {
-        let arguments = function
-            .arguments
-            .iter()
-            .map(|name| pg_type::oid_named(name));
         Described {
             oid: function.oid,
             namespace: Namespace::PgCatalog,
@@ -79,9 +66,7 @@ pub(crate) fn functions(view: &CatalogView) -> Rows {
             strict: true,
             set: false,
             volatility: 'i',
-            variadic: 0,
-            arguments: arguments.collect(),
-            result: pg_type::oid_named(function.result),
+            types: Types::of_support(function),
         }
         .row(None)
     });
@@ -111,9 +96,11 @@ fn called(procedure: Procedure) -> Row {
         strict: false,
         set: false,
         volatility: 'v',
-        variadic: 0,
-        arguments: parameters.iter().map(|it| it.ty.oid()).collect(),
-        result: Type::Void.oid(),
+        types: Types {
+            arguments: parameters.iter().map(|it| it.ty.oid()).collect(),
+            variadic: None,
+            result: Type::Void.oid(),
+        },
     }
     .row(None);
     if let Some(argument_names) = row.last_mut() {
@@ -123,18 +110,7 @@ fn called(procedure: Procedure) -> Row {
     row
 }
 
-fn described(function: &Function, namespace: Namespace) -> Row {
-    let mut arguments: Vec<u32> = function.arguments.iter().map(parameter).collect();
-    let mut variadic = 0;
-    if function.variadic
-        && let Some(last) = arguments.last_mut()
-    {
-        variadic = *last;
-        let array = Type::from_oid(*last).map_or(0, |ty| ty.array_oid());
-        if array != 0 {
-            *last = array;
-        }
-    }
+fn described(function: &Function, namespace: Namespace, types: Types) -> Row {
     let kind = match () {
         () if function.is_aggregate() || function.is_ordered_set() => 'a',
         () if function.is_window() => 'w',
@@ -156,9 +132,7 @@ fn described(function: &Function, namespace: Namespace) -> Row {
             Volatility::Stable => 's',
             Volatility::Volatile => 'v',
         },
-        variadic,
-        arguments,
-        result: result(&function.result),
+        types,
     }
     .row(columns)
 }
@@ -166,14 +140,15 @@ fn described(function: &Function, namespace: Namespace) -> Row {
 impl Described<'_> {
     fn row(self, columns: Option<&Vec<(String, Type)>>) -> Row {
         let outputs = columns.map(|columns| {
-            let types = self.arguments.iter().copied();
+            let types = self.types.arguments.iter().copied();
             let types = types.chain(columns.iter().map(|(_, ty)| ty.oid()));
             let modes = self
+                .types
                 .arguments
                 .iter()
                 .map(|_| 'i')
                 .chain(columns.iter().map(|_| 't'));
-            let names = self.arguments.iter().map(|_| "");
+            let names = self.types.arguments.iter().map(|_| "");
             let names = names.chain(columns.iter().map(|(name, _)| name.as_str()));
             [
                 list(Type::Oid, types.map(oid)),
@@ -186,51 +161,22 @@ impl Described<'_> {
             Value::text(self.name),
             oid(self.namespace.oid()),
             oid(SYSTEM_ROLE),
-            oid(INTERNAL),
+            oid(names::INTERNAL_LANGUAGE),
             Value::Float(1.0),
             Value::Float(if self.set { 1000.0 } else { 0.0 }),
-            oid(self.variadic),
+            oid(self.types.variadic.unwrap_or(0)),
             letter(self.kind),
             Value::Bool(self.strict),
             Value::Bool(self.set),
             letter(self.volatility),
             letter('s'),
-            Value::Int(self.arguments.len() as i64),
-            oid(self.result),
-            oid_vector(self.arguments.iter().copied()),
+            Value::Int(self.types.arguments.len() as i64),
+            oid(self.types.result),
+            oid_vector(self.types.arguments.iter().copied()),
             Value::text(self.name),
         ];
         row.extend(outputs.unwrap_or([Value::Null, Value::Null, Value::Null]));
         row
-    }
-}
-
-fn parameter(parameter: &Parameter) -> u32 {
-    match parameter {
-        Parameter::Of(ty) => ty.oid(),
-        Parameter::AnyElement => ANY_ELEMENT,
-        Parameter::AnyArray => ANY_ARRAY,
-        Parameter::AnyEnum => 3500,
-        Parameter::AnyRange => ANY_RANGE,
-        Parameter::AnyMultirange => ANY_MULTIRANGE,
-        Parameter::Citext => Type::Text.oid(),
-        Parameter::AnyNonArray => 2776,
-        Parameter::Compatible => ANY_COMPATIBLE,
-        Parameter::CompatibleArray => ANY_COMPATIBLE_ARRAY,
-        Parameter::Any => ANY,
-    }
-}
-
-fn result(result: &Returns) -> u32 {
-    match result {
-        Returns::Of(ty) => ty.oid(),
-        Returns::Element => ANY_ELEMENT,
-        Returns::Array => ANY_ARRAY,
-        Returns::Range => ANY_RANGE,
-        Returns::Multirange => ANY_MULTIRANGE,
-        Returns::Compatible => ANY_COMPATIBLE,
-        Returns::CompatibleArray => ANY_COMPATIBLE_ARRAY,
-        Returns::Columns(columns) => Returns::row_type(columns).oid(),
     }
 }
 
@@ -248,12 +194,8 @@ pub(crate) fn operators(view: &CatalogView) -> Rows {
     ];
     let called = registry::all().filter_map(|function| Some((function, function.0.operator?)));
     let row = |(function, symbol): (crate::plan::function::FunctionRef, &str)| {
-        let arguments: Vec<u32> = function.arguments.iter().map(parameter).collect();
-        let (left, right) = match arguments.as_slice() {
-            [left, right] => (*left, *right),
-            [right] => (0, *right),
-            _ => (0, 0),
-        };
+        let types = Types::of(&function, &view.schema);
+        let [left, right] = types.operands();
         Some(vec![
             oid(oids::operator(&function)),
             Value::text(symbol),
@@ -262,7 +204,7 @@ pub(crate) fn operators(view: &CatalogView) -> Rows {
             letter(if left == 0 { 'l' } else { 'b' }),
             oid(left),
             oid(right),
-            oid(result(&function.result)),
+            oid(types.result),
             oid(oids::of(&function)),
         ])
     };

@@ -1,6 +1,6 @@
 //! The schema `pg_catalog`: PostgreSQL 15's relations.
 //!
-//! Not included: relations that hold secrets (pg_authid, pg_shadow), and those
+//! Not included: relations that hold secrets (pg_shadow, pg_user_mapping), and those
 //! whose rows would have to be invented (pg_stat_wal, …). Queries of them
 //! fail with 42P01 instead of returning no rows.
 
@@ -10,14 +10,17 @@ mod catalog_oid;
 mod class;
 mod cluster;
 mod constraint;
+mod dependency;
 mod extension;
 mod function;
 mod listing;
+mod operator_class;
 mod packed;
 mod partition;
 mod rights;
 mod routine;
 mod session;
+mod shared_dependency;
 pub(super) mod statistics;
 mod support;
 mod user_type;
@@ -33,21 +36,23 @@ use crate::catalog::schema::Namespace;
 const SOURCES: &[(&str, Source)] = &[
     ("pg_aggregate", aggregate::aggregates),
     ("pg_am", support::access_methods),
-    ("pg_amop", support::family_operators),
-    ("pg_amproc", support::family_functions),
+    ("pg_amop", operator_class::operators),
+    ("pg_amproc", operator_class::functions),
     ("pg_attrdef", class::defaults),
     ("pg_attribute", class::attributes),
     ("pg_auth_members", cluster::memberships),
+    ("pg_authid", cluster::identities),
     ("pg_available_extension_versions", extension::versions),
     ("pg_available_extensions", extension::available),
     ("pg_cast", support::casts),
     ("pg_class", class::classes),
     ("pg_collation", support::collations),
     ("pg_constraint", constraint::constraints),
+    ("pg_conversion", support::conversions),
     ("pg_cursors", session::cursors),
     ("pg_database", cluster::databases),
     ("pg_default_acl", rights::default_privileges),
-    ("pg_depend", constraint::dependencies),
+    ("pg_depend", dependency::dependencies),
     ("pg_description", listing::descriptions),
     ("pg_enum", user_type::labels),
     ("pg_extension", extension::extensions),
@@ -58,9 +63,9 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_locks", activity::locks),
     ("pg_matviews", view::materialized),
     ("pg_namespace", class::namespaces),
-    ("pg_opclass", extension::operator_classes),
+    ("pg_opclass", operator_class::classes),
     ("pg_operator", function::operators),
-    ("pg_opfamily", pg_type::operator_families),
+    ("pg_opfamily", operator_class::families),
     ("pg_partitioned_table", partition::tables),
     ("pg_policies", rights::listed_policies),
     ("pg_policy", rights::policies),
@@ -73,6 +78,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_sequence", class::sequences),
     ("pg_sequences", listing::sequences),
     ("pg_settings", cluster::settings),
+    ("pg_shdepend", shared_dependency::dependencies),
     ("pg_shdescription", listing::shared_descriptions),
     ("pg_stat_activity", activity::sessions),
     ("pg_stat_archiver", statistics::archiver),
@@ -98,6 +104,10 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_timezone_names", statistics::zone_names),
     ("pg_trigger", routine::triggers),
     ("pg_ts_config", packed::configurations),
+    ("pg_ts_config_map", packed::mappings),
+    ("pg_ts_dict", packed::dictionaries),
+    ("pg_ts_parser", packed::parsers),
+    ("pg_ts_template", packed::templates),
     ("pg_type", pg_type::types),
     ("pg_user", cluster::users),
     ("pg_views", view::views),

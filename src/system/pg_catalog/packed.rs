@@ -1,18 +1,14 @@
-//! The range types and the configurations of text search.
+//! The range types and the objects of text search.
 
 use super::super::CatalogView;
 use super::super::object::SYSTEM_ROLE;
 use super::super::pg_type;
 use super::super::relation::Rows;
-use super::super::value::oid;
-use crate::catalog::schema::Namespace;
-use crate::plan::function::oids;
+use super::super::value::{built_in, function, oid, optional};
+use crate::plan::function::search::dictionary::{Dictionary, PARSER};
 use crate::types::Value;
 use crate::types::packed::configuration::Configuration;
 use crate::types::packed::{Kind, Subtype};
-
-/// The oid of the only parser of text search.
-const DEFAULT_PARSER: u32 = 3722;
 
 pub(crate) fn ranges(_: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
@@ -25,14 +21,14 @@ pub(crate) fn ranges(_: &CatalogView) -> Rows {
     ];
     let row = |subtype: Subtype| {
         let (range, bound) = (Kind::Range(subtype), subtype.ty());
-        let function = |purpose| oids::named(&format!("{}_{purpose}", range.name())).pop();
+        let named = |purpose| function(&format!("{}_{purpose}", range.name()));
         vec![
             oid(range.oid()),
             oid(bound.oid()),
             oid(Kind::Multirange(subtype).oid()),
             oid(pg_type::operator_class(&bound)),
-            oid(function("canonical").unwrap_or(0)),
-            oid(function("subdiff").unwrap_or(0)),
+            named("canonical"),
+            named("subdiff"),
         ]
     };
     Rows::new(COLUMNS, Subtype::ALL.map(row).to_vec())
@@ -41,13 +37,68 @@ pub(crate) fn ranges(_: &CatalogView) -> Rows {
 pub(crate) fn configurations(_: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &["oid", "cfgname", "cfgnamespace", "cfgowner", "cfgparser"];
     let row = |configuration: Configuration| {
-        vec![
-            oid(configuration.oid()),
-            Value::text(configuration.name()),
-            oid(Namespace::PgCatalog.oid()),
-            oid(SYSTEM_ROLE),
-            oid(DEFAULT_PARSER),
-        ]
+        let rest = [oid(SYSTEM_ROLE), oid(PARSER.0)];
+        built_in((configuration.oid(), configuration.name()), rest)
     };
     Rows::new(COLUMNS, Configuration::ALL.map(row).to_vec())
+}
+
+pub(crate) fn mappings(_: &CatalogView) -> Rows {
+    let rows = Configuration::ALL.into_iter().flat_map(|configuration| {
+        Dictionary::mapping(configuration).map(move |(token, it)| {
+            vec![
+                oid(configuration.oid()),
+                Value::Int(token),
+                Value::Int(1),
+                oid(it.oid),
+            ]
+        })
+    });
+    Rows::new(
+        &["mapcfg", "maptokentype", "mapseqno", "mapdict"],
+        rows.collect(),
+    )
+}
+
+pub(crate) fn dictionaries(_: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "dictname",
+        "dictnamespace",
+        "dictowner",
+        "dicttemplate",
+        "dictinitoption",
+    ];
+    let row = |it: Dictionary| {
+        built_in(
+            (it.oid, it.name),
+            [oid(SYSTEM_ROLE), oid(it.template.0), optional(it.options)],
+        )
+    };
+    Rows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+}
+
+pub(crate) fn templates(_: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &["oid", "tmplname", "tmplnamespace", "tmplinit", "tmpllexize"];
+    let row = |it: Dictionary| {
+        let named = |step| function(&format!("d{}_{step}", it.template.1));
+        built_in(it.template, ["init", "lexize"].map(named))
+    };
+    Rows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+}
+
+pub(crate) fn parsers(_: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "prsname",
+        "prsnamespace",
+        "prsstart",
+        "prstoken",
+        "prsend",
+        "prsheadline",
+        "prslextype",
+    ];
+    let steps = ["start", "nexttoken", "end", "headline", "lextype"];
+    let functions = steps.map(|it| function(&format!("prsd_{it}")));
+    Rows::new(COLUMNS, vec![built_in(PARSER, functions)])
 }

@@ -4,11 +4,9 @@ use super::super::CatalogView;
 use super::super::pg_type;
 use super::super::relation::Rows;
 use super::super::value::{int, int2_vector, letter, oid, oid_vector, optional};
-use super::catalog_oid::{CLASS, TYPE};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::partition::{KeyPart, Strategy};
-use crate::catalog::schema::{FIRST_USER_OID, Schema};
-use crate::types::Row;
+use crate::catalog::schema::Schema;
 use crate::types::id::ObjectId;
 
 pub(crate) fn tables(view: &CatalogView) -> Rows {
@@ -65,40 +63,8 @@ pub(crate) fn inherits(view: &CatalogView) -> Rows {
     Rows::new(&["inhrelid", "inhparent", "inhseqno"], rows.collect())
 }
 
-/// The rows of `pg_depend`.
-pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
-    let (schema, mut rows) = (&view.schema, Vec::new());
-    let mut add = |own, (class, on), kind| {
-        rows.push(vec![
-            oid(CLASS),
-            oid(own),
-            oid(0),
-            oid(class),
-            oid(on),
-            oid(0),
-            letter(kind),
-        ]);
-    };
-    for (own, of, table) in links(schema) {
-        add(own, (CLASS, of), if own == table { 'a' } else { 'P' });
-        if own != table {
-            add(own, (CLASS, table), 'S');
-        }
-    }
-    for (id, own) in &schema.partitioning {
-        for part in own.key.iter().flat_map(|it| &it.parts) {
-            if let KeyPart::Expression(_, ty) = part
-                && ty.oid() >= FIRST_USER_OID
-            {
-                add(id.0, (TYPE, ty.oid()), 'n');
-            }
-        }
-    }
-    rows
-}
-
 /// The oids of each table or index that is a partition, of its parent, and of its table.
-fn links(schema: &Schema) -> Vec<(u32, u32, u32)> {
+pub(super) fn links(schema: &Schema) -> Vec<(u32, u32, u32)> {
     let mut links = Vec::new();
     for (id, own) in &schema.partitioning {
         links.extend(own.parent.iter().map(|it| (id.0, it.0.0, id.0)));

@@ -1,14 +1,10 @@
-//! The routines and triggers of users, with their comments and dependencies.
+//! The routines and triggers of users, with their comments.
 
 use super::super::CatalogView;
-use super::super::object;
 use super::super::relation::Rows;
 use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
-use super::catalog_oid::{
-    CLASS, CONSTRAINT, DEFAULT, FUNCTION, NAMESPACE, POLICY, RULE, TRIGGER, TYPE,
-};
-use crate::catalog::routine::{Mode, Routine, called_in};
-use crate::catalog::schema::FIRST_USER_OID;
+use super::catalog_oid::{FUNCTION, POLICY, TRIGGER};
+use crate::catalog::routine::{Mode, Routine};
 use crate::plan::function::names::INTERNAL_LANGUAGE;
 use crate::plan::function::string::quote_identifier;
 use crate::types::{Row, Type, Value};
@@ -156,91 +152,4 @@ pub(super) fn descriptions(view: &CatalogView) -> impl Iterator<Item = Row> {
                 Value::text(text.as_deref()?),
             ])
         })
-}
-
-/// The rows of `pg_depend`, by which pg_dump orders its output.
-pub(super) fn dependencies(view: &CatalogView) -> Vec<Row> {
-    let (schema, mut rows, mut texts) = (&view.schema, Vec::new(), Vec::new());
-    let mut add = |of: (u32, u32), on: (u32, u32), kind| {
-        rows.push(vec![
-            oid(of.0),
-            oid(of.1),
-            oid(0),
-            oid(on.0),
-            oid(on.1),
-            oid(0),
-            letter(kind),
-        ])
-    };
-    for routine in schema.routines.values() {
-        let own = (FUNCTION, routine.id.0);
-        add(own, (NAMESPACE, routine.namespace.oid()), 'n');
-        routine
-            .types()
-            .filter(|it| *it >= FIRST_USER_OID)
-            .for_each(|ty| add(own, (TYPE, ty), 'n'));
-        routine
-            .callees()
-            .for_each(|it| add(own, (FUNCTION, it.0), 'n'));
-        let tables = routine.types().filter_map(|it| schema.table_of_type(it));
-        tables.for_each(|table| add(own, (CLASS, table.id.0), 'n'));
-        texts.extend(
-            routine
-                .parameters
-                .iter()
-                .flat_map(|it| &it.default)
-                .map(|it| (own, it)),
-        );
-    }
-    for (table, trigger) in schema.all_triggers() {
-        let own = (TRIGGER, trigger.id.0);
-        add(own, (CLASS, table.id.0), 'a');
-        if !trigger.calls_built_in() {
-            add(own, (FUNCTION, trigger.routine.0), 'n');
-        }
-        texts.extend(trigger.condition.iter().map(|it| (own, it)));
-    }
-    for (own, text) in texts.into_iter().chain(other_texts(view)) {
-        called_in(text).for_each(|id| add(own, (FUNCTION, id.0), 'n'));
-    }
-    rows
-}
-
-/// The stored texts of tables, domains and views, each with the catalog and oid of its object.
-fn other_texts(view: &CatalogView) -> Vec<((u32, u32), &String)> {
-    let (schema, mut texts) = (&view.schema, Vec::new());
-    for shown in object::tables(view) {
-        for (_, column) in shown.table.visible() {
-            let own = (DEFAULT, super::class::default_oid(shown.oid(), column));
-            texts.extend(
-                column
-                    .default
-                    .iter()
-                    .chain(&column.generated)
-                    .map(|it| (own, it)),
-            );
-        }
-        texts.extend(
-            shown
-                .table
-                .checks
-                .iter()
-                .map(|it| ((CONSTRAINT, it.id.0), &it.expression)),
-        );
-    }
-    for ty in schema.types.values() {
-        texts.extend(
-            ty.default
-                .iter()
-                .chain(ty.checks.iter().map(|it| &it.expression))
-                .map(|it| ((TYPE, ty.defined.oid), it)),
-        );
-    }
-    texts.extend(
-        schema
-            .views
-            .values()
-            .map(|it| ((RULE, it.rule.0), &it.query)),
-    );
-    texts
 }

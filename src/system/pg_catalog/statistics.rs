@@ -33,12 +33,10 @@ pub(crate) fn databases(view: &CatalogView) -> Rows {
         "conflicts",
         "stats_reset",
     ];
+    let sessions = view.live.sessions();
     let row = |cluster: &Cluster| {
-        let counts = view.counted.database(cluster.id)?;
-        let sessions = view
-            .sessions
-            .iter()
-            .filter(|it| it.database == cluster.id.oid());
+        let counts = view.live.database(cluster.id)?;
+        let sessions = sessions.iter().filter(|it| it.database == cluster.id.oid());
         let rows = |kind: usize| counts.tables.values().map(|it| it.all()[kind]).sum();
         let mut row = named(view, cluster);
         let events = [
@@ -116,11 +114,11 @@ fn tables<'a>(view: &CatalogView, tables: impl Iterator<Item = object::Shown<'a>
         "analyze_count",
         "autoanalyze_count",
     ];
-    let counts = view.counted.database(view.cluster.id).unwrap_or_default();
+    let counts = view.live.database(view.cluster.id).unwrap_or_default();
     let row = |shown: object::Shown<'_>| {
         let table = shown.table;
         let is_stored = !table.namespace.is_system() && !table.id.is_temporary();
-        let rows = is_stored.then(|| view.counted.rows(table.id)).flatten();
+        let rows = is_stored.then(|| view.live.rows(table.id)).flatten();
         let mut row = vec![
             oid(shown.oid()),
             Value::text(table.namespace.name()),
@@ -227,7 +225,7 @@ fn statements(view: &CatalogView) -> Rows {
     };
     Rows::new(
         COLUMNS,
-        view.counted.statements().into_iter().map(row).collect(),
+        view.live.statements().into_iter().map(row).collect(),
     )
 }
 

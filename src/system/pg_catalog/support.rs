@@ -1,20 +1,23 @@
-//! Access methods, operator families, collations, extensions, languages,
-//! tablespaces and casts.
+//! Access methods, collations, conversions, languages, tablespaces and casts.
 
 use super::super::CatalogView;
 use super::super::object::SYSTEM_ROLE;
-use super::super::pg_type;
 use super::super::relation::Rows;
-use super::super::value::{letter, oid, optional};
+use super::super::value::{built_in, function, letter, oid, optional};
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::properties::Collation;
 use crate::catalog::routine::Language;
 use crate::catalog::schema::Namespace;
 use crate::plan::coerce::{self, Strength};
-use crate::plan::function::names::TABLESPACES;
-use crate::types::{Row, Value};
+use crate::plan::function::names::{INTERNAL_LANGUAGE, TABLESPACES};
+use crate::types::{Type, Value};
 
-const BTREE: u32 = 403;
+/// The call handler, the inline handler and the validator of PL/pgSQL.
+pub(super) const PLPGSQL_FUNCTIONS: [&str; 3] = [
+    "plpgsql_call_handler",
+    "plpgsql_inline_handler",
+    "plpgsql_validator",
+];
 
 /// PostgreSQL's names of the access methods. How rows are stored depends on the
 /// replica.
@@ -31,49 +34,30 @@ pub(crate) fn access_methods(_: &CatalogView) -> Rows {
     )
 }
 
-/// The operators of the B-tree families, one per line as in PostgreSQL: oid,
-/// family, left type, right type, strategy, operator.
-const FAMILY_OPERATORS: &str = include_str!("../columns/amop.txt");
-
-pub(crate) fn family_operators(_: &CatalogView) -> Rows {
+/// The conversions from and to UTF8. A line of the list has the oid, the name and the two encodings.
+pub(crate) fn conversions(_: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "oid",
-        "amopfamily",
-        "amoplefttype",
-        "amoprighttype",
-        "amopstrategy",
-        "amopopr",
-        "amoppurpose",
-        "amopmethod",
+        "conname",
+        "connamespace",
+        "conowner",
+        "conforencoding",
+        "contoencoding",
+        "condefault",
     ];
     let row = |line: &str| {
-        let row = numbers(line);
-        row.into_iter().chain([letter('s'), oid(BTREE)]).collect()
+        let words: Vec<&str> = line.split(' ').collect();
+        let number = |at: usize| words[at].parse().expect("the list is constant");
+        let rest = [
+            oid(SYSTEM_ROLE),
+            oid(number(2)),
+            oid(number(3)),
+            Value::Bool(true),
+        ];
+        built_in((number(0), words[1]), rest)
     };
-    Rows::new(COLUMNS, FAMILY_OPERATORS.lines().map(row).collect())
-}
-
-/// The comparison functions of the B-tree families, one per line: oid, family,
-/// left type, right type, support function number, function.
-const FAMILY_FUNCTIONS: &str = include_str!("../columns/amproc.txt");
-
-pub(crate) fn family_functions(_: &CatalogView) -> Rows {
-    const COLUMNS: &[&str] = &[
-        "oid",
-        "amprocfamily",
-        "amproclefttype",
-        "amprocrighttype",
-        "amprocnum",
-        "amproc",
-    ];
-    Rows::new(COLUMNS, FAMILY_FUNCTIONS.lines().map(numbers).collect())
-}
-
-fn numbers(line: &str) -> Row {
-    let numbers = line.split(' ').map(str::parse);
-    numbers
-        .map(|number| Value::Int(number.expect("the lists are constant")))
-        .collect()
+    let lines = include_str!("../columns/conversions.txt").lines();
+    Rows::new(COLUMNS, lines.map(row).collect())
 }
 
 /// The collations that COLLATE accepts. All of them order by bytes.
@@ -111,21 +95,34 @@ pub(crate) fn collations(_: &CatalogView) -> Rows {
     Rows::new(COLUMNS, Collation::ALL.map(row).to_vec())
 }
 
-/// Only `internal`, since all functions are built in.
 pub(crate) fn languages(_: &CatalogView) -> Rows {
-    let row = |number, name: &str| {
-        let flags = [name == "plpgsql", name != "internal"].map(Value::Bool);
-        [oid(number), Value::text(name), oid(SYSTEM_ROLE)]
-            .into_iter()
-            .chain(flags)
-            .collect()
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "lanname",
+        "lanowner",
+        "lanispl",
+        "lanpltrusted",
+        "lanplcallfoid",
+        "laninline",
+        "lanvalidator",
+    ];
+    let row = |number, name: &str, functions: [&str; 3]| {
+        let mut row = vec![oid(number), Value::text(name), oid(SYSTEM_ROLE)];
+        row.extend([name == "plpgsql", name != "internal"].map(Value::Bool));
+        row.extend(functions.map(function));
+        row
     };
-    let mut rows = vec![row(super::function::INTERNAL, "internal")];
-    rows.extend([Language::Sql, Language::PlPgSql].map(|it| row(it.oid(), it.name())));
-    Rows::new(
-        &["oid", "lanname", "lanowner", "lanispl", "lanpltrusted"],
-        rows,
-    )
+    let (sql, plpgsql) = (Language::Sql, Language::PlPgSql);
+    let rows = vec![
+        row(
+            INTERNAL_LANGUAGE,
+            "internal",
+            ["", "", "fmgr_internal_validator"],
+        ),
+        row(sql.oid(), sql.name(), ["", "", "fmgr_sql_validator"]),
+        row(plpgsql.oid(), plpgsql.name(), PLPGSQL_FUNCTIONS),
+    ];
+    Rows::new(COLUMNS, rows)
 }
 
 pub(crate) fn tablespaces(_: &CatalogView) -> Rows {
@@ -136,45 +133,34 @@ pub(crate) fn tablespaces(_: &CatalogView) -> Rows {
     )
 }
 
-/// The casts that do not convert through text. Their functions have no oids.
+/// The casts that do not convert through text. A line of the list has the oid, the two types, the
+/// function and the method of a cast in PostgreSQL.
 pub(crate) fn casts(_: &CatalogView) -> Rows {
-    /// The first oid of a cast, below the oids of functions that PostgreSQL
-    /// does not have.
-    const FIRST: u32 = 14_000;
-    let types: Vec<_> = pg_type::plain().collect();
-    let mut rows = Vec::new();
-    for from in &types {
-        for to in types.iter().filter(|to| !to.same_base(from)) {
-            let Some(strength) = coerce::in_catalog(from, to) else {
-                continue;
-            };
-            let context = match strength {
-                Strength::Implicit => 'i',
-                Strength::Assignment => 'a',
-                Strength::Explicit => 'e',
-            };
-            let method = if coerce::is_relabel(from, to) {
-                'b'
-            } else {
-                'f'
-            };
-            rows.push(vec![
-                oid(FIRST + rows.len() as u32),
-                oid(from.oid()),
-                oid(to.oid()),
-                letter(context),
-                letter(method),
-            ]);
-        }
-    }
-    Rows::new(
-        &[
-            "oid",
-            "castsource",
-            "casttarget",
-            "castcontext",
-            "castmethod",
-        ],
-        rows,
-    )
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "castsource",
+        "casttarget",
+        "castfunc",
+        "castmethod",
+        "castcontext",
+    ];
+    let row = |line: &str| {
+        let (numbers, method) = line.rsplit_once(' ')?;
+        let numbers: Vec<u32> = numbers.split(' ').flat_map(str::parse).collect();
+        let (from, to) = (
+            Type::from_oid(*numbers.get(1)?)?,
+            Type::from_oid(*numbers.get(2)?)?,
+        );
+        // A cast to the same type applies a modifier.
+        let same = (from == to).then_some(Strength::Implicit);
+        let context = match same.or(coerce::in_catalog(&from, &to))? {
+            Strength::Implicit => 'i',
+            Strength::Assignment => 'a',
+            Strength::Explicit => 'e',
+        };
+        let rest = [Value::text(method), letter(context)];
+        Some(numbers.into_iter().map(oid).chain(rest).collect())
+    };
+    let lines = include_str!("../columns/casts.txt").lines();
+    Rows::new(COLUMNS, lines.filter_map(row).collect())
 }

@@ -56,16 +56,25 @@ pub(crate) fn rules(view: &CatalogView) -> Rows {
         "ev_qual",
         "ev_action",
     ];
-    let rows = view.schema.views.values().map(|it| {
+    /// The oid of the rule of a system view comes so far after the view's, as in PostgreSQL.
+    const RULE_OFFSET: u32 = 3;
+    let own = view
+        .schema
+        .views
+        .values()
+        .map(|it| (it.rule.0, it.id.0, it.query.as_str()));
+    let system = object::relations(view).filter(|it| it.is_system() && it.kind == 'v');
+    let system = system.map(|it| (it.oid() + RULE_OFFSET, it.oid(), "<>"));
+    let rows = own.chain(system).map(|(rule, of, query)| {
         vec![
-            oid(it.rule.0),
+            oid(rule),
             Value::text("_RETURN"),
-            oid(it.id.0),
+            oid(of),
             letter('1'),
             letter('O'),
             Value::Bool(true),
             Value::text("<>"),
-            Value::text(it.query.as_str()),
+            Value::text(query),
         ]
     });
     Rows::new(COLUMNS, rows.collect())

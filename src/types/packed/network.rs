@@ -21,6 +21,20 @@ pub struct Network {
     pub prefix: u8,
 }
 
+impl From<std::net::IpAddr> for Network {
+    fn from(host: std::net::IpAddr) -> Network {
+        let (width, address) = match host.to_canonical() {
+            std::net::IpAddr::V4(it) => (32, it.to_bits().into()),
+            std::net::IpAddr::V6(it) => (128, it.to_bits()),
+        };
+        Network {
+            width,
+            address,
+            prefix: width,
+        }
+    }
+}
+
 impl Network {
     pub fn of(value: &Value) -> Network {
         let bytes = value.bytes_at(0);

@@ -552,7 +552,9 @@ fn class(ty: &Type) -> Option<Class> {
         | Type::Regproc
         | Type::Regnamespace
         | Type::Regprocedure
-        | Type::Regrole => Class::Integer,
+        | Type::Regrole
+        | Type::Regoperator
+        | Type::Regdictionary => Class::Integer,
         Type::Float4 | Type::Float8 => Class::Float,
         Type::Numeric(_) => Class::Numeric,
         Type::Text | Type::Varchar(_) | Type::Char(_) => Class::Text,
@@ -619,10 +621,7 @@ fn native_cast(from: &Type, to: &Type) -> Option<NativeCast> {
         (T::Int2, T::Int2 | T::Int4 | T::Int8) => NativeCast::Same,
         (T::Int4, T::Int4 | T::Int8) | (T::Int8, T::Int8) => NativeCast::Same,
         (T::Oid, T::Oid | T::Int8) => NativeCast::Same,
-        (
-            T::Regclass | T::Regtype | T::Regproc | T::Regnamespace | T::Regprocedure | T::Regrole,
-            T::Oid | T::Int8,
-        ) => NativeCast::Same,
+        (_, T::Oid | T::Int8) if from.is_reg() => NativeCast::Same,
         (T::Float4, T::Float4 | T::Float8) | (T::Float8, T::Float8) => NativeCast::Same,
         (T::Text | T::Varchar(_) | T::Char(Some(_)) | T::Name, T::Text | T::Varchar(None)) => {
             NativeCast::Same

@@ -1,0 +1,115 @@
+//! Collects the state of nodes, replicas, sessions and counters for the system relations.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Dispatch, transactions};
+use crate::catalog::{Cluster, User};
+use crate::leader::cluster::DataCluster;
+use crate::plan::context::Context;
+use crate::plan::monitor::Stored;
+use crate::system::statistics::{DatabaseCounts, StatementCounts};
+use crate::system::work::{JobView, QuorumView, TransactionView};
+use crate::system::{Live, LockView, NodeView, ReplicaView, SessionView};
+use crate::types::difference::Difference;
+use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId};
+use crate::types::two_phase::PreparedTransaction;
+
+/// The node as one statement sees it.
+pub(super) struct Viewpoint {
+    pub(super) dispatch: Arc<Dispatch>,
+    pub(super) own: Arc<DataCluster>,
+    pub(super) user: Arc<User>,
+    pub(super) context: Arc<Context>,
+}
+
+impl Viewpoint {
+    /// The data clusters whose replicas the session sees: its own, or in
+    /// the system cluster all that its user may access.
+    fn shown(&self) -> Vec<Arc<DataCluster>> {
+        if !self.own.is_system() {
+            return vec![self.own.clone()];
+        }
+        let mut all = self.dispatch.data_clusters();
+        all.retain(|it| it.definition().is_ok_and(|it| it.is_visible_to(&self.user)));
+        all
+    }
+}
+
+impl Live for Viewpoint {
+    fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
+        self.dispatch.node_views()
+    }
+
+    fn quorum(&self) -> QuorumView {
+        self.dispatch.quorum_view()
+    }
+
+    fn jobs(&self) -> Vec<JobView> {
+        self.dispatch.jobs(&self.shown())
+    }
+
+    fn replicas(&self) -> Vec<ReplicaView> {
+        let shown = self.shown().into_iter();
+        shown
+            .flat_map(|it| self.dispatch.replicas_of(&it))
+            .collect()
+    }
+
+    fn differences(&self) -> Vec<(ReplicaId, Difference)> {
+        // They are rows of any table, whatever its privileges and policies are.
+        let (actor, shown) = (&self.context.actor, self.shown());
+        let is_open = |it: &Cluster| {
+            let user = actor.user.as_ref();
+            user.is_some_and(|user| it.is_shared_with(user.id))
+                && (it.schema.rights.is_empty() || actor.is_superuser)
+        };
+        let open = shown
+            .iter()
+            .filter(|it| it.definition().is_ok_and(|it| is_open(&it)));
+        let differences = open
+            .flat_map(|it| it.replicas.members())
+            .flat_map(|member| {
+                let kept = member.endpoint.kept().into_iter();
+                kept.map(move |row| (member.id, row))
+            });
+        differences.collect()
+    }
+
+    fn sessions(&self) -> Vec<SessionView> {
+        self.dispatch.presences.views()
+    }
+
+    fn transactions(&self) -> Vec<TransactionView> {
+        transactions::views(&self.shown(), &self.sessions())
+    }
+
+    fn locks(&self) -> BTreeSet<LockView> {
+        self.own.advisory.views()
+    }
+
+    fn prepared(&self) -> Vec<Arc<PreparedTransaction>> {
+        self.own
+            .log
+            .with_signals(self.own.id, |it| it.prepared.all())
+    }
+
+    fn database(&self, id: ClusterId) -> Option<DatabaseCounts> {
+        let cluster = match id == self.own.id {
+            true => self.own.clone(),
+            false => self.dispatch.clusters.get(&id)?.clone(),
+        };
+        let schema = cluster.definition().ok()?.schema.clone();
+        Some(cluster.statistics.counts(|it| schema.table(it).is_some()))
+    }
+
+    fn statements(&self) -> Vec<StatementCounts> {
+        self.own.statistics.statements.all()
+    }
+
+    fn rows(&self, table: TableId) -> Option<u64> {
+        let (own, stored) = (&self.own, Stored::Table(table));
+        let measure = || own.statistics.size(&own.replicas, stored);
+        Some(self.context.limits.run(measure).ok()??.rows)
+    }
+}

@@ -1,0 +1,411 @@
+//! `pg_depend`, by which pg_dump orders its output and tools show what an object needs.
+//!
+//! DROP does not use it: it finds the dependents in the schema itself.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::super::object::{self, ShownIndex};
+use super::super::relation::Rows;
+use super::super::value::{letter, oid};
+use super::super::{CatalogView, columns_in};
+use super::catalog_oid::{
+    CLASS, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE, NAMESPACE,
+    OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
+};
+use super::extension::members;
+use super::partition::links;
+use crate::catalog::extension::OWN_EXTENSION;
+use crate::catalog::partition::KeyPart;
+use crate::catalog::routine::{Language, called_in};
+use crate::catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Table};
+use crate::plan::bind;
+use crate::plan::function::{names, oids};
+use crate::plan::parse::casts;
+use crate::plan::procedure::Procedure;
+use crate::types::id::{ColumnId, ObjectId, TableId};
+use crate::types::ty::Shape;
+
+/// The oid of a catalog, that of an object in it, and the number of a column or 0.
+type Address = (u32, u32, u16);
+
+/// The values of `deptype`. They tell whether and how an object is dropped with the one it needs.
+const NORMAL: char = 'n';
+const AUTOMATIC: char = 'a';
+const INTERNAL: char = 'i';
+const MEMBER: char = 'e';
+/// Those of a partition's index, constraint or trigger on the parent's, and on the partition.
+const INHERITED: char = 'P';
+const OF_PARTITION: char = 'S';
+
+pub(crate) fn dependencies(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "classid",
+        "objid",
+        "objsubid",
+        "refclassid",
+        "refobjid",
+        "refobjsubid",
+        "deptype",
+    ];
+    let mut found = Found {
+        view,
+        all: BTreeSet::new(),
+    };
+    for shown in object::tables(view) {
+        let table = Arc::new(shown.table.clone());
+        found.table(&table);
+        found.constraints(&table);
+        object::indexes(&table)
+            .iter()
+            .for_each(|it| found.index(&table, it));
+        found.triggers(&table);
+        found.policies(&table);
+    }
+    found.partitions();
+    found.sequences();
+    found.views();
+    found.types();
+    found.routines();
+    found.extensions();
+    for (id, defaults) in &view.schema.default_grants {
+        if let Some(namespace) = defaults.namespace {
+            found.add(
+                (DEFAULT_PRIVILEGES, id.0, 0),
+                (NAMESPACE, namespace, 0),
+                AUTOMATIC,
+            );
+        }
+    }
+    let rows = found.all.into_iter().map(|(of, on, kind)| {
+        let oids = [of.0, of.1, of.2.into(), on.0, on.1, on.2.into()];
+        oids.into_iter().map(oid).chain([letter(kind)]).collect()
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+struct Found<'a> {
+    view: &'a CatalogView,
+    all: BTreeSet<(Address, Address, char)>,
+}
+
+impl Found<'_> {
+    fn add(&mut self, of: Address, on: Address, kind: char) {
+        self.all.insert((of, on, kind));
+    }
+
+    fn in_namespace(&mut self, of: Address, namespace: Namespace) {
+        self.add(of, (NAMESPACE, namespace.oid(), 0), NORMAL);
+    }
+
+    /// Nothing is recorded for built-in types.
+    fn on_type(&mut self, of: Address, ty: u32) {
+        let is_hstore = || {
+            self.view
+                .schema
+                .type_with(ty)
+                .is_some_and(|it| it.element().is_hstore())
+        };
+        if ty >= FIRST_USER_OID || is_hstore() {
+            self.add(of, (TYPE, ty, 0), NORMAL);
+        }
+    }
+
+    fn on_columns<'a>(
+        &mut self,
+        of: Address,
+        table: u32,
+        columns: impl IntoIterator<Item = &'a ColumnId>,
+        kind: char,
+    ) {
+        for column in columns {
+            self.add(of, (CLASS, table, column.0), kind);
+        }
+    }
+
+    /// Like [`Found::on_columns`], but on the whole relation if there are none.
+    fn on_relation<'a>(
+        &mut self,
+        of: Address,
+        table: u32,
+        columns: impl IntoIterator<Item = &'a ColumnId>,
+        kind: char,
+    ) {
+        let mut columns = columns.into_iter().peekable();
+        match columns.peek() {
+            Some(_) => self.on_columns(of, table, columns, kind),
+            None => self.add(of, (CLASS, table, 0), kind),
+        }
+    }
+
+    /// The routines, types and relations that a stored expression names.
+    fn on_text(&mut self, of: Address, text: &str) {
+        called_in(text).for_each(|id| self.add(of, (FUNCTION, id.0, 0), NORMAL));
+        for cast in casts::find(text).unwrap_or_default() {
+            if let Some(ty) = self.view.schema.stored_type(&cast.path) {
+                self.on_type(
+                    of,
+                    if cast.is_array {
+                        ty.array_oid()
+                    } else {
+                        ty.oid()
+                    },
+                );
+            } else if let Some((name, _)) = cast.literal
+                && cast.path == ["regclass"]
+                && let Ok(Some(relation)) = names::stored_relation_oid(&name, &self.view.context)
+            {
+                self.add(of, (CLASS, relation, 0), NORMAL);
+            }
+        }
+    }
+
+    /// The same for an expression over a table, and its columns.
+    fn on_expression(&mut self, of: Address, table: &Arc<Table>, text: &str, kind: char) {
+        self.on_columns(of, table.id.0, &self.view.used_columns(table, text), kind);
+        self.on_text(of, text);
+    }
+
+    /// A table or view with its row type, columns and defaults.
+    fn table(&mut self, table: &Arc<Table>) {
+        let own = (CLASS, table.id.0, 0);
+        self.in_namespace(own, table.namespace);
+        if let Some(ty) = table.row_type() {
+            self.add((TYPE, ty.oid(), 0), own, INTERNAL);
+            self.add((TYPE, ty.array_oid(), 0), (TYPE, ty.oid(), 0), INTERNAL);
+        }
+        for (_, column) in table.visible() {
+            let address = (CLASS, table.id.0, column.id.0);
+            let default = (DEFAULT, oids::of_default(table.id, column.id), 0);
+            self.on_type(address, column.declared().oid());
+            if let Some(text) = &column.generated {
+                self.add(default, address, INTERNAL);
+                self.on_expression(default, table, text, NORMAL);
+            } else if let Some(text) = &column.default {
+                self.add(default, address, AUTOMATIC);
+                self.on_text(default, text);
+            }
+        }
+        let key = self.view.schema.partition_key(table.id);
+        for part in key.into_iter().flat_map(|it| &it.parts) {
+            let columns = match part {
+                KeyPart::Column(id) => vec![*id],
+                KeyPart::Expression(text, ty) => {
+                    self.on_type(own, ty.oid());
+                    self.on_text(own, text);
+                    self.view.used_columns(table, text)
+                }
+            };
+            for column in columns {
+                self.add((CLASS, table.id.0, column.0), own, INTERNAL);
+            }
+        }
+    }
+
+    fn constraints(&mut self, table: &Arc<Table>) {
+        for check in &table.checks {
+            let (own, used) = (
+                (CONSTRAINT, check.id.0, 0),
+                self.view.used_columns(table, &check.expression),
+            );
+            self.on_relation(own, table.id.0, &used, AUTOMATIC);
+            self.on_columns(own, table.id.0, &used, NORMAL);
+            self.on_text(own, &check.expression);
+        }
+        for key in &table.foreign_keys {
+            let own = (CONSTRAINT, key.id.0, 0);
+            self.on_columns(own, table.id.0, &key.columns, AUTOMATIC);
+            self.on_columns(own, key.parent.0, &key.parent_columns, NORMAL);
+            self.inherited(own, table.id);
+            if let Some(index) = object::referenced_index(&self.view.schema, key) {
+                self.add(own, (CLASS, index.id.0, 0), NORMAL);
+            }
+        }
+    }
+
+    fn index(&mut self, table: &Arc<Table>, index: &ShownIndex<'_>) {
+        let (own, constraint) = ((CLASS, index.id.0, 0), (CONSTRAINT, index.id.0, 0));
+        let mut columns = index.include.to_vec();
+        for (at, column) in index.columns.iter().enumerate() {
+            match &column.key {
+                IndexKey::Column(id) => columns.push(*id),
+                IndexKey::Expression(text, _) => self.on_expression(own, table, text, AUTOMATIC),
+            }
+            if let Some(class) = index.class(table, at).filter(|it| it.extension.is_some()) {
+                self.add(own, (OPERATOR_CLASS, class.oid, 0), NORMAL);
+            }
+        }
+        if let Some(text) = index.predicate {
+            self.on_expression(own, table, text, AUTOMATIC);
+        }
+        if index.constraint {
+            self.add(own, constraint, INTERNAL);
+            self.inherited(constraint, table.id);
+        }
+        let holder = if index.constraint { constraint } else { own };
+        self.on_relation(holder, table.id.0, &columns, AUTOMATIC);
+    }
+
+    fn triggers(&mut self, table: &Arc<Table>) {
+        for trigger in self.view.schema.triggers_of(table.id) {
+            let own = (TRIGGER, trigger.id.0, 0);
+            self.add(own, (CLASS, table.id.0, 0), AUTOMATIC);
+            self.on_columns(own, table.id.0, &trigger.columns, NORMAL);
+            self.inherited(own, table.id);
+            if !trigger.calls_built_in() {
+                self.add(own, (FUNCTION, trigger.routine.0, 0), NORMAL);
+            }
+            if let Some(text) = &trigger.condition {
+                self.on_text(own, text);
+                if let Ok(bound) = bind::trigger_condition(text, table, &self.view.binding()) {
+                    self.on_columns(own, table.id.0, &columns_in(&bound, table), NORMAL);
+                }
+            }
+        }
+    }
+
+    fn policies(&mut self, table: &Table) {
+        for policy in &self.view.schema.rights_of(table.id.0).policies {
+            let own = (POLICY, policy.id.0, 0);
+            self.add(own, (CLASS, table.id.0, 0), AUTOMATIC);
+            for condition in policy.using.iter().chain(&policy.check) {
+                self.on_text(own, &condition.query);
+                for (relation, columns) in &condition.uses {
+                    if *relation != table.id.0 || !columns.is_empty() {
+                        self.on_relation(own, *relation, columns, NORMAL);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A constraint or trigger that a partition may have from its parent.
+    fn inherited(&mut self, own: Address, table: TableId) {
+        let mut lineage = self.view.schema.object_lineage(table, ObjectId(own.1));
+        if let Some((_, origin)) = lineage.nth(1) {
+            self.add(own, (own.0, origin.0, 0), INHERITED);
+            self.add(own, (CLASS, table.0, 0), OF_PARTITION);
+        }
+    }
+
+    fn partitions(&mut self) {
+        for (id, parent, table) in links(&self.view.schema) {
+            let (own, parent) = ((CLASS, id, 0), (CLASS, parent, 0));
+            if id == table {
+                self.add(own, parent, AUTOMATIC);
+            } else {
+                self.add(own, parent, INHERITED);
+                self.add(own, (CLASS, table, 0), OF_PARTITION);
+            }
+        }
+    }
+
+    fn sequences(&mut self) {
+        let schema = &self.view.schema;
+        for sequence in object::sequences(schema) {
+            let own = (CLASS, sequence.id.0, 0);
+            self.in_namespace(own, sequence.namespace);
+            if let Some((table, column)) = sequence.owner
+                && let Some(column) = schema.table(table).and_then(|it| it.column(column))
+            {
+                let identity = column.identity.as_ref();
+                let is_identity = identity.is_some_and(|it| it.sequence == sequence.id);
+                let kind = if is_identity { INTERNAL } else { AUTOMATIC };
+                self.add(own, (CLASS, table.0, column.id.0), kind);
+            }
+        }
+    }
+
+    /// The rule of each view needs the view and what its query uses.
+    fn views(&mut self) {
+        let schema = &self.view.schema;
+        for view in schema.views.values() {
+            let own = (RULE, view.rule.0, 0);
+            for kind in [INTERNAL, NORMAL] {
+                self.add(own, (CLASS, view.id.0, 0), kind);
+            }
+            for (relation, columns) in &view.uses {
+                self.on_relation(own, *relation, columns, NORMAL);
+            }
+            for (ty, number) in &view.attributes {
+                let user = schema.type_with(*ty).and_then(|it| schema.user_type(&it));
+                if let Some(relation) = user.and_then(|it| it.relation()) {
+                    self.add(own, (CLASS, relation, *number), NORMAL);
+                }
+            }
+            view.keys
+                .iter()
+                .for_each(|id| self.add(own, (CONSTRAINT, id.0, 0), NORMAL));
+            self.on_text(own, &view.query);
+            // The columns themselves depend on their types.
+            let columns = schema.heading(view.id).map_or(&[][..], |it| &it.columns);
+            let is_other = |ty: &&u32| columns.iter().all(|it| it.declared().oid() != **ty);
+            view.types
+                .iter()
+                .filter(is_other)
+                .for_each(|ty| self.on_type(own, *ty));
+        }
+    }
+
+    fn types(&mut self) {
+        let schema = &self.view.schema;
+        for user in schema.types.values() {
+            let own = (TYPE, user.defined.oid, 0);
+            self.in_namespace(own, user.namespace);
+            self.add((TYPE, user.array().oid(), 0), own, INTERNAL);
+            let extension = schema.extensions.get(&user.defined.name);
+            if let Some(extension) = extension.filter(|_| user.ty().is_of_extension()) {
+                self.add(own, (EXTENSION, extension.id.0, 0), MEMBER);
+            }
+            if let Shape::Domain(over) = &user.defined.shape {
+                self.on_type(own, over.oid());
+            }
+            user.default.iter().for_each(|it| self.on_text(own, it));
+            for check in &user.checks {
+                self.add((CONSTRAINT, check.id.0, 0), own, AUTOMATIC);
+                self.on_text((CONSTRAINT, check.id.0, 0), &check.expression);
+            }
+            if let Some(relation) = user.relation() {
+                self.add((CLASS, relation, 0), own, INTERNAL);
+                for (number, _, ty) in user.defined.attributes() {
+                    self.on_type((CLASS, relation, number), ty.oid());
+                }
+            }
+        }
+    }
+
+    fn routines(&mut self) {
+        for routine in self.view.schema.routines.values() {
+            let own = (FUNCTION, routine.id.0, 0);
+            self.in_namespace(own, routine.namespace);
+            routine.types().for_each(|ty| self.on_type(own, ty));
+            routine
+                .callees()
+                .for_each(|it| self.add(own, (FUNCTION, it.0, 0), NORMAL));
+            let defaults = routine.parameters.iter().flat_map(|it| &it.default);
+            defaults.for_each(|it| self.on_text(own, it));
+            if routine.language == Language::PlPgSql {
+                self.add(own, (LANGUAGE, routine.language.oid(), 0), NORMAL);
+            }
+        }
+    }
+
+    fn extensions(&mut self) {
+        let view = self.view;
+        for (available, extension) in view.schema.all_extensions() {
+            let own = (EXTENSION, extension.id.0, 0);
+            if available.permanent().is_none() {
+                self.in_namespace(own, extension.namespace);
+            }
+            for (class, id) in members(available.name) {
+                self.add((class, id, 0), own, MEMBER);
+            }
+        }
+        let schema = Namespace::Pyql.oid();
+        let relations = object::relations(view).filter(|it| it.namespace() == schema);
+        let own = (relations.map(|it| (CLASS, it.oid(), 0)))
+            .chain(Procedure::ALL.map(|it| (FUNCTION, it.oid(), 0)))
+            .chain([(NAMESPACE, schema, 0)]);
+        own.for_each(|it| self.add(it, (EXTENSION, OWN_EXTENSION, 0), MEMBER));
+    }
+}

@@ -1,0 +1,128 @@
+//! Operator classes and families, with the operators and functions of B-trees and hashes.
+
+use std::collections::BTreeMap;
+
+use super::super::CatalogView;
+use super::super::object::SYSTEM_ROLE;
+use super::super::relation::Rows;
+use super::super::value::{letter, oid};
+use crate::catalog::index_method::{IndexMethod, OperatorClass};
+use crate::catalog::schema::Namespace;
+use crate::plan::function::built_in;
+use crate::types::{Row, Type, Value};
+
+/// One operator of a family per line: oid, family, left type, right type, strategy, operator, method.
+const OPERATORS: &str = include_str!("../columns/amop.txt");
+
+/// One comparison function of a B-tree family per line: oid, family, left type, right type,
+/// support function number, function.
+const FUNCTIONS: &str = include_str!("../columns/amproc.txt");
+
+/// The strategy of `=` in B-trees.
+const EQUAL: u32 = 3;
+
+/// The classes of the access methods and of the created extensions, with their schemas.
+fn present(view: &CatalogView) -> impl Iterator<Item = (&'static OperatorClass, Namespace)> {
+    OperatorClass::all().filter_map(|it| Some((it, view.schema.namespace_of(it.extension)?)))
+}
+
+pub(crate) fn classes(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "opcmethod",
+        "opcname",
+        "opcnamespace",
+        "opcowner",
+        "opcfamily",
+        "opcintype",
+        "opcdefault",
+        "opckeytype",
+    ];
+    let rows = present(view).map(|(class, namespace)| {
+        let defined = view.schema.user_type_named(namespace, class.input);
+        vec![
+            oid(class.oid),
+            oid(class.method.oid()),
+            Value::text(class.name),
+            oid(namespace.oid()),
+            oid(SYSTEM_ROLE),
+            oid(class.family),
+            oid(defined.map_or_else(|| built_in::type_oid(class.input), |it| it.defined.oid)),
+            Value::Bool(class.is_default),
+            oid(class.key_type),
+        ]
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn families(view: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &["oid", "opfmethod", "opfname", "opfnamespace", "opfowner"];
+    let families: BTreeMap<_, _> = present(view).map(|it| (it.0.family, it)).collect();
+    let rows = families.into_values().map(|(class, namespace)| {
+        vec![
+            oid(class.family),
+            oid(class.method.oid()),
+            Value::text(class.family_name),
+            oid(namespace.oid()),
+            oid(SYSTEM_ROLE),
+        ]
+    });
+    Rows::new(COLUMNS, rows.collect())
+}
+
+pub(crate) fn operators(_: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "amopfamily",
+        "amoplefttype",
+        "amoprighttype",
+        "amopstrategy",
+        "amopopr",
+        "amopmethod",
+        "amoppurpose",
+    ];
+    let row = |line| numbers(line).map(oid).chain([letter('s')]).collect();
+    Rows::new(COLUMNS, OPERATORS.lines().map(row).collect())
+}
+
+pub(crate) fn functions(_: &CatalogView) -> Rows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "amprocfamily",
+        "amproclefttype",
+        "amprocrighttype",
+        "amprocnum",
+        "amproc",
+    ];
+    let row = |line| numbers(line).map(oid).collect::<Row>();
+    Rows::new(COLUMNS, FUNCTIONS.lines().map(row).collect())
+}
+
+fn numbers(line: &str) -> impl Iterator<Item = u32> {
+    line.split(' ')
+        .map(|it| it.parse().expect("the lists are constant"))
+}
+
+/// The oids of the operators `=` of B-trees by their operand types.
+pub(super) struct Equalities(BTreeMap<(u32, u32), u32>);
+
+impl Equalities {
+    pub(super) fn new() -> Equalities {
+        let read = |line| match numbers(line).collect::<Vec<_>>()[..] {
+            [_, _, left, right, EQUAL, operator, _] => Some(((left, right), operator)),
+            _ => None,
+        };
+        // The first of a pair of types is that of the default class.
+        Equalities(OPERATORS.lines().rev().filter_map(read).collect())
+    }
+
+    /// The operator by which a foreign key compares values of two types; 0 if none is listed.
+    pub(super) fn between(&self, left: &Type, right: &Type) -> u32 {
+        let [left, right] = [left, right].map(|ty| {
+            let class = IndexMethod::Btree.default_class(ty);
+            class.map_or(0, |it| built_in::type_oid(it.input))
+        });
+        let found = self.0.get(&(left, right)).or(self.0.get(&(left, left)));
+        found.copied().unwrap_or(0)
+    }
+}
