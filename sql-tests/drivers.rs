@@ -21,11 +21,19 @@ const MODULES: &str = "import psycopg, asyncpg, sqlalchemy, django, alembic, kub
 
 /// Runs all tests of a script. Returns the output if one fails.
 pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
+    run_with(&python()?, script, &[&sandbox.pg.to_string()])
+}
+
+/// Runs the test of pgAdmin, which needs an environment of its own.
+pub(crate) fn run_pgadmin(arguments: &[&str]) -> Result<(), String> {
+    let python = environment("pgadmin", &["pgadmin4==9.18"], "import pgadmin4")?;
+    run_with(&python, "test_pgadmin.py", arguments)
+}
+
+fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), String> {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/drivers");
-    let python = python()?;
-    let port = sandbox.pg.to_string();
     let mut command = Command::new(python);
-    command.arg(scripts.join(script)).arg(port);
+    command.arg(scripts.join(script)).args(arguments);
     // Keeps Python from creating files beside the scripts.
     finish(command.env("PYTHONDONTWRITEBYTECODE", "1"))
 }
@@ -84,18 +92,23 @@ fn command_for(script: &str) -> Command {
 
 /// The interpreter of the environment, in which the drivers are installed.
 pub(crate) fn python() -> Result<PathBuf, String> {
+    environment("drivers", DRIVERS, MODULES)
+}
+
+/// Installs packages in an environment, unless a script that imports them runs there.
+fn environment(name: &str, packages: &[&str], imports: &str) -> Result<PathBuf, String> {
     static INSTALLING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _alone = INSTALLING.lock();
-    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drivers");
+    let place = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let python = place.join("bin/python");
     let installed = |python: &Path| {
-        let check = Command::new(python).args(["-c", MODULES]).output();
+        let check = Command::new(python).args(["-c", imports]).output();
         check.is_ok_and(|output| output.status.success())
     };
     if !installed(&python) {
         finish(Command::new("python3").args(["-m", "venv"]).arg(&place))?;
         let install = ["-m", "pip", "install", "--quiet"];
-        finish(Command::new(&python).args(install).args(DRIVERS))?;
+        finish(Command::new(&python).args(install).args(packages))?;
     }
     Ok(python)
 }

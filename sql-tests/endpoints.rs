@@ -46,6 +46,7 @@ pub(crate) use journey::the_original_journey;
 pub(crate) use large::large_tables_arrive;
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
+pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
 pub(crate) use resume::joins_resume;
 pub(crate) use typed::types_are_brought;

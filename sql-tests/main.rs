@@ -178,6 +178,17 @@ async fn objects_match_those_of_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn built_in_objects_are_listed_as_by_postgresql() {
+    report(&endpoints::listings_match().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+async fn pgadmin_shows_what_it_shows_of_postgresql() {
+    report(endpoints::pgadmin_works().await.err().as_slice());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_journey_of_the_original_readme() {
     endpoints::the_original_journey().await;
 }

@@ -8,6 +8,7 @@
 //! One more script loads the schema of the sample database Pagila as it is, if that file is there.
 //! `PAGILA` names another place than `../shared/schemas/pagila-schema.sql`.
 
+pub(super) mod listings;
 mod random;
 
 use std::path::{Path, PathBuf};
