@@ -39,10 +39,10 @@ pub const FORMAT_RIGHTS: u32 = 5;
 
 /// The format from which on schemas can have procedures, constraint triggers, transition tables
 /// and INSTEAD OF triggers.
-pub const FORMAT_PROCEDURES: u32 = 5;
+pub const FORMAT_PROCEDURES: u32 = 6;
 
 /// The format of this program. It grows with each new kind of log entry or key.
-const FORMAT: u32 = FORMAT_TWO_PHASE;
+const FORMAT: u32 = FORMAT_PROCEDURES;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;
