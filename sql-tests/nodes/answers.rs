@@ -110,6 +110,8 @@ pub(crate) async fn reach_other_nodes(group: &mut Group) -> Vec<String> {
         group.nodes[lost].restart();
         group.is_whole().await;
     }
+    let interrupted = interrupt_a_procedure(group).await;
+    wrong.check("a procedure that commits", &interrupted, "08007, 1 row");
     wrong.check("a new data cluster", &survives_its_leader(group).await, "1");
     wrong.0
 }
@@ -165,6 +167,26 @@ async fn outlast_the_leader(group: &Group, ways: &[Way], wrong: &mut Differences
         }
     }
     lost
+}
+
+/// Kills the leader after a procedure has committed a row. It must neither run again nor succeed.
+async fn interrupt_a_procedure(group: &mut Group) -> String {
+    let lost = leader(group).await;
+    let own = &group.nodes[(lost + 1) % 3];
+    let (client, watcher) = (own.client().await, own.client().await);
+    let create = "CREATE TABLE steps (a int); CREATE PROCEDURE work() LANGUAGE plpgsql AS
+        $$ BEGIN INSERT INTO steps VALUES (1); COMMIT; PERFORM pg_sleep(30); END $$";
+    values(&client, create).await;
+    let (called, ()) = tokio::join!(answer(&client, "CALL work()"), async {
+        first_rows(&watcher, "TABLE steps").await;
+        group.nodes[lost].signal("-KILL");
+        is_replaced(&watcher, lost).await;
+    });
+    let rows = first_rows(&watcher, "SELECT count(*) FROM steps").await;
+    group.nodes[lost].kill();
+    group.nodes[lost].restart();
+    group.is_whole().await;
+    format!("{called}, {rows} row")
 }
 
 /// Kills the leader as soon as it has created a data cluster, and returns a row of that.
