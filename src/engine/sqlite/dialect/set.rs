@@ -165,6 +165,9 @@ fn take_set_calls(expression: &mut Expression, relation: RelationId, calls: &mut
 
 /// The select list that returns all columns of a query with their collations.
 fn columns_again(query: &Query) -> String {
+    if query.columns.is_empty() {
+        return "NULL AS c0".to_owned();
+    }
     let columns = query.columns.iter().enumerate().map(|(place, column)| {
         let name = with_collation(format!("c{place}"), &column.ty);
         format!("{name} AS c{place}")
