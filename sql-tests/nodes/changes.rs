@@ -260,6 +260,39 @@ async fn a_node_without_its_disk_replaces_itself() {
     .await;
 }
 
+/// Its vote could elect a leader that lacks acknowledged writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_shortened_log_gets_a_new_id() {
+    let group = Group::start(2).await;
+    let free = TcpListener::bind("127.0.0.8:0").and_then(|it| it.local_addr());
+    let free = free.expect("a port is free").to_string();
+    let mut node = join(&group, "third", 0, &free);
+    let shell = |script: &str| {
+        let mut command = Command::new("sh");
+        let ran = command
+            .args(["-c", script])
+            .current_dir(data(&group, "third"))
+            .status();
+        assert!(ran.is_ok_and(|it| it.success()), "{script}");
+    };
+    let states = "SELECT state FROM pyql.replicas";
+    shows(&node, VOTERS, "1 2 3").await;
+    node.kill();
+    shell("cp -a log old");
+    node.restart();
+    values(&group.nodes[0].client().await, "CREATE TABLE later (a int)").await;
+    shows(&node, states, "in_sync in_sync in_sync").await;
+    node.kill();
+    let start = "node --pg 127.0.0.1:0 --http 127.0.0.1:0 --peer 127.0.0.1:0";
+    for damage in ["rm -r log; mv old log", "rm replicas/*"] {
+        shell(damage);
+        let (_, said) = run(&group, "third", start);
+        assert!(said.contains("has lost the end of its log"), "{said}");
+    }
+    node.restart();
+    shows(&node, VOTERS, "1 2 4").await;
+}
+
 /// Each start has new ports.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long; runs with PYQL_TEST_ALL=1"]

@@ -128,7 +128,7 @@ pub struct LogEntry {
 impl Log {
     /// Opens a node's log and joins the Raft group. With `single_voter_init`
     /// this node is the leader when the function returns, unless there are other
-    /// voters.
+    /// voters. Fails with XX001 if the log lacks entries that replicas have applied.
     pub async fn open(config: LogConfig, runtime: Runtime) -> Result<Arc<Log>> {
         let at_least = config.at_least;
         if at_least > Index(0) && !store::exists(&runtime.disk(), &config.directory) {
@@ -640,7 +640,7 @@ fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
          acknowledged are lost. Put the log back, or move the replicas' files away to go on without \
          them. Nothing was changed"
     );
-    Error::new(SqlState::IO_ERROR, message)
+    Error::new(SqlState::DATA_CORRUPTED, message)
 }
 
 /// The error if the log cannot be opened, with what an operator can do if it is

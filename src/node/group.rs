@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use super::config::{GroupConfig, Joining, NodeConfig, refused_certificate};
-use super::kept::{FORMER, Kept, forget_certificate};
+use super::kept::{FORMER, Kept, SHORTENED, forget_certificate};
 use super::pod::Pod;
 use crate::catalog::group::Version;
 use crate::catalog::{Node, SYSTEM_CLUSTER};
@@ -157,6 +157,27 @@ impl Membership {
             *kept = Some(own.name.clone());
         }
         Ok(())
+    }
+
+    /// Returns the error for a log that did not open. If it has lost entries, a member of a group
+    /// notes that for good, since the replicas that show it might be moved away.
+    pub(super) fn refuse_log(&self, runtime: &Runtime, error: Error) -> Error {
+        let is_other = |peers: &Peers, id| id != self.node && !peers.is_removed(id);
+        let has_others = self
+            .peers
+            .as_ref()
+            .is_some_and(|peers| peers.roster().nodes.iter().any(|it| is_other(peers, it.id)));
+        if error.state() != SqlState::DATA_CORRUPTED || !has_others {
+            return error;
+        }
+        if let Err(error) = keep(runtime, &self.data.join(SHORTENED), b"") {
+            return error;
+        }
+        let message = format!(
+            "node {} has lost the end of its log, and must not vote again",
+            self.node
+        );
+        Error::new(error.state(), message).hint("Start it with --join URL: it joins as a new node.")
     }
 
     /// Sends the calls of the log.

@@ -19,6 +19,9 @@ const FILE: &str = "group.json";
 /// The directory with the data that the node had under its last id.
 pub(super) const FORMER: &str = "former";
 
+/// A file beside the log that says that it has lost entries.
+pub(super) const SHORTENED: &str = "log/shortened";
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Kept {
     pub(super) id: NodeId,
@@ -56,6 +59,12 @@ impl Kept {
         let (id, log) = (self.id, data.join("log"));
         if self.is_removed() {
             return Some(format!("node {id} was removed from its group"));
+        }
+        if runtime.disk().exists(&data.join(SHORTENED)) {
+            return Some(format!(
+                "node {id} has lost the end of its log in {}",
+                log.display()
+            ));
         }
         (!Log::exists(runtime, &log))
             .then(|| format!("node {id} has lost its log in {}", log.display()))

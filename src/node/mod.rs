@@ -88,7 +88,8 @@ impl Node {
         let peer = peer_listener.as_ref().map(|(_, address)| *address);
         let membership =
             Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
-        let log = open_log(config, runtime, &membership).await?;
+        let log = open_log(config, runtime, &membership).await;
+        let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
         membership.learn(&log.state().catalog);
         let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
