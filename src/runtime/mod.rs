@@ -52,6 +52,10 @@ use simulated::Simulation;
 /// needs one more.
 const BLOCKING_THREADS: usize = 64;
 
+/// The time for blocking calls to return when all work is done. The lookup of a host name cannot
+/// be cancelled.
+const BLOCKED_MAX: Duration = Duration::from_secs(2);
+
 /// The maximum number of concurrent calls of [`apart()`]. Each takes two threads.
 const APART_MAX: usize = 512;
 
@@ -114,7 +118,9 @@ impl Runtime {
                     .thread_name("pyql")
                     .thread_stack_size(STACK_BYTES)
                     .build()?;
-                Ok(runtime.block_on(future))
+                let output = runtime.block_on(future);
+                runtime.shutdown_timeout(BLOCKED_MAX);
+                Ok(output)
             }
             Source::Simulated(simulation) => simulated::block_on(simulation, future),
         }
