@@ -429,13 +429,15 @@ impl Catalog {
 
     /// Fails if a node has a version that does not know the format of a feature.
     pub fn expect_format(&self, format: u32, feature: &str) -> Result<()> {
-        match self.all_nodes_know(format) {
-            true => Ok(()),
-            false => Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("{feature} can be used once all nodes are upgraded"),
-            )),
-        }
+        let mut nodes = self.nodes.values();
+        let older = nodes.find(|it| !group::Version::knows(it.version.as_ref(), format));
+        older.map_or(Ok(()), |node| {
+            let message = format!("{feature} can be used once all nodes are upgraded");
+            Err(
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .detail(format!("Node {} has an earlier version.", node.id)),
+            )
+        })
     }
 
     /// The nodes that others can reach.
