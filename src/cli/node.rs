@@ -126,13 +126,13 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         }
     };
     let leader = match role {
-        Role::Follows(leader) => format!("Node {leader} leads."),
+        Role::Follows(leader) => format!("The last known leader is node {leader}."),
         _ => "It leads.".to_owned(),
     };
     let generated = first_admin(node, runtime, password).await?;
     let (id, pg, http) = (node.id(), node.pg, node.http);
     print(&format!(
-        "pyql node {id} is ready. {leader} PostgreSQL: {pg}. REST: http://{http}\n"
+        "pyql node {id} has started. {leader} PostgreSQL: {pg}. REST: http://{http}\n"
     ));
     if let Some(password) = generated {
         print(&format!(
