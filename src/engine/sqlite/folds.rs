@@ -135,25 +135,23 @@ impl Folding {
             let values = types.map(|(ty, place)| argument(call, place, ty));
             values.collect::<Result<Vec<Value>>>()
         };
-        let mut step = |row: &[Value]| match &mut self.accumulator {
+        let accumulator = &mut self.accumulator;
+        let step = |accumulator: &mut Option<Box<dyn Accumulator>>, row: &[Value]| match accumulator
+        {
             Some(accumulator) if !is_skipped(fold, row) => accumulator.step(row),
             _ => Ok(()),
         };
         match (&mut self.kept, &fold.arguments[..]) {
-            (Kept::Nothing, []) => step(&[]),
+            (Kept::Nothing, []) => step(accumulator, &[]),
             (Kept::Nothing, [ty]) => {
                 let stored = stored_argument(call, first)?;
                 if let (ValueRef::Text(text), Type::Numeric(_)) = (stored, ty)
                     && let Some(short) = ShortDecimal::parse(text)
-                    && self.accumulator.as_mut().is_some_and(|it| it.add(short))
+                    && accumulator.as_mut().is_some_and(|it| it.add(short))
                 {
                     return Ok(());
                 }
-                let row = [values::decode(stored, ty)?];
-                match &mut self.accumulator {
-                    Some(accumulator) if !is_skipped(fold, &row) => accumulator.step(&row),
-                    _ => Ok(()),
-                }
+                step(accumulator, &[values::decode(stored, ty)?])
             }
             (Kept::Values(values), [ty]) => {
                 let (seen, key) = &mut **values;
@@ -163,9 +161,9 @@ impl Folding {
                     return Ok(());
                 }
                 seen.insert(key[..].into());
-                step(&row()?)
+                step(accumulator, &row()?)
             }
-            (Kept::Nothing | Kept::Values(_), _) => step(&row()?),
+            (Kept::Nothing | Kept::Values(_), _) => step(accumulator, &row()?),
             (Kept::Rows(rows), _) if rows.len() >= MAX_FOLDED_ROWS => Err(Error::new(
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
                 "an aggregate gathers too many rows",

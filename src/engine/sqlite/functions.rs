@@ -9,7 +9,7 @@ use rusqlite::functions::{Aggregate, Context, FunctionFlags};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue, ValueRef};
 
 use super::dialect::{ARGUMENTS, Source};
-use super::{execution, values};
+use super::{execution, read_ahead, values};
 use crate::error::{Error, Result, SqlState};
 use crate::limits;
 use crate::plan::evaluate::{RowScope, evaluate};
@@ -40,6 +40,9 @@ pub fn register(connection: &Connection) -> rusqlite::Result<()> {
         compute(call)
     })?;
     connection.create_scalar_function("pyql_overlaid", VARIADIC, STEADY, |call| overlaid(call))?;
+    connection.create_scalar_function("pyql_should_scan", 0, VOLATILE, |_| {
+        Ok(read_ahead::should_scan())
+    })?;
     connection.create_scalar_function("pyql_limit", 1, STEADY, |call| {
         let state = SqlState::INVALID_ROW_COUNT_IN_LIMIT;
         row_count(call, -1, state, "LIMIT must not be negative")

@@ -32,6 +32,10 @@ const SCATTERED_READS: u32 = 1024;
 const KEPT_BYTES_MAX: usize = 64 << 20;
 const PART_OF_STATEMENT: usize = 16;
 
+/// A query that has read this part of the file in scattered pages should scan instead. That
+/// takes at most a few times as long as it has already run.
+const SEARCHED_PART: sqlite3_int64 = 8;
+
 thread_local! {
     static CURRENT: RefCell<Option<Buffers>> = const { RefCell::new(None) };
 }
@@ -53,6 +57,11 @@ impl Drop for ReadAhead {
     fn drop(&mut self) {
         CURRENT.set(None);
     }
+}
+
+/// Whether the query of this thread has read so many scattered pages that it should rather scan.
+pub(super) fn should_scan() -> bool {
+    CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.should_scan))
 }
 
 /// Identifies an open database file and its current snapshot.
@@ -93,6 +102,7 @@ struct Buffers {
     /// The number of reads of the current run.
     run: u32,
     scattered: u32,
+    should_scan: bool,
     window: Vec<u8>,
     window_start: sqlite3_int64,
     /// By their offsets.
@@ -133,13 +143,21 @@ impl Buffers {
                 self.run = 0;
             }
         } else if !is_in_window {
+            self.count_scattered(below, length);
             return self.block(below, block)?.get(range(block)?);
         }
         self.window.get(range(self.window_start)?)
     }
 
-    fn block(&mut self, below: Below<'_>, start: sqlite3_int64) -> Option<&Vec<u8>> {
+    fn count_scattered(&mut self, below: Below<'_>, length: usize) {
         self.scattered = self.scattered.saturating_add(1);
+        if !self.should_scan && self.scattered.is_multiple_of(SCATTERED_READS) {
+            let bytes = sqlite3_int64::from(self.scattered) * length as sqlite3_int64;
+            self.should_scan = below.size().is_ok_and(|size| bytes * SEARCHED_PART >= size);
+        }
+    }
+
+    fn block(&mut self, below: Below<'_>, start: sqlite3_int64) -> Option<&Vec<u8>> {
         let has_room = self.blocks.len() < self.blocks_max;
         if self.scattered > SCATTERED_READS && has_room && !self.blocks.contains_key(&start) {
             let mut block = vec![0; BLOCK_BYTES];

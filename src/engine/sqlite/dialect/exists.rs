@@ -3,20 +3,29 @@
 //! SQLite would read the table of `EXISTS (SELECT 1 FROM b WHERE b.x = a.y)` once
 //! for each row of `a`, unless it has an index over `x`. Without one, the test
 //! becomes `a.y IN (SELECT x FROM b)`, which SQLite reads once and keeps sorted.
+//!
+//! With an index, each further condition needs the rows themselves. Then the query has both
+//! forms, and changes to IN once it has searched so much that a scan is cheaper.
 
 use std::collections::BTreeSet;
 
 use super::joins::{conjuncts, relations, sides};
 use super::walk;
-use crate::catalog::schema::{IndexKey, Table};
 use crate::plan::evaluation::{of_select, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::query::{Body, From, Query, RelationId, Select};
+use crate::plan::query::{Body, From, Query, RelationId};
 use crate::plan::visit;
 use crate::types::{Type, Value};
 
-/// The operands and the query of an IN that is true exactly if the rows exist.
-pub(super) fn as_membership(query: &Query) -> Option<(Vec<Expression>, Query)> {
+/// An IN that is true exactly if the rows exist.
+pub(super) struct Membership {
+    pub(super) operands: Vec<Expression>,
+    pub(super) query: Query,
+    /// Whether SQLite can also find the rows by an index.
+    pub(super) has_index: bool,
+}
+
+pub(super) fn as_membership(query: &Query) -> Option<Membership> {
     let Body::Select(select) = &query.body else {
         return None;
     };
@@ -43,20 +52,28 @@ pub(super) fn as_membership(query: &Query) -> Option<(Vec<Expression>, Query)> {
             continue;
         }
         let (there, here) = correlated(condition, &own)?;
-        if has_index(here, select) {
-            return None;
-        }
         outer.push(there.clone());
         inner.push(here.clone());
     }
-    if outer.is_empty() {
+    let has_index = inner.iter().any(|it| is_indexed(it, &select.from));
+    let is_one_table = matches!(select.from[..], [From::Table { .. }]);
+    let may_scan = is_one_table
+        && outer.len() + rest.len() > 1
+        && !visit::any_within(query, &mut |it| {
+            it.is_session_call() || visit::subquery(it).is_some()
+        });
+    if outer.is_empty() || has_index && !may_scan {
         return None;
     }
     let filter = (!rest.is_empty()).then_some(Expression {
         kind: ExpressionKind::And(rest),
         ty: Type::Bool,
     });
-    Some((outer, of_select(plain(inner, select.from.clone(), filter))))
+    Some(Membership {
+        operands: outer,
+        query: of_select(plain(inner, select.from.clone(), filter)),
+        has_index,
+    })
 }
 
 /// The sides of an equality between the query around and this one.
@@ -75,32 +92,6 @@ fn correlated<'e>(
 }
 
 /// Whether SQLite can look up rows by this expression.
-fn has_index(side: &Expression, select: &Select) -> bool {
-    let ExpressionKind::Column { relation, column } = side.kind else {
-        return false;
-    };
-    select
-        .from
-        .iter()
-        .any(|item| in_item(item, relation, column))
-}
-
-fn in_item(item: &From, wanted: RelationId, column: usize) -> bool {
-    match item {
-        From::Table {
-            relation, table, ..
-        } => *relation == wanted && leads_index(table, column),
-        From::Join { left, right, .. } => {
-            in_item(left, wanted, column) || in_item(right, wanted, column)
-        }
-        _ => false,
-    }
-}
-
-fn leads_index(table: &Table, column: usize) -> bool {
-    let id = table.columns.get(column).map(|column| column.id);
-    let leads = |key: &IndexKey| matches!(key, IndexKey::Column(first) if Some(*first) == id);
-    let mut indexes = table.built_indexes();
-    table.key_positions().first() == Some(&column)
-        || indexes.any(|index| index.columns.first().is_some_and(|it| leads(&it.key)))
+fn is_indexed(side: &Expression, from: &[From]) -> bool {
+    walk::stored_column(side, from).is_some_and(|(table, column)| walk::leads_index(table, column))
 }

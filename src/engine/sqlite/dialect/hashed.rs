@@ -11,11 +11,10 @@ use super::compute::call;
 use super::expression::{aggregate_class, is_column};
 use super::from::rows_call;
 use super::{GroupedFold, Grouping, Renderer, Source, walk};
-use crate::catalog::schema::{IndexKey, Table};
 use crate::error::{Error, Result};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::FunctionBody;
-use crate::plan::query::{Body, From, Query, RelationId, Select, SortBy};
+use crate::plan::query::{Body, From, Query, Select, SortBy};
 use crate::plan::visit;
 
 /// The maximum size of the expressions of a hashed SELECT, in parts. The arguments of one call
@@ -59,7 +58,7 @@ impl Renderer<'_> {
         };
         let (from, filter) = self.source_rows(select)?;
         let mut carried: Vec<&Expression> = select.group_by.iter().collect();
-        let is_other = |it: &&Expression| !is_aggregate(it) && !select.group_by.contains(it);
+        let is_other = |it: &&Expression| !walk::is_aggregate(it) && !select.group_by.contains(it);
         carried.extend(select.projection.iter().filter(is_other));
         let arguments = carried.iter().map(|it| self.expression(it));
         let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
@@ -122,10 +121,6 @@ fn passes_all_rows(select: &Select) -> bool {
     select.filter.is_none() && !select.projection.iter().any(has_set_call)
 }
 
-fn is_aggregate(part: &Expression) -> bool {
-    matches!(part.kind, ExpressionKind::Aggregate(_))
-}
-
 fn is_worth_hashing(query: &Query, select: &Select) -> bool {
     let mut parts = 0;
     let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
@@ -155,29 +150,13 @@ fn needs_all_rows(part: &Expression) -> bool {
 /// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
 /// row only if LIMIT ends the query early.
 fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
-    let ExpressionKind::Column { relation, column } = key.kind else {
+    let Some((table, column)) = walk::stored_column(key, &select.from) else {
         return false;
     };
-    let Some(table) = select.from.iter().find_map(|it| table_of(it, relation)) else {
-        return false;
-    };
-    let first = table.columns.get(column).map(|it| IndexKey::Column(it.id));
-    let mut indexed = table.indexes.iter().filter_map(|it| it.columns.first());
     let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {
         SortBy::Column(place) => select.projection.get(*place),
         SortBy::Expression(by) => Some(by),
     });
     let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
-    table.key_positions().first() == Some(&column)
-        || ends_early && indexed.any(|it| Some(&it.key) == first.as_ref())
-}
-
-fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
-    match item {
-        From::Table {
-            relation, table, ..
-        } => (*relation == wanted).then_some(table.as_ref()),
-        From::Join { left, right, .. } => table_of(left, wanted).or(table_of(right, wanted)),
-        _ => None,
-    }
+    table.key_positions().first() == Some(&column) || ends_early && walk::leads_index(table, column)
 }

@@ -366,17 +366,16 @@ fn window_keys(select: &Select, query: &Query) -> Vec<Expression> {
 /// Whether a subquery in the expression uses an aggregate of the SELECT whose
 /// relations are `own`, or such an aggregate is compared with each of its rows.
 fn aggregates_in_subquery(part: &Expression, own: &BTreeSet<RelationId>) -> bool {
-    let is_aggregate = |e: &Expression| matches!(e.kind, ExpressionKind::Aggregate(_));
     visit::any(part, &mut |part| {
         let Some(query) = visit::subquery(part) else {
             return false;
         };
-        if compares_each(part, &is_aggregate) {
+        if compares_each(part, &walk::is_aggregate) {
             return true;
         }
         let within = visit::relations_within(query);
         visit::any_within(query, &mut |inner| {
-            is_aggregate(inner) && belongs(inner, own, Some(&within))
+            walk::is_aggregate(inner) && belongs(inner, own, Some(&within))
         })
     })
 }

@@ -420,9 +420,10 @@ pub(super) fn is_bare_select(query: &Query) -> bool {
 /// aggregate. SQLite groups rows only if it finds GROUP BY or such an
 /// aggregate.
 fn is_unseen_total(select: &Select) -> bool {
-    let is_aggregate = |e: &Expression| matches!(e.kind, ExpressionKind::Aggregate(_));
     let mut columns = select.projection.iter();
-    select.grouped && select.group_by.is_empty() && !columns.any(|e| walk::any(e, &is_aggregate))
+    select.grouped
+        && select.group_by.is_empty()
+        && !columns.any(|e| walk::any(e, &walk::is_aggregate))
 }
 
 fn has_outer_join(item: &From) -> bool {

@@ -38,10 +38,21 @@ impl Renderer<'_> {
     }
 
     fn exists(&mut self, query: &Query, negated: bool) -> Result<String> {
-        if let Some((operands, inner)) = as_membership(query) {
-            let found = self.membership(&operands, &inner, false)?;
-            return Ok(format!("({found} IS{} 1)", not(negated)));
+        let Some(membership) = as_membership(query) else {
+            return self.search(query, negated);
+        };
+        let found = self.membership(&membership.operands, &membership.query, false)?;
+        let scan = format!("({found} IS{} 1)", not(negated));
+        if !membership.has_index {
+            return Ok(scan);
         }
+        let search = self.search(query, negated)?;
+        Ok(format!(
+            "(CASE WHEN pyql_should_scan() THEN {scan} ELSE {search} END)"
+        ))
+    }
+
+    fn search(&mut self, query: &Query, negated: bool) -> Result<String> {
         let inner = self.query(query)?;
         let word = if negated { "NOT EXISTS" } else { "EXISTS" };
         Ok(format!("({word} ({inner}))"))

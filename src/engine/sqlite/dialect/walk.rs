@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use crate::catalog::schema::{IndexKey, Table};
 use crate::plan::evaluate::walk::children;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
@@ -47,6 +48,37 @@ pub(super) fn needs_engine(expression: &Expression) -> bool {
             | K::Scalar(_)
             | K::ArrayQuery(_)
     )
+}
+
+pub(super) fn is_aggregate(part: &Expression) -> bool {
+    matches!(part.kind, ExpressionKind::Aggregate(_))
+}
+
+/// The table and the position, if the expression is a column of a table in FROM.
+pub(super) fn stored_column<'f>(part: &Expression, from: &'f [From]) -> Option<(&'f Table, usize)> {
+    let ExpressionKind::Column { relation, column } = part.kind else {
+        return None;
+    };
+    Some((from.iter().find_map(|it| table_of(it, relation))?, column))
+}
+
+fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
+    match item {
+        From::Table {
+            relation, table, ..
+        } => (*relation == wanted).then_some(table.as_ref()),
+        From::Join { left, right, .. } => table_of(left, wanted).or(table_of(right, wanted)),
+        _ => None,
+    }
+}
+
+/// Whether a column is the first of the key or of an index.
+pub(super) fn leads_index(table: &Table, column: usize) -> bool {
+    let id = table.columns.get(column).map(|column| column.id);
+    let leads = |key: &IndexKey| matches!(key, IndexKey::Column(first) if Some(*first) == id);
+    let mut indexes = table.built_indexes();
+    table.key_positions().first() == Some(&column)
+        || indexes.any(|index| index.columns.first().is_some_and(|it| leads(&it.key)))
 }
 
 /// Whether the select list of a query calls a volatile function.
