@@ -24,13 +24,22 @@ impl Schema {
     /// one, however many changes there are.
     pub fn apply(&self, changes: &[SchemaChange]) -> Result<Schema> {
         let mut after = self.clone();
-        for change in changes {
-            after.apply_one(change)?;
-        }
-        after.version.0 += 1;
-        after.remove_orphaned_comments();
-        after.remove_orphaned_rights();
+        after.apply_steps([changes])?;
         Ok(after)
+    }
+
+    /// Applies the steps of one log entry, and increases the version by one.
+    pub fn apply_steps<'a>(
+        &mut self,
+        steps: impl IntoIterator<Item = &'a [SchemaChange]>,
+    ) -> Result<()> {
+        for changes in steps {
+            changes.iter().try_for_each(|it| self.apply_one(it))?;
+            self.remove_orphaned_comments();
+            self.remove_orphaned_rights();
+        }
+        self.version.0 += 1;
+        Ok(())
     }
 
     /// Applies one change to a working copy, whose version and comments stay as

@@ -41,7 +41,7 @@ impl Evaluator<'_> {
             self.count_hidden_keys(change).await?;
         }
         check_format(&statement.changes, &self.context.catalog)?;
-        check_storable(&self.schema.apply(&statement.changes)?)?;
+        check_storable(&self.schema, &self.schema.apply(&statement.changes)?)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
             let counter = Counter {

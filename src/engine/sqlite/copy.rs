@@ -10,9 +10,10 @@ use std::sync::Arc;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 
+use super::apply::Database;
 use super::file::beside;
 use super::position::{self, LogPosition};
-use super::{StorageError, file, wal_index};
+use super::{StorageError, file, stored_schema, wal_index};
 use crate::catalog::schema::Schema;
 
 /// The number of pages that are copied in one step, which takes a few
@@ -47,7 +48,7 @@ pub(super) fn copy_from(
     source.execute_batch("BEGIN")?;
     // The first read opens the snapshot that is then copied.
     let standing = position::load(source)?;
-    let schema = position::load_schema(source)?;
+    let schema = stored_schema::load(source)?;
     let rows = count_rows(source, &schema)?;
     tell(0, rows);
     let mut copy = Connection::open(target)?;
@@ -81,7 +82,8 @@ pub(super) fn copy_from(
         let lost = "the index of a write-ahead log was truncated meanwhile";
         return Err(StorageError::failed(lost));
     }
-    drop(copy);
+    // The copy may go to an earlier version.
+    stored_schema::store(&Database::new(copy), &schema)?;
     file.sync_all().map_err(io)?;
     tell(rows, rows);
     Ok((standing, schema))

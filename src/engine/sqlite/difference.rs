@@ -8,7 +8,7 @@ use std::path::Path;
 use rusqlite::{Connection, ToSql};
 
 use super::background::Pace;
-use super::{StorageError, file, position, quote, stored_row, values};
+use super::{StorageError, file, quote, stored_row, stored_schema, values};
 use crate::catalog::schema::Table;
 use crate::types::difference::{Difference, Written};
 use crate::types::encode::{encode_key, encode_row};
@@ -45,10 +45,7 @@ pub fn find(
 ) -> Result<Found, StorageError> {
     let (own, agreed) = (file::open_reader(own)?, file::open_reader(agreed)?);
     own.execute_batch("BEGIN")?;
-    let (own_schema, schema) = (
-        position::load_schema(&own)?,
-        position::load_schema(&agreed)?,
-    );
+    let (own_schema, schema) = (stored_schema::load(&own)?, stored_schema::load(&agreed)?);
     let mut search = Search {
         written,
         noticed,

@@ -11,7 +11,7 @@ use rusqlite::{Connection, params_from_iter};
 use super::hash::key_of;
 use super::position::{self, LogPosition};
 use super::schema::{all_names, key_columns, names};
-use super::{StorageError, file, quote, stored_row, values};
+use super::{StorageError, file, quote, stored_row, stored_schema, values};
 use crate::catalog::schema::{Schema, Table};
 use crate::types::fetch::{Condition, Found, Wanted, Which};
 use crate::types::id::TableId;
@@ -38,7 +38,7 @@ impl Snapshot {
         connection.execute_batch("BEGIN")?;
         Ok(Snapshot {
             standing: position::load(&connection)?,
-            schema: position::load_schema(&connection)?,
+            schema: stored_schema::load(&connection)?,
             connection,
             last: None,
         })

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use rusqlite::{Connection, Rows, Statement, ToSql};
 
 use super::apply::SideLookup;
-use super::{StorageError, file, position, stored_row, values};
+use super::{StorageError, file, position, stored_row, stored_schema, values};
 use crate::catalog::schema::{IndexColumn, IndexKey, Schema, Table};
 use crate::types::encode::{encode_row, encoded_row_hash};
 use crate::types::id::{Index, TableId};
@@ -142,7 +142,7 @@ impl Pinned {
 
     /// Hashes a piece. `None` if there is no such table.
     pub fn sum(&self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
-        let schema = position::load_schema(&self.connection).map_err(|error| match error {
+        let schema = stored_schema::load(&self.connection).map_err(|error| match error {
             // The schema exists, and it was readable when it was written.
             StorageError::Failed(message) => StorageError::Unreadable(message),
             other => other,

@@ -40,6 +40,7 @@ pub mod schema;
 pub mod scratch;
 pub mod sizes;
 mod slow;
+mod stored_schema;
 mod table_function;
 mod temporary;
 mod temporary_table;

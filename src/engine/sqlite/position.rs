@@ -3,8 +3,6 @@
 //!
 //! All of it is changed in the transaction that changes the rows.
 
-use std::sync::Arc;
-
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::StorageError;
@@ -23,7 +21,10 @@ const FORGET_EVERY: u64 = 128;
 
 /// The version of these tables' layout. A file with another version is not
 /// opened.
-const LAYOUT: i64 = 1;
+pub(super) const LAYOUT: i64 = 1;
+
+/// The layout while `_pyql_schema_changes` has rows, which earlier versions would miss.
+pub(super) const LAYOUT_WITH_CHANGES: i64 = 2;
 
 const CREATE: &str = "
 CREATE TABLE IF NOT EXISTS _pyql_position (
@@ -37,6 +38,10 @@ CREATE TABLE IF NOT EXISTS _pyql_position (
 CREATE TABLE IF NOT EXISTS _pyql_schema (
     id INTEGER PRIMARY KEY CHECK (id = 0),
     content BLOB NOT NULL
+);
+CREATE TABLE IF NOT EXISTS _pyql_schema_changes (
+    place INTEGER PRIMARY KEY,
+    steps BLOB NOT NULL
 );
 CREATE TABLE IF NOT EXISTS _pyql_outcomes (
     log_index INTEGER PRIMARY KEY,
@@ -95,11 +100,11 @@ fn create(connection: &Connection, born: Index, is_users: bool) -> Result<(), St
     )?;
     let layout: i64 =
         connection.query_row("SELECT layout FROM _pyql_position", [], |row| row.get(0))?;
-    if layout != LAYOUT {
+    if !(LAYOUT..=LAYOUT_WITH_CHANGES).contains(&layout) {
         // The file is not renamed, because the version that wrote it can read
         // it.
         return Err(StorageError::failed(format!(
-            "the file has layout {layout}, this version reads {LAYOUT}"
+            "the file has layout {layout}, this version reads up to {LAYOUT_WITH_CHANGES}"
         )));
     }
     Ok(())
@@ -140,22 +145,6 @@ pub(super) fn store(database: &Database, standing: &LogPosition) -> rusqlite::Re
             standing.chain.to_be_bytes(),
             signed(standing.schema.0),
         ],
-    )?;
-    Ok(())
-}
-
-pub fn load_schema(connection: &Connection) -> Result<Arc<Schema>, StorageError> {
-    let content: Vec<u8> =
-        connection.query_row("SELECT content FROM _pyql_schema WHERE id = 0", [], |row| {
-            row.get(0)
-        })?;
-    unpack(&content).map(Arc::new)
-}
-
-pub(super) fn store_schema(database: &Database, schema: &Schema) -> Result<(), StorageError> {
-    database.execute(
-        "UPDATE _pyql_schema SET content = ?1 WHERE id = 0",
-        [pack(schema)?],
     )?;
     Ok(())
 }

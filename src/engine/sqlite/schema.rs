@@ -17,14 +17,17 @@ mod change;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write as _;
+use std::sync::Arc;
+
+use foldhash::fast::RandomState;
 
 use super::quote;
 use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::types::Type;
-use crate::types::id::{ColumnId, ObjectId};
+use crate::types::id::{ColumnId, ObjectId, TableId};
 
 pub(super) use change::apply;
 
@@ -54,30 +57,46 @@ pub fn storage_type(ty: &Type) -> &'static str {
 
 /// Refuses schemas, before they are logged, that a file cannot store correctly:
 /// names that SQLite treats as equal (it ignores ASCII case) or reserves for
-/// itself, and foreign keys between types that are stored differently.
-pub fn check_storable(schema: &Schema) -> Result<()> {
-    let mut tables = HashSet::new();
+/// itself, and foreign keys between types that are stored differently. The schema
+/// `before` has passed this check.
+pub fn check_storable(before: &Schema, schema: &Schema) -> Result<()> {
+    let is_old = |table: &Arc<Table>| {
+        let old = before.table(table.id);
+        old.is_some_and(|old| Arc::ptr_eq(old, table))
+    };
+    let changed = schema.tables.values().filter(|it| !is_old(it));
+    let changed: BTreeSet<TableId> = changed.map(|it| it.id).collect();
+    let mut names = HashSet::with_capacity_and_hasher(schema.tables.len(), RandomState::default());
     for table in schema.tables.values() {
-        let lower = table.flat_name().to_ascii_lowercase();
+        // MySQL may ignore the case of all letters.
+        let lower = table.flat_name().to_lowercase();
         let is_reserved = lower.starts_with("sqlite_") || lower.starts_with("_pyql_");
         if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
-        // MySQL may ignore the case of all letters.
-        if !tables.insert(lower.to_lowercase()) {
+        if !names.insert(lower) {
             let what = format!("a second table named {} apart from case", table.name);
             return Err(Error::unsupported(what));
         }
-        let mut columns = HashSet::new();
-        for column in &table.columns {
-            if !columns.insert(column.name.to_ascii_lowercase()) {
-                let what = format!("a second column named {} apart from case", column.name);
-                return Err(Error::unsupported(what));
-            }
+        let is_changed = changed.contains(&table.id);
+        if is_changed {
+            check_column_names(table)?;
+            check_key_types(table)?;
         }
-        check_key_types(table)?;
-        for key in &table.foreign_keys {
+        let keys = table.foreign_keys.iter();
+        for key in keys.filter(|it| is_changed || changed.contains(&it.parent)) {
             check_foreign_types(table, key, schema)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_column_names(table: &Table) -> Result<()> {
+    let mut names = HashSet::new();
+    for column in &table.columns {
+        if !names.insert(column.name.to_ascii_lowercase()) {
+            let what = format!("a second column named {} apart from case", column.name);
+            return Err(Error::unsupported(what));
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use super::hash::{Piece, key_of, select};
 use super::position::{self, LogPosition};
 use super::schema::{create_index, create_side_table, create_table, has_side_table};
 use super::writer::PAGE_BYTES;
-use super::{StorageError, collations, file, stored_row, values};
+use super::{StorageError, collations, file, stored_row, stored_schema, values};
 use crate::catalog::schema::{Schema, Table};
 use crate::types::id::Index;
 use crate::types::{Row, row_bytes};
@@ -85,7 +85,7 @@ impl Builder {
         connection.execute_batch("BEGIN")?;
         let database = Database::new(connection);
         position::store(&database, standing)?;
-        position::store_schema(&database, schema)?;
+        stored_schema::store(&database, schema)?;
         for table in schema.tables.values() {
             database.run(&create_table(table, schema, &table.flat_name(), None))?;
         }
@@ -150,7 +150,7 @@ impl Source {
         connection.execute_batch("BEGIN")?;
         Ok(Source {
             standing: position::load(&connection)?,
-            schema: position::load_schema(&connection)?,
+            schema: stored_schema::load(&connection)?,
             connection,
         })
     }

@@ -20,7 +20,7 @@ use super::apply::{self, Broken, Content, Database, Entry, SchemaWork, Tables};
 use super::checkpoint::CUT_WAIT;
 use super::position::{self, LogPosition};
 use super::watch::Watch;
-use super::{StorageError, copy, file, gather, user_file, wal_index, work};
+use super::{StorageError, copy, file, gather, stored_schema, user_file, wal_index, work};
 use crate::catalog::schema::Schema;
 use crate::types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use crate::types::write::Outcome;
@@ -140,7 +140,7 @@ impl Writer {
     ) -> Result<Writer, StorageError> {
         position::prepare(&connection, born, is_users)?;
         let standing = position::load(&connection)?;
-        let schema = position::load_schema(&connection)?;
+        let schema = stored_schema::load(&connection)?;
         let watch = Arc::new(Watch::start(path, &connection)?);
         let told = Arc::clone(&watch);
         connection.wal_hook(Some(move |_: &mut Wal, pages| {
@@ -419,7 +419,7 @@ impl Writer {
                 let mut after = Schema::clone(schema);
                 after.version.0 += 2;
                 *schema = Arc::new(after);
-                position::store_schema(&self.database, schema).map_err(Broken::Failed)?;
+                stored_schema::store(&self.database, schema).map_err(Broken::Failed)?;
                 Ok(Vec::new())
             }
             Content::Schema { id, .. } if entry.skip.contains(&id) => Ok(Vec::new()),
@@ -453,7 +453,8 @@ impl Writer {
                 }
                 let applied = work.apply(&self.database, schema);
                 let (after, applied) = applied.map_err(failed)?;
-                position::store_schema(&self.database, &after).map_err(failed)?;
+                let steps: Vec<_> = work.steps().iter().map(|it| it.changes).collect();
+                stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
                 *schema = after;
                 Ok(vec![Outcome {
                     id,
@@ -495,7 +496,7 @@ impl Writer {
         self.roll_back()?;
         self.standing = position::load(self.database.connection())?;
         if self.standing.schema != self.schema.version {
-            let schema = position::load_schema(self.database.connection())?;
+            let schema = stored_schema::load(self.database.connection())?;
             self.take_schema(schema);
         }
         Ok(())

@@ -45,6 +45,9 @@ pub(in crate::engine::sqlite) fn apply(
         .run(change)?;
         schema = after;
     }
+    if changes.len() == 1 {
+        return Ok(schema);
+    }
     // All changes of an entry together increase the schema version by one.
     Ok(Arc::new(before.apply(changes).map_err(broken)?))
 }

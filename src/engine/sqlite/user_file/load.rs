@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use super::room::make_room;
 use super::{OWN, names, open, set_aside, stays, store_cluster};
 use crate::engine::sqlite::writer::Writer;
-use crate::engine::sqlite::{StorageError, collations, copy, position};
+use crate::engine::sqlite::{StorageError, collations, copy, position, stored_schema};
 use crate::types::id::{ClusterId, Index};
 use crate::types::name::quote;
 
@@ -62,9 +62,10 @@ fn is_damaged(path: &Path) -> bool {
         if found.starts_with("***") {
             return Err(StorageError::Unreadable(found));
         }
-        let state = position::load(&connection).and(position::load_schema(&connection));
+        let state = position::load(&connection).and(stored_schema::load(&connection));
         if state.is_err() {
-            let drop = "DROP TABLE IF EXISTS _pyql_position; DROP TABLE IF EXISTS _pyql_schema";
+            let drop = "DROP TABLE IF EXISTS _pyql_position; DROP TABLE IF EXISTS _pyql_schema; \
+                        DROP TABLE IF EXISTS _pyql_schema_changes";
             connection.execute_batch(drop)?;
         }
         Ok(())
@@ -86,7 +87,7 @@ fn is_damaged(path: &Path) -> bool {
 /// Drops the replica's tables. Those to which tables of other programs refer are
 /// renamed with them instead.
 fn drop_tables(connection: &Connection) -> Result<(), StorageError> {
-    let schema = position::load_schema(connection)?;
+    let schema = stored_schema::load(connection)?;
     let own: Vec<_> = schema
         .tables
         .values()

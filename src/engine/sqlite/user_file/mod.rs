@@ -22,7 +22,7 @@ use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
 use super::existing::KEPT;
 use super::file::{BUSY_TIMEOUT, beside};
-use super::{StorageError, position};
+use super::{StorageError, stored_schema};
 use crate::catalog::schema::Schema;
 use crate::types::id::ClusterId;
 pub use load::load;
@@ -77,7 +77,7 @@ pub fn schema(path: &Path) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageEr
 
 fn load_replica(connection: &Connection) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
     let cluster = load_cluster(connection)?;
-    let found = cluster.map(|it| Ok((it, position::load_schema(connection)?)));
+    let found = cluster.map(|it| Ok((it, stored_schema::load(connection)?)));
     found.transpose()
 }
 

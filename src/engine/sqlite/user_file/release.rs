@@ -15,7 +15,7 @@ use crate::catalog::schema::{Column, Identity, Index, IndexKey, Schema, Table};
 use crate::engine::sqlite::database::{create_table, exact_number, ordinary};
 use crate::engine::sqlite::schema::{all_names, key_columns, names as column_names};
 use crate::engine::sqlite::writer::Writer;
-use crate::engine::sqlite::{StorageError, position, stored_row};
+use crate::engine::sqlite::{StorageError, stored_row, stored_schema};
 use crate::error::Error;
 use crate::types::Type;
 use crate::types::id::ObjectId;
@@ -30,7 +30,7 @@ impl Writer {
         self.change_all(|connection| {
             // Only the tables themselves are renamed, not what refers to them.
             connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
-            let schema = position::load_schema(connection)?;
+            let schema = stored_schema::load(connection)?;
             let ordinary = ordinary_schema(connection, &schema)?;
             for table in schema.visible_tables() {
                 convert(connection, table, &ordinary)?;
