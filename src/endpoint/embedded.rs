@@ -1,7 +1,8 @@
 //! An endpoint for a SQLite replica in this process.
 //!
 //! One thread owns the connection that writes, and processes deliveries, checks
-//! and copies one after another (`writer`). Reads run on the caller's thread
+//! and copies one after another (`writer`). While it is idle, callers prepare and
+//! commit small entries themselves. Reads run on the caller's thread
 //! within a budget and do not involve the writer. The `gate` decides whether a
 //! read may be answered, from the lease, the incarnation, the stable index and
 //! the schema version.
@@ -11,6 +12,7 @@
 
 pub mod found;
 mod idle;
+mod job;
 mod source;
 mod writer_thread;
 
@@ -38,18 +40,19 @@ use crate::engine::sqlite::background::{Background, Pace};
 use crate::engine::sqlite::checkpoint::Checkpointer;
 use crate::engine::sqlite::dialect::Overlaid;
 use crate::engine::sqlite::file::beside;
-use crate::engine::sqlite::hash::{Pinned, Waiting, outcomes};
+use crate::engine::sqlite::hash::{Waiting, outcomes};
 use crate::engine::sqlite::read::now::ImmediateRead;
 use crate::engine::sqlite::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
 use crate::engine::sqlite::sizes::{self, Size};
 use crate::engine::sqlite::{StorageError, copy, dialect, difference, hash, transfer, wal_index};
 use crate::plan::monitor::Stored;
 use crate::plan::query::Query;
-use crate::runtime::{Next, Runtime, Worker};
+use crate::runtime::{Next, Runtime, SharedWorker, Worker};
 use crate::types::Row;
 use crate::types::difference::{Difference, Written};
 use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, UserId};
 use idle::Idle;
+use job::{Job, Pin, Reply};
 use source::File;
 use writer_thread::{Shared, WriterThread};
 
@@ -104,35 +107,13 @@ pub struct Embedded {
     reader: Arc<Reader>,
     /// Returns rows to other processes.
     reads: Arc<Reads>,
-    writer: Worker<Job>,
+    writer: SharedWorker<WriterThread, Job>,
     checkpoints: Worker<()>,
     checkpointer: Arc<Mutex<Option<Checkpointer>>>,
     background: Background,
     kept: Arc<Kept>,
     idle: Arc<Idle>,
 }
-
-/// A request to the writer's thread.
-enum Job {
-    Position(Reply<Position>),
-    Apply(Box<Apply>, Reply<Applied>),
-    Prepare(Box<Apply>),
-    Check(Reply<()>),
-    Pin(Box<Pin>, Reply<Pinned>),
-    CopyIn(Box<CopySource>, Arc<Copied>, Reply<Position>),
-    RestoreDeleted(Reply<Position>),
-    Release(Reply<()>),
-}
-
-/// A snapshot that is to be taken at an index of the log.
-struct Pin {
-    incarnation: Incarnation,
-    from: Index,
-    at: Index,
-    waiting: Waiting,
-}
-
-type Reply<T> = oneshot::Sender<Result<T, Fault>>;
 
 impl Embedded {
     /// Opens the replica's file, creates it if it does not exist, and starts
@@ -143,7 +124,7 @@ impl Embedded {
         let (path, user_copies) = (config.path.clone(), config.user_copies.clone());
         let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
         let recent = Arc::<Recent>::default();
-        let mut writer = {
+        let writer = {
             let shared = Shared {
                 runtime: runtime.clone(),
                 gate: Arc::clone(&gate),
@@ -162,7 +143,7 @@ impl Embedded {
         let reads = Arc::new(Reads::new(Box::new(file), &gate, runtime));
         let idle = Arc::new(Idle::new(runtime));
         let [checks, syncs] = [idle.clone(), idle.clone()];
-        let writer = runtime.evaluating_worker("replica-writer", move |jobs| {
+        let writer = SharedWorker::start(runtime, "replica-writer", writer, move |writer, jobs| {
             if jobs.is_empty() {
                 writer.look_around();
             }
@@ -227,7 +208,7 @@ impl Embedded {
     /// Ends both threads after the queued jobs, and moves the write-ahead log
     /// into the file.
     async fn end(&self) {
-        self.writer.close(&self.runtime).await;
+        self.writer.close().await;
         self.checkpoints.close(&self.runtime).await;
         if let Some(mut checkpointer) = self.checkpointer.lock().take()
             && let Err(error) = checkpointer.finish()
@@ -253,8 +234,16 @@ impl Embedded {
     async fn ask<T>(&self, job: impl FnOnce(Reply<T>) -> Job) -> Result<T, Fault> {
         let (reply, answer) = oneshot::channel();
         let gone = || Fault::Failed("the replica is closed".to_owned());
-        self.writer.send(job(reply)).map_err(|_| gone())?;
+        self.send(job(reply));
         answer.await.map_err(|_| gone())?
+    }
+
+    fn send(&self, job: Job) {
+        // A user's file may be on any disk.
+        match job.is_small() && self.user_copies.is_none() {
+            true => self.writer.run_or_send(job, WriterThread::serve_briefly),
+            false => self.writer.send(job),
+        }
     }
 }
 
@@ -365,8 +354,7 @@ impl Endpoint for Embedded {
     }
 
     fn prepare(&self, request: Apply) {
-        // If the replica is closed, there is nothing to prepare.
-        let _ = self.writer.send(Job::Prepare(Box::new(request)));
+        self.send(Job::Prepare(Box::new(request)));
     }
 
     async fn apply(&self, request: Apply) -> Result<Applied, Fault> {

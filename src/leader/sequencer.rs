@@ -190,7 +190,7 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
-        let mut waiting = Vec::with_capacity(BATCH_TRANSACTIONS_MAX);
+        let (mut waiting, mut was_alone) = (Vec::new(), false);
         loop {
             tokio::select! {
                 biased;
@@ -198,13 +198,17 @@ impl Worker {
                 count = queue.recv_many(&mut waiting, BATCH_TRANSACTIONS_MAX) => if count == 0 { return },
             }
             self.wait_for_replicas(&stop).await;
-            gather(&queue).await;
+            // A single client need not wait for others.
+            if !was_alone || waiting.len() + queue.len() > 1 {
+                gather(&queue).await;
+            }
             while let Ok(next) = queue.try_recv() {
                 waiting.push(next);
                 if waiting.len() >= BATCH_TRANSACTIONS_MAX {
                     break;
                 }
             }
+            was_alone = waiting.len() == 1;
             self.order(std::mem::take(&mut waiting)).await;
         }
     }

@@ -517,10 +517,10 @@ impl Log {
     fn watch_floor(self: &Arc<Log>) {
         let log = Arc::downgrade(self);
         let token = self.tasks.token().clone();
-        let mut applied = self.applied();
+        let mut deletable = self.machine.deletable();
         self.tasks.spawn("log-floor", async move {
             loop {
-                let changed = async { applied.changed().await.is_ok() };
+                let changed = async { deletable.changed().await.is_ok() };
                 let goes_on = tokio::select! {
                     biased;
                     () = token.cancelled() => false,
@@ -530,7 +530,7 @@ impl Log {
                     return;
                 };
                 let floor = log.state().floor;
-                if floor == Index(0) || log.first_index() > floor {
+                if log.first_index() > floor {
                     continue;
                 }
                 tokio::select! {

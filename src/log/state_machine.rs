@@ -32,6 +32,8 @@ struct Inner {
     contents: Mutex<Contents>,
     published: ArcSwap<State>,
     applied: watch::Sender<Index>,
+    /// Changes with each entry while entries below the floor are kept.
+    deletable: watch::Sender<()>,
     /// Set when openraft has started. Before that it needs only the metadata of
     /// the snapshot.
     running: AtomicBool,
@@ -61,6 +63,7 @@ impl StateMachine {
             contents: Mutex::new(contents),
             published: ArcSwap::from_pointee(state),
             applied,
+            deletable: watch::Sender::new(()),
             running: AtomicBool::new(false),
         })))
     }
@@ -91,6 +94,10 @@ impl StateMachine {
 
     pub(super) fn applied(&self) -> watch::Receiver<Index> {
         self.0.applied.subscribe()
+    }
+
+    pub(super) fn deletable(&self) -> watch::Receiver<()> {
+        self.0.deletable.subscribe()
     }
 
     pub(super) fn with_receipts<T>(&self, read: impl FnOnce(&Receipts) -> T) -> T {
@@ -125,9 +132,12 @@ impl StateMachine {
 
     fn publish(&self) {
         let state = self.0.contents.lock().machine.state();
-        let applied = state.applied;
+        let (applied, floor) = (state.applied, state.floor);
         self.0.published.store(Arc::new(state));
         self.0.applied.send_replace(applied);
+        if floor > Index(0) && self.0.store.first() <= floor.0 {
+            self.0.deletable.send_replace(());
+        }
     }
 }
 

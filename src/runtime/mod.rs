@@ -20,6 +20,7 @@ mod pause;
 mod rule;
 #[cfg(test)]
 pub(crate) mod scheduler;
+mod shared_worker;
 mod shares;
 mod simulated;
 mod task;
@@ -40,6 +41,7 @@ pub use disk::{DirectoryLock, Disk, FileLock};
 pub use pause::idle_pause;
 #[cfg(test)]
 pub(crate) use rule::Rule;
+pub use shared_worker::SharedWorker;
 pub use shares::{Share, Shares};
 pub use task::{Task, TaskSet};
 pub use threads::Threads;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{EmbeddedConfig, Job, Pin, Reply, failed, unreadable};
+use super::job::{Job, Pin, Reply};
+use super::{EmbeddedConfig, failed, unreadable};
 use crate::endpoint::gate::Gate;
 use crate::endpoint::portion::{Suspect, portion};
 use crate::endpoint::{Applied, Apply, Copied, CopySource, Fault, Position};
@@ -26,6 +27,7 @@ use crate::types::id::{Index, Term};
 use crate::types::write::Outcome;
 
 type OpenFile = fn(&Path, Index) -> Result<Writer, StorageError>;
+type Prepare = fn(&mut Writer, &Portion<'_>) -> Result<(), StorageError>;
 type SetAside = fn(&Path) -> Result<(), StorageError>;
 
 /// What the writer's thread shares with others.
@@ -94,9 +96,11 @@ impl WriterThread {
                 let _ = reply.send(self.position());
             }
             Job::Apply(request, reply) => {
-                let _ = reply.send(self.apply(&request));
+                let applied = self.apply(&request);
+                self.bound_log();
+                let _ = reply.send(applied);
             }
-            Job::Prepare(request) => self.prepare(request),
+            Job::Prepare(request) => drop(self.prepare(request, Writer::prepare)),
             Job::Check(reply) => {
                 let _ = reply.send(self.check());
             }
@@ -111,6 +115,28 @@ impl WriterThread {
                 let _ = reply.send(self.release());
             }
         }
+    }
+
+    /// Serves a job if that takes no time worth a change of threads, and returns it otherwise.
+    pub(super) fn serve_briefly(&mut self, job: Job) -> Result<(), Job> {
+        match job {
+            Job::Prepare(request) => {
+                let prepared = self.prepare(request, Writer::prepare_briefly);
+                prepared.map_err(Job::Prepare)
+            }
+            Job::Apply(request, reply) if self.has_only_to_commit(&request) => {
+                let _ = reply.send(self.apply(&request));
+                Ok(())
+            }
+            other => Err(other),
+        }
+    }
+
+    fn has_only_to_commit(&self, request: &Apply) -> bool {
+        let is_ready = |it: &Writer| it.has_prepared() && !it.must_bound_log();
+        self.writer.as_ref().is_some_and(is_ready)
+            && self.prepared.as_ref().is_some_and(|it| it.is_same(request))
+            && self.pins.is_empty()
     }
 
     /// Checks the file; called when there was no request for a while.
@@ -159,23 +185,26 @@ impl WriterThread {
         }
     }
 
-    /// Executes entries in advance. Errors are ignored: they occur again when
-    /// the entries are applied.
-    fn prepare(&mut self, request: Box<Apply>) {
+    /// Executes entries in advance, and returns them if that fails. The error occurs again when
+    /// they are applied.
+    fn prepare(&mut self, request: Box<Apply>, prepare: Prepare) -> Result<(), Box<Apply>> {
         let ours = request.cluster == self.config.cluster
             && request.incarnation == self.gate.incarnation()
             && request.term >= self.term;
         let Some(writer) = self.writer.as_mut().filter(|_| ours) else {
-            return;
+            return Ok(());
         };
         let known = self.prepared.as_ref().filter(|_| writer.has_prepared());
         if known.is_some_and(|known| known.is_same(&request)) {
-            return;
+            return Ok(());
         }
-        match writer.prepare(&portion(&request)) {
-            Ok(()) => self.prepared = writer.has_prepared().then_some(request),
-            Err(error) => tracing::debug!(%error, "not prepared"),
+        self.prepared = None;
+        if let Err(error) = prepare(writer, &portion(&request)) {
+            tracing::debug!(%error, "not prepared");
+            return Err(request);
         }
+        self.prepared = writer.has_prepared().then_some(request);
+        Ok(())
     }
 
     fn apply(&mut self, request: &Apply) -> Result<Applied, Fault> {
@@ -198,7 +227,6 @@ impl WriterThread {
             return Err(Fault::Incarnation(gate.incarnation()));
         }
         let applied = self.apply_request(request);
-        self.bound_log();
         let standing = self.writer()?.standing();
         self.recent.committed(&standing);
         gate.applied_to(standing.applied);

@@ -62,6 +62,9 @@ fn make() -> Result<(), String> {
 struct Gathered {
     start: sqlite3_int64,
     bytes: Vec<u8>,
+    /// The size of the file when it was last measured. After a `stat`, Linux records
+    /// the exact time of the next write, and a sync then has one more block to write.
+    known_size: sqlite3_int64,
 }
 
 impl Gathered {
@@ -91,10 +94,15 @@ impl Gathered {
     /// Fills the file with zeros after the bytes that were just written. This
     /// connection is the only writer. Errors are ignored, because the next
     /// commit tries it again.
-    fn fill_ahead(&self, below: Below<'_>) {
+    fn fill_ahead(&mut self, below: Below<'_>) {
         static ZEROS: [u8; CALL_MAX] = [0; CALL_MAX];
         let written = self.end();
-        if !below.size().is_ok_and(|size| size <= written) {
+        if written < self.known_size {
+            return;
+        }
+        let Ok(size) = below.size() else { return };
+        self.known_size = size;
+        if written < size {
             return;
         }
         let mut offset = written;
@@ -125,6 +133,10 @@ impl FileLayer for Gathered {
 
     fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         super::work::note();
+        if offset == 0 {
+            // The log begins again, and another connection may have truncated it.
+            self.known_size = 0;
+        }
         if !self.continues(offset, bytes.len()) {
             self.flush(below)?;
             self.start = offset;
@@ -138,6 +150,7 @@ impl FileLayer for Gathered {
 
     fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
         self.flush(below)?;
+        self.known_size = 0;
         below.truncate(size)
     }
 

@@ -19,7 +19,7 @@ const TABLES_PER_ENTRY: usize = 32;
 /// The maximum number of entries whose changes are kept, since readers apply all of them.
 const ENTRIES_MAX: usize = 128;
 
-pub fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError> {
+pub(super) fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError> {
     let (content, layout): (Vec<u8>, i64) = connection.query_row(
         "SELECT content, layout FROM _pyql_schema JOIN _pyql_position USING (id)",
         [],

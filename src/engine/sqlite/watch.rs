@@ -69,6 +69,30 @@ impl Mark {
         }
     }
 
+    /// Like [`Mark::of`], but without the time if possible. After it was asked for that, Linux
+    /// records the exact time of the next write, which makes this write slower.
+    fn without_time(path: &Path) -> Result<Option<Mark>, StorageError> {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        if let Ok(name) = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()) {
+            let wanted = libc::STATX_INO | libc::STATX_SIZE;
+            // SAFETY: the struct consists of integers, and both pointers outlive the call.
+            let (code, found) = unsafe {
+                let mut found: libc::statx = std::mem::zeroed();
+                let code = libc::statx(libc::AT_FDCWD, name.as_ptr(), 0, wanted, &raw mut found);
+                (code, found)
+            };
+            if code == 0 && found.stx_mask & wanted == wanted {
+                return Ok(Some(Mark {
+                    device: libc::makedev(found.stx_dev_major, found.stx_dev_minor),
+                    inode: found.stx_ino,
+                    size: found.stx_size,
+                    modified: (0, 0),
+                }));
+            }
+        }
+        Mark::of(path)
+    }
+
     fn same_file(&self, other: &Mark) -> bool {
         self.device == other.device && self.inode == other.inode
     }
@@ -138,10 +162,13 @@ impl Watch {
         self.cut_requested.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn has_cut_request(&self) -> bool {
+        self.cut_requested.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the log must be truncated, and ends the request.
     pub(super) fn take_cut_request(&self) -> bool {
-        self.cut_requested.load(Ordering::Relaxed)
-            && self.cut_requested.swap(false, Ordering::Relaxed)
+        self.has_cut_request() && self.cut_requested.swap(false, Ordering::Relaxed)
     }
 
     /// The lowest size of the write-ahead log that contains all of its pages.
@@ -204,8 +231,13 @@ impl Watch {
     /// Fails with [`StorageError::Tampered`] if there was a change that we did
     /// not make. `connection` is that of the writer.
     pub fn check(&self, connection: &Connection) -> Result<(), StorageError> {
+        self.check_files(&mut self.seen.lock())?;
+        self.check_commits(connection)
+    }
+
+    /// The part of [`Watch::check`] that finds commits of other programs.
+    pub(super) fn check_commits(&self, connection: &Connection) -> Result<(), StorageError> {
         let mut seen = self.seen.lock();
-        self.check_files(&mut seen)?;
         let found = data_version(connection)?;
         // This must be read afterwards, because reading the version may detect
         // a loss.
@@ -242,7 +274,7 @@ impl Watch {
                 return tampered("the file was written to");
             }
         }
-        let log = Mark::of(&self.log)?;
+        let log = Mark::without_time(&self.log)?;
         match (seen.log, log) {
             (Some(_), None) => return tampered("the write-ahead log was deleted"),
             (Some(known), Some(found)) if !found.same_file(&known) => {

@@ -22,6 +22,7 @@ use super::position::{self, LogPosition};
 use super::watch::Watch;
 use super::{StorageError, copy, file, gather, stored_schema, user_file, wal_index, work};
 use crate::catalog::schema::Schema;
+use crate::limits::scope;
 use crate::types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use crate::types::write::Outcome;
 
@@ -40,6 +41,7 @@ pub(super) const PAGE_BYTES: u32 = 1024;
 /// The number of instructions of SQLite's virtual machine after which the work
 /// counter increases: about 0.2 ms.
 const STEPS_PER_COUNT: i32 = 10_000;
+const UNITS_PER_COUNT: usize = scope::BRIEF_UNITS / 4;
 
 /// A write-ahead log larger than this is truncated when the writer restarts it
 /// from its beginning.
@@ -508,10 +510,16 @@ impl Writer {
         self.work = Some(Arc::clone(&counter));
         let count = move || {
             counter.fetch_add(1, Ordering::Relaxed);
-            false
+            // Only brief work has a budget. The rollback after its end is not interrupted.
+            scope::check().is_ok() && scope::spend(UNITS_PER_COUNT).is_err()
         };
         let connection = self.database.connection_mut();
         Ok(connection.progress_handler(STEPS_PER_COUNT, Some(count))?)
+    }
+
+    /// Whether [`Writer::bound_log`] has something to do.
+    pub fn must_bound_log(&self) -> bool {
+        self.watch.has_cut_request() || self.watch.log_pages() >= MAX_LOG_PAGES
     }
 
     /// Truncates the write-ahead log if that was requested, and runs a

@@ -5,9 +5,13 @@
 //! rolled back when the writer gets any other request. Its changes are not
 //! visible to others and are lost if the process ends.
 
+use std::time::Duration;
+
 use super::{Announce, Portion, Writer};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::Entry;
+use crate::engine::sqlite::file::BUSY_TIMEOUT;
+use crate::limits::scope;
 use crate::types::write::Outcome;
 
 impl Writer {
@@ -20,9 +24,24 @@ impl Writer {
         self.noting_failure(done)
     }
 
+    /// Like [`Writer::prepare`], but fails instead of waiting for a lock or working for long.
+    pub fn prepare_briefly(&mut self, portion: &Portion<'_>) -> Result<(), StorageError> {
+        self.database.connection().busy_timeout(Duration::ZERO)?;
+        let brief = scope::enter_brief(scope::BRIEF_UNITS);
+        let done = self.prepare(portion);
+        let ended = brief.ended();
+        drop(brief);
+        self.database.connection().busy_timeout(BUSY_TIMEOUT)?;
+        let Some(error) = ended else { return done };
+        // A function may have returned a wrong value because it was interrupted.
+        self.discard()?;
+        Err(StorageError::failed(error.message()))
+    }
+
     fn prepare_portion(&mut self, portion: &Portion<'_>) -> Result<(), StorageError> {
         self.discard()?;
-        self.watch.check(self.database.connection())?;
+        // The files are checked before the commit.
+        self.watch.check_commits(self.database.connection())?;
         let follows = portion.after == self.standing.applied && portion.is_in_order();
         if !follows || portion.entries.iter().any(Entry::is_schema) {
             return Ok(());
@@ -160,6 +179,25 @@ mod tests {
         assert_eq!(told, 2, "a commit is announced");
         assert_eq!(rows(&ahead), rows(&plain));
         assert_eq!(ahead.commit_prepared(&mut |_| {}).unwrap(), []);
+    }
+
+    #[test]
+    fn brief_work_gives_up_and_leaves_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = writer(&directory);
+        writer.count_work(Default::default()).unwrap();
+        let few = [insert(20, &[1])];
+        let other = rusqlite::Connection::open(writer.path()).unwrap();
+        other.execute_batch("BEGIN IMMEDIATE").unwrap();
+        assert!(writer.prepare_briefly(&portion(2, &few)).is_err());
+        other.execute_batch("ROLLBACK").unwrap();
+
+        let many = [insert(20, &Vec::from_iter(1..=20_000))];
+        assert!(writer.prepare_briefly(&portion(2, &many)).is_err());
+        assert!(!writer.has_prepared());
+        writer.prepare_briefly(&portion(2, &few)).unwrap();
+        writer.commit_prepared(&mut |_| {}).unwrap();
+        assert_eq!(hash::whole(writer.path(), TABLE).rows, 1);
     }
 
     /// Entries that do not follow the position are not prepared. Changes by
