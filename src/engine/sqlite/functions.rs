@@ -8,11 +8,12 @@ use rusqlite::Connection;
 use rusqlite::functions::{Aggregate, Context, FunctionFlags};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue, ValueRef};
 
-use super::dialect::{ARGUMENTS, Source};
+use super::dialect::{ARGUMENTS, Computed, Source};
 use super::{execution, read_ahead, values};
 use crate::error::{Error, Result, SqlState};
 use crate::limits;
 use crate::plan::evaluate::{RowScope, evaluate};
+use crate::types::numeric::{PRINTED_BYTES, ShortDecimal};
 use crate::types::{Type, Value, encode};
 
 const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DIRECTONLY);
@@ -55,13 +56,11 @@ pub fn register(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 pub(super) fn number(call: &Context<'_>) -> Result<usize> {
-    let number = match call.is_empty() {
-        true => None,
-        false => call.get::<i64>(0).ok(),
+    let number = match (!call.is_empty()).then(|| call.get_raw(0)) {
+        Some(ValueRef::Integer(number)) => usize::try_from(number).ok(),
+        _ => None,
     };
-    number
-        .and_then(|number| usize::try_from(number).ok())
-        .ok_or_else(|| Error::internal("a call of ours has no number"))
+    number.ok_or_else(|| Error::internal("a call of ours has no number"))
 }
 
 pub(super) fn missing() -> Error {
@@ -95,18 +94,65 @@ pub(super) fn stored_argument<'a>(call: &'a Context<'_>, place: usize) -> Result
     Ok(stored)
 }
 
-fn compute(call: &Context<'_>) -> rusqlite::Result<Stored> {
+fn compute(call: &Context<'_>) -> rusqlite::Result<Computation> {
     execution::with(|execution| {
         let computed = execution.rendered.computed.get(number(call)?);
         let computed = computed.ok_or_else(missing)?;
-        let row = arguments(call, computed.leaves.iter())?;
-        let scope = RowScope {
-            relation: ARGUMENTS,
-            row: &row,
-            parameters: &execution.parameters,
+        if let Some(short) = compute_short(call, computed, &execution.parameters) {
+            return Ok(short);
+        }
+        let value = |row: &[Value]| {
+            let scope = RowScope {
+                relation: ARGUMENTS,
+                row,
+                parameters: &execution.parameters,
+            };
+            evaluate(&computed.expression, &scope, &execution.context)
         };
-        evaluate(&computed.expression, &scope, &execution.context).map(Stored)
+        let value = match &computed.leaves[..] {
+            [one] => value(&[argument(call, 1, one)?]),
+            [one, other] => value(&[argument(call, 1, one)?, argument(call, 2, other)?]),
+            many => value(&arguments(call, many.iter())?),
+        };
+        value.map(|it| Computation::Value(Stored(it)))
     })
+}
+
+fn compute_short(
+    call: &Context<'_>,
+    computed: &Computed,
+    parameters: &[Value],
+) -> Option<Computation> {
+    let argument = |place: usize| match (place + 1 < call.len()).then(|| call.get_raw(place + 1))? {
+        ValueRef::Integer(number) => Some(number.into()),
+        ValueRef::Text(text) => ShortDecimal::parse(text),
+        _ => None,
+    };
+    let number = computed.arithmetic.as_ref()?.value(&argument, parameters)?;
+    if !matches!(computed.expression.ty, Type::Numeric(_)) {
+        return number.to_i64().map(Computation::Integer);
+    }
+    let mut buffer = [0; PRINTED_BYTES];
+    let length = number.print(&mut buffer)?.len();
+    Some(Computation::Numeric(buffer, PRINTED_BYTES - length))
+}
+
+/// The result of `pyql_compute`.
+enum Computation {
+    Value(Stored),
+    Integer(i64),
+    /// A text, and the position at which it begins.
+    Numeric([u8; PRINTED_BYTES], usize),
+}
+
+impl ToSql for Computation {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        Ok(ToSqlOutput::Borrowed(match self {
+            Computation::Value(value) => return value.to_sql(),
+            Computation::Integer(number) => ValueRef::Integer(*number),
+            Computation::Numeric(text, start) => ValueRef::Text(&text[*start..]),
+        }))
+    }
 }
 
 /// Whether the transaction has written the row with this key.

@@ -199,7 +199,7 @@ impl Accumulator for IntegerSum {
 #[derive(Default)]
 struct NumericSum {
     sum: Option<Numeric>,
-    /// The sum of further values, which all have the same scale.
+    /// The sum of further values, which are short.
     short: Option<ShortDecimal>,
     count: i64,
     average: bool,

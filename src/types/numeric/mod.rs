@@ -10,7 +10,7 @@ mod function;
 mod short;
 
 pub(crate) use convert::cut_to_scale;
-pub use short::ShortDecimal;
+pub use short::{PRINTED_BYTES, ShortDecimal};
 
 use std::cmp::Ordering;
 use std::fmt;

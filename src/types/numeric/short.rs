@@ -1,11 +1,18 @@
-//! Numerics with few digits, which are read and added without allocations.
+//! Numerics with few digits, which are read and computed without allocations.
 
 use num_bigint::BigInt;
+use num_traits::ToPrimitive;
 
 use super::Numeric;
 
 /// The number of decimal digits that always fits into an i64.
 const DIGITS_MAX: usize = 18;
+
+/// The maximum number of digits after the point.
+const SCALE_MAX: u16 = 36;
+
+/// Room for these, a sign, a zero and the point.
+pub const PRINTED_BYTES: usize = SCALE_MAX as usize + 3;
 
 /// `digits / 10^scale`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,17 +44,89 @@ impl ShortDecimal {
         })
     }
 
-    /// The sum, if both have the same scale.
-    #[inline]
-    pub fn checked_add(self, other: ShortDecimal) -> Option<ShortDecimal> {
-        let digits = self.digits.checked_add(other.digits)?;
-        (self.scale == other.scale).then_some(ShortDecimal { digits, ..self })
+    /// The number if it is finite and short.
+    pub fn of(number: &Numeric) -> Option<ShortDecimal> {
+        let Numeric::Finite { digits, scale } = number else {
+            return None;
+        };
+        ShortDecimal::new(i128::from(digits.to_i64()?), *scale)
     }
 
-    /// The order, if both have the same scale.
+    fn new(digits: i128, scale: u16) -> Option<ShortDecimal> {
+        (scale <= SCALE_MAX).then_some(ShortDecimal { digits, scale })
+    }
+
+    /// The number if it has no digits after the point and fits.
+    #[inline]
+    pub fn to_i64(self) -> Option<i64> {
+        i64::try_from(self.digits).ok().filter(|_| self.scale == 0)
+    }
+
+    /// The digits of both numbers at the larger scale, and that scale.
+    #[inline]
+    fn aligned(self, other: ShortDecimal) -> Option<(i128, i128, u16)> {
+        let scale = self.scale.max(other.scale);
+        let digits = |it: ShortDecimal| match scale - it.scale {
+            0 => Some(it.digits),
+            more => it
+                .digits
+                .checked_mul(10_i64.checked_pow(more.into())?.into()),
+        };
+        Some((digits(self)?, digits(other)?, scale))
+    }
+
+    #[inline]
+    pub fn checked_add(self, other: ShortDecimal) -> Option<ShortDecimal> {
+        let (own, others, scale) = self.aligned(other)?;
+        ShortDecimal::new(own.checked_add(others)?, scale)
+    }
+
+    #[inline]
+    pub fn checked_sub(self, other: ShortDecimal) -> Option<ShortDecimal> {
+        let (own, others, scale) = self.aligned(other)?;
+        ShortDecimal::new(own.checked_sub(others)?, scale)
+    }
+
+    #[inline]
+    pub fn checked_mul(self, other: ShortDecimal) -> Option<ShortDecimal> {
+        let digits = self.digits.checked_mul(other.digits)?;
+        ShortDecimal::new(digits, self.scale + other.scale)
+    }
+
+    /// The order, unless the scales differ too much.
     #[inline]
     pub fn compare(self, other: ShortDecimal) -> Option<std::cmp::Ordering> {
-        (self.scale == other.scale).then(|| self.digits.cmp(&other.digits))
+        let (own, others, _) = self.aligned(other)?;
+        Some(own.cmp(&others))
+    }
+
+    /// The text that PostgreSQL prints, at the end of `buffer`. `None` if it is too long.
+    pub fn print(self, buffer: &mut [u8; PRINTED_BYTES]) -> Option<&[u8]> {
+        let mut rest = u64::try_from(self.digits.unsigned_abs()).ok()?;
+        let mut start = PRINTED_BYTES;
+        let mut put = |byte: u8| {
+            start -= 1;
+            buffer[start] = byte;
+        };
+        let mut written = 0;
+        while rest > 0 || written <= self.scale {
+            if written == self.scale && written > 0 {
+                put(b'.');
+            }
+            put(b'0' + (rest % 10) as u8);
+            (rest, written) = (rest / 10, written + 1);
+        }
+        if self.digits < 0 {
+            put(b'-');
+        }
+        Some(&buffer[start..])
+    }
+}
+
+impl From<i64> for ShortDecimal {
+    fn from(number: i64) -> ShortDecimal {
+        let digits = i128::from(number);
+        ShortDecimal { digits, scale: 0 }
     }
 }
 
@@ -72,6 +151,32 @@ mod tests {
         }
         for text in ["", "-", "NaN", "1e3", "1.2.3", "9999999999999999999"] {
             assert_eq!(short(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn short_numbers_are_computed_and_printed_like_others() {
+        let texts = [
+            "0",
+            "0.000",
+            "-1",
+            "1.50",
+            "-0.05",
+            "0.0000000000000001",
+            "999999999.999",
+        ];
+        for (a, b) in texts.iter().flat_map(|a| texts.map(|b| (*a, b))) {
+            let [x, y] = [a, b].map(|it| ShortDecimal::parse(it.as_bytes()).unwrap());
+            let [m, n] = [a, b].map(|it| Numeric::parse(it).unwrap());
+            let shorts = [x.checked_add(y), x.checked_sub(y), x.checked_mul(y)];
+            for (short, long) in shorts.into_iter().zip([m.add(&n), m.sub(&n), m.mul(&n)]) {
+                let (short, long) = (short.unwrap(), long.unwrap());
+                assert_eq!(Numeric::from(short), long, "{a} {b}");
+                let mut text = String::new();
+                long.write(&mut text);
+                let printed = short.print(&mut [0; PRINTED_BYTES]).map(<[u8]>::to_vec);
+                assert!(printed.is_none_or(|it| it == text.as_bytes()), "{text}");
+            }
         }
     }
 }

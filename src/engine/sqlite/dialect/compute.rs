@@ -1,6 +1,7 @@
 //! Expressions that SQLite would evaluate differently. They are passed as a
 //! whole to the planner's evaluator.
 
+use super::arithmetic::Arithmetic;
 use super::{ARGUMENTS, Binding, Computed, Renderer, walk};
 use crate::error::{Error, Result};
 use crate::plan::evaluate::walk::each_child;
@@ -30,6 +31,7 @@ impl Renderer<'_> {
         };
         let number = self.out.computed.len();
         self.out.computed.push(Computed {
+            arithmetic: Arithmetic::of(&expression),
             expression,
             leaves: leaves.types,
         });

@@ -18,6 +18,7 @@
 //! they run.
 
 mod aggregate;
+mod arithmetic;
 mod compute;
 mod exists;
 mod expression;
@@ -45,6 +46,7 @@ use crate::plan::visit;
 use crate::plan::visit::any_within;
 use crate::types::id::TableId;
 use crate::types::{Type, Value};
+use arithmetic::Arithmetic;
 
 /// The relation whose columns are the arguments of a `pyql_compute` call.
 pub const ARGUMENTS: RelationId = RelationId(u32::MAX);
@@ -107,6 +109,8 @@ pub enum Binding {
 pub struct Computed {
     pub expression: Expression,
     pub leaves: Vec<Type>,
+    /// The same expression, if it is plain arithmetic.
+    pub arithmetic: Option<Arithmetic>,
 }
 
 /// The aggregate that a `pyql_fold` call evaluates. In the call, the sort keys
