@@ -1,7 +1,8 @@
 //! Runs random statements and transactions on the sandbox and on a real
 //! PostgreSQL. Rows, column types, command tags and SQLSTATEs must be equal.
 //!
-//! Each seed generates one case. `differential/forms.txt` lists the forms of
+//! Each seed generates one case; with odd seeds, joins use hash tables.
+//! `differential/forms.txt` lists the forms of
 //! expressions, and `differential/known.txt` the intended differences. A case
 //! with a difference is reduced before it is reported.
 
@@ -241,6 +242,7 @@ async fn work(
             return Ok(wrong);
         };
         let case = case(seed, &read, &written);
+        stage.set_hash_joins(seed % 2 == 1).await?;
         if let Some(difference) = stage.play(&case).await? {
             if known
                 .iter()

@@ -204,6 +204,16 @@ impl Stage {
         })
     }
 
+    /// Chooses how pyql joins. By itself it would never hash tables as small as these.
+    pub(super) async fn set_hash_joins(&mut self, hashes: bool) -> Result<(), String> {
+        self.ours.reset(false).await?;
+        let set = format!("SET enable_nestloop = {}", !hashes);
+        for session in &mut self.ours.sessions {
+            session.run(&set, Protocol::Simple, &[]).await?;
+        }
+        Ok(())
+    }
+
     /// Runs a case and returns the first difference.
     pub(super) async fn play(&mut self, case: &Case) -> Result<Option<Difference>, String> {
         if case.kind != Kind::Reads || self.used {

@@ -1,5 +1,5 @@
 //! PostgreSQL's settings for tuning its planner. They never change the result
-//! of a query, so they can be set and read but have no effect.
+//! of a query, so they can be set and read, but only `enable_nestloop` has an effect.
 
 use super::definition::{Definition, Kind, MOST, definition, number, real, tablespaces};
 use super::quantity::Unit;
@@ -51,7 +51,12 @@ pub(super) static TUNING: &[Definition] = &[
     tuning("enable_material", "on", Kind::Bool),
     tuning("enable_memoize", "on", Kind::Bool),
     tuning("enable_mergejoin", "on", Kind::Bool),
-    tuning("enable_nestloop", "on", Kind::Bool),
+    definition(
+        "enable_nestloop",
+        "on",
+        Kind::Bool,
+        "If off, joins use hash tables wherever they can.",
+    ),
     tuning("enable_parallel_append", "on", Kind::Bool),
     tuning("enable_parallel_hash", "on", Kind::Bool),
     tuning("enable_partition_pruning", "on", Kind::Bool),

@@ -6,13 +6,26 @@
 //! in another variable until the step has failed.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use super::dialect::Rendered;
-use crate::error::{Error, Result};
+use super::dialect::{Rendered, Source};
+use super::join_table::JoinTable;
+use crate::error::{Error, Result, SqlState};
+use crate::limits::memory;
 use crate::plan::context::Context;
 use crate::types::overlay::Overlay;
 use crate::types::{Row, Value};
+
+/// The memory of a hash table beyond which a query starts again without: enough for some 500,000
+/// groups or 3 million joined rows.
+const HASH_BYTES_MAX: usize = 256 << 20;
+
+/// A hash table may also use only this part of the statement's memory.
+const PART_OF_STATEMENT: usize = 4;
+
+/// The state of the error after which the query starts again. Clients do not see it.
+pub(super) const HASH_TOO_LARGE: SqlState = SqlState(*b"PYQLG");
 
 /// One execution of a rendered query.
 #[derive(Clone)]
@@ -23,23 +36,62 @@ pub struct Execution {
     pub overlay: Option<Arc<Overlay>>,
 }
 
+impl Execution {
+    /// The same execution of another form of the query.
+    pub(super) fn of_form(&self, rendered: &Arc<Rendered>) -> Arc<Execution> {
+        Arc::new(Execution {
+            rendered: rendered.clone(),
+            ..self.clone()
+        })
+    }
+
+    /// The limit for a hash table that begins now. Those of joins share one part.
+    pub(super) fn hash_memory(&self) -> HashMemory {
+        let tables = self.rendered.sources.iter();
+        let joins = tables.filter(|it| matches!(it, Source::Keys(_))).count();
+        let room = self.context.limits.statement_bytes() / PART_OF_STATEMENT / joins.max(1);
+        HashMemory(memory::of_thread().saturating_add_unsigned(room.min(HASH_BYTES_MAX)))
+    }
+}
+
+/// A limit for the memory of this thread.
+pub(super) struct HashMemory(isize);
+
+impl HashMemory {
+    #[inline]
+    pub(super) fn check(&self) -> Result<()> {
+        match memory::of_thread() > self.0 {
+            true => Err(Error::new(HASH_TOO_LARGE, "a hash table is too large")),
+            false => Ok(()),
+        }
+    }
+}
+
 thread_local! {
+    static JOIN_TABLES: RefCell<Vec<Rc<JoinTable>>> = const { RefCell::new(Vec::new()) };
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
     static GROUPS: RefCell<Option<Vec<Row>>> = const { RefCell::new(None) };
 }
 
 /// Keeps an execution as the current one of this thread until dropped.
-pub(super) struct Entered(Option<Arc<Execution>>);
+pub(super) struct Entered {
+    outer: Option<Arc<Execution>>,
+    outer_tables: Vec<Rc<JoinTable>>,
+}
 
 pub(super) fn enter(execution: Arc<Execution>) -> Entered {
     FAILURE.set(None);
-    Entered(CURRENT.replace(Some(execution)))
+    Entered {
+        outer: CURRENT.replace(Some(execution)),
+        outer_tables: JOIN_TABLES.take(),
+    }
 }
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        CURRENT.set(self.0.take());
+        CURRENT.set(self.outer.take());
+        JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
         GROUPS.set(None);
     }
 }
@@ -77,4 +129,16 @@ pub(super) fn leave_groups(rows: Vec<Row>) {
 
 pub(super) fn take_groups() -> Option<Vec<Row>> {
     GROUPS.take()
+}
+
+/// Keeps a table until the query ends, and returns its number.
+pub(super) fn keep_join_table(table: JoinTable) -> i64 {
+    JOIN_TABLES.with_borrow_mut(|tables| {
+        tables.push(Rc::new(table));
+        tables.len() as i64 - 1
+    })
+}
+
+pub(super) fn join_table(number: i64) -> Option<Rc<JoinTable>> {
+    JOIN_TABLES.with_borrow(|tables| tables.get(usize::try_from(number).ok()?).cloned())
 }

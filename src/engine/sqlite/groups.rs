@@ -13,23 +13,14 @@ use rusqlite::functions::{Aggregate, Context};
 use rusqlite::types::{Null, ValueRef};
 
 use super::dialect::{Grouping, Source};
-use super::execution::{self, Execution};
+use super::execution::{self, Execution, HashMemory};
 use super::folds::{Folding, fold};
 use super::functions::{self, STEADY, VARIADIC, missing, stored_argument};
 use super::values;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{memory, scope, sorted};
+use crate::error::Result;
+use crate::limits::{scope, sorted};
 use crate::types::compare::compare;
 use crate::types::{Row, Value};
-
-/// The memory beyond which a query sorts its rows instead: enough for some 100,000 groups.
-const BYTES_MAX: usize = 48 << 20;
-
-/// The groups may also use only this part of the statement's memory.
-const PART_OF_STATEMENT: usize = 4;
-
-/// The state of the error after which the query starts again. Clients do not see it.
-pub(super) const TOO_MANY: SqlState = SqlState(*b"PYQLG");
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_aggregate_function("pyql_group", VARIADIC, STEADY, Hashing)
@@ -48,8 +39,7 @@ struct Groups {
     rows: Vec<Row>,
     /// For one group after the other its aggregates; `None` before their first row.
     foldings: Vec<Option<Folding>>,
-    /// The limit for the memory of this thread.
-    bytes_max: isize,
+    memory: HashMemory,
 }
 
 type State = AssertUnwindSafe<Groups>;
@@ -57,7 +47,6 @@ type State = AssertUnwindSafe<Groups>;
 impl Aggregate<State, Null> for Hashing {
     fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<State> {
         execution::with(|execution| {
-            let room = execution.context.limits.statement_bytes() / PART_OF_STATEMENT;
             Ok(AssertUnwindSafe(Groups {
                 execution: execution.clone(),
                 number: functions::number(call)?,
@@ -65,7 +54,7 @@ impl Aggregate<State, Null> for Hashing {
                 key: Vec::new(),
                 rows: Vec::new(),
                 foldings: Vec::new(),
-                bytes_max: memory::of_thread().saturating_add_unsigned(room.min(BYTES_MAX)),
+                memory: execution.hash_memory(),
             }))
         })
     }
@@ -94,9 +83,7 @@ fn grouping(execution: &Execution, number: usize) -> Result<&Grouping> {
 
 impl Groups {
     fn step(&mut self, call: &Context<'_>) -> Result<()> {
-        if memory::of_thread() > self.bytes_max {
-            return Err(Error::new(TOO_MANY, "too many groups for a hash table"));
-        }
+        self.memory.check()?;
         let execution = &*self.execution;
         let grouping = grouping(execution, self.number)?;
         let width = grouping.folds.len();

@@ -51,8 +51,7 @@ impl Plans {
         query: &Arc<Query>,
         overlay: Option<&Overlay>,
     ) -> Result<Arc<Rendered>> {
-        let overlaid = overlay.map_or_else(Overlaid::new, |overlay| overlaid(query, overlay));
-        let key = (Arc::as_ptr(query) as usize, overlaid);
+        let key = (Arc::as_ptr(query) as usize, overlaid(query, overlay));
         if let Some(kept) = self.cache.get(&key)
             && std::ptr::eq(kept.query.as_ptr(), Arc::as_ptr(query))
         {
@@ -97,7 +96,10 @@ impl Plans {
 }
 
 /// The tables of the overlay that the query reads.
-fn overlaid(query: &Query, overlay: &Overlay) -> Overlaid {
+pub(super) fn overlaid(query: &Query, overlay: Option<&Overlay>) -> Overlaid {
+    let Some(overlay) = overlay else {
+        return Overlaid::new();
+    };
     dialect::tables(query)
         .into_iter()
         .filter_map(|id| overlay.table(id).map(|truncated| (id, truncated)))

@@ -12,7 +12,7 @@ use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
 use super::dialect::{ARGUMENTS, Binding, Rendered};
 use super::execution::{self, Execution};
-use super::{collations, folds, functions, groups, rows, values, windows, written};
+use super::{collations, folds, functions, groups, hash_join, rows, values, windows, written};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope;
 use crate::plan::context::Context;
@@ -52,6 +52,7 @@ pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
     functions::register(connection)?;
     folds::register(connection)?;
     groups::register(connection)?;
+    hash_join::register(connection)?;
     windows::register(connection)?;
     rows::register(connection)?;
     super::temporary_table::register(connection)?;
@@ -84,20 +85,25 @@ pub fn run(
     take: &mut dyn FnMut(Row) -> Result<ControlFlow<()>, Failure>,
 ) -> Result<(), Failure> {
     let rendered = &execution.rendered;
-    let _entered = execution::enter(execution.clone());
-    let context = || execution.context.clone();
+    let entered = execution::enter(execution.clone());
+    let (parameters, context) = (&execution.parameters, || execution.context.clone());
     let Some(sorting) = &rendered.sorting else {
-        return run_native(connection, rendered, &execution.parameters, &context, take);
+        return run_native(connection, rendered, parameters, &context, take);
     };
-    let restart = execution.context.restart_point();
-    match run_native(connection, rendered, &execution.parameters, &context, take) {
-        Err(Failure::Statement(error)) if error.state() == groups::TOO_MANY => {
+    let (restart, mut has_rows) = (execution.context.restart_point(), false);
+    let ran = run_native(connection, rendered, parameters, &context, &mut |row| {
+        has_rows = true;
+        take(row)
+    });
+    drop(entered);
+    match ran {
+        Err(Failure::Statement(error)) if error.state() == execution::HASH_TOO_LARGE => {
+            if has_rows {
+                let error = Error::new(SqlState::OUT_OF_MEMORY, error.message());
+                return Err(Failure::Statement(error));
+            }
             restart();
-            let sorting = Execution {
-                rendered: sorting.clone(),
-                ..Execution::clone(execution)
-            };
-            run(connection, &Arc::new(sorting), take)
+            run(connection, &execution.of_form(sorting), take)
         }
         ran => ran,
     }

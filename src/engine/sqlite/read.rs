@@ -23,8 +23,9 @@ use super::dialect::Rendered;
 use super::execution::Execution;
 use super::plans::Plans;
 use super::query::{self, Failure};
-use super::read_ahead::ReadAhead;
+use super::read_ahead::{self, ReadAhead};
 use super::slow::{SlowThreads, Turn, Unwanted};
+use super::strategy;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope::{self, BRIEF_UNITS};
 use crate::plan::context::Context;
@@ -242,7 +243,10 @@ impl Reader {
                 .read_inline(&request, &rendered, &admit, None)?
                 .ok_or_else(cancelled);
         };
-        if rendered.sql.len() <= INLINE_SQL_BYTES && !self.plans.is_slow(&rendered) {
+        let may_be_short = rendered.sql.len() <= INLINE_SQL_BYTES
+            && !self.plans.is_slow(&rendered)
+            && !strategy::is_forced(&rendered, || request.context.clone());
+        if may_be_short {
             let budget = Some(INLINE_TICKS);
             let restart = request.context.restart_point();
             match self.read_inline(&request, &rendered, &admit, budget)? {
@@ -256,6 +260,7 @@ impl Reader {
         let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);
         let (opened, snapshot) = oneshot::channel();
         let stream = Stream {
+            query: request.query.clone(),
             execution: execution(&request, &rendered),
             admit,
             cancel: request.cancel.clone(),
@@ -439,6 +444,7 @@ impl SourceConnection {
 
 /// A query that runs on a slow thread and streams its rows.
 struct Stream {
+    query: Arc<Query>,
     execution: Arc<Execution>,
     admit: Admit,
     cancel: CancellationToken,
@@ -461,7 +467,8 @@ impl Stream {
     fn run(mut self, source: &SourceConnection, turn: &Arc<Turn>) {
         let outcome = source.with(Some(turn), |connection, snapshot| {
             let own = turn.clone();
-            connection.limit(None, Some(Box::new(move || own.is_over())));
+            let stop = move || own.is_over() || read_ahead::has_searched_enough();
+            connection.limit(None, Some(Box::new(stop)));
             let own = turn.clone();
             let limits = &self.execution.context.limits;
             let _long = limits.enter(Some(Box::new(move || own.is_over())));
@@ -526,7 +533,13 @@ impl Stream {
             }
             Ok(ControlFlow::Continue(()))
         };
-        query::run(connection.connection(), &self.execution, &mut take).map_err(tell)?;
+        strategy::run(
+            connection.connection(),
+            &self.query,
+            &self.execution,
+            &mut take,
+        )
+        .map_err(tell)?;
         if !batch.is_empty() {
             pass(batch, bytes).map_err(tell)?;
         }

@@ -64,6 +64,19 @@ pub(super) fn should_scan() -> bool {
     CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.should_scan))
 }
 
+/// Sets the bytes in scattered pages after which the query of this thread has searched enough.
+pub(super) fn limit_searches(bytes: Option<u64>) {
+    CURRENT.with_borrow_mut(|buffers| {
+        if let Some(buffers) = buffers {
+            (buffers.searched_max, buffers.has_searched_enough) = (bytes, false);
+        }
+    });
+}
+
+pub(super) fn has_searched_enough() -> bool {
+    CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.has_searched_enough))
+}
+
 /// Identifies an open database file and its current snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Version {
@@ -103,6 +116,8 @@ struct Buffers {
     run: u32,
     scattered: u32,
     should_scan: bool,
+    searched_max: Option<u64>,
+    has_searched_enough: bool,
     window: Vec<u8>,
     window_start: sqlite3_int64,
     /// By their offsets.
@@ -151,9 +166,11 @@ impl Buffers {
 
     fn count_scattered(&mut self, below: Below<'_>, length: usize) {
         self.scattered = self.scattered.saturating_add(1);
-        if !self.should_scan && self.scattered.is_multiple_of(SCATTERED_READS) {
+        if self.scattered.is_multiple_of(SCATTERED_READS) {
             let bytes = sqlite3_int64::from(self.scattered) * length as sqlite3_int64;
-            self.should_scan = below.size().is_ok_and(|size| bytes * SEARCHED_PART >= size);
+            let is_large_part = |size| bytes * SEARCHED_PART >= size;
+            self.should_scan = self.should_scan || below.size().is_ok_and(is_large_part);
+            self.has_searched_enough = self.searched_max.is_some_and(|it| bytes as u64 >= it);
         }
     }
 

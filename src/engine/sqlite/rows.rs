@@ -7,9 +7,7 @@ use std::borrow::Cow;
 use std::ffi::{CStr, c_int};
 use std::marker::PhantomData;
 
-use rusqlite::vtab::{
-    Context, Filters, IndexConstraintOp, IndexInfo, VTab, VTabConnection, VTabCursor,
-};
+use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::from::{MAX_SOURCE_ARGUMENTS, NARROW_COLUMNS, WIDE_COLUMNS};
@@ -62,28 +60,7 @@ unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for RowsTable<WIDTH> {
     }
 
     fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
-        let mut arguments = Vec::new();
-        for (place, constraint) in info.constraints().enumerate() {
-            let Some(argument) = usize::try_from(constraint.column())
-                .ok()
-                .and_then(|column| column.checked_sub(WIDTH))
-            else {
-                continue;
-            };
-            let equal = constraint.operator() == IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ;
-            if !constraint.is_usable() || !equal {
-                return Ok(false);
-            }
-            arguments.push((place, argument));
-        }
-        for (place, argument) in arguments {
-            let mut usage = info.constraint_usage(place);
-            usage.set_argv_index(argument as c_int + 1);
-            usage.set_omit(true);
-        }
-        info.set_estimated_rows(ESTIMATED_ROWS);
-        info.set_estimated_cost(ESTIMATED_ROWS as f64);
-        Ok(true)
+        Ok(table_function::use_arguments(info, WIDTH, ESTIMATED_ROWS))
     }
 
     fn open(&'vtab mut self) -> rusqlite::Result<RowsCursor<'vtab, WIDTH>> {
@@ -204,7 +181,7 @@ fn rows(execution: &Execution, source: &Source, read: ReadArguments<'_>) -> Resu
             }
         }
         Source::Groups(_) => execution::take_groups().ok_or_else(missing)?,
-        Source::Overlay { .. } => return Err(missing()),
+        Source::Overlay { .. } | Source::Keys(_) => return Err(missing()),
     };
     Ok(Rows::Listed(rows))
 }

@@ -6,7 +6,7 @@ use rusqlite::Connection;
 
 use super::connections::Connections;
 use super::schema::{index_name, side_table_name};
-use crate::catalog::schema::Schema;
+use crate::catalog::schema::{Schema, Table};
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::plan::monitor::Stored;
@@ -49,6 +49,30 @@ pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) 
         add_pages(borrowed.connection(), sql, &name, &mut size)?;
     }
     Ok(size)
+}
+
+/// Estimates the size of a table from the pages between its root and its first row. `None` if the
+/// file does not have it.
+pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<Size> {
+    if table.id.is_temporary() || table.namespace.is_system() {
+        return None;
+    }
+    let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
+    let mut statement = connection.prepare_cached(sql).ok()?;
+    let mut pages = statement.query([&*table.flat_name()]).ok()?;
+    let mut leaves = 1_u32;
+    loop {
+        let page = pages.next().ok()??;
+        let (cells, bytes): (u32, u32) = (page.get(1).ok()?, page.get(2).ok()?);
+        match page.get_ref(0).ok()?.as_str().ok()? {
+            "internal" => leaves = leaves.saturating_mul(cells + 1),
+            "leaf" => {
+                let [rows, bytes] = [cells, bytes].map(|it| u64::from(it) * u64::from(leaves));
+                return Some(Size { bytes, rows });
+            }
+            _ => {}
+        }
+    }
 }
 
 fn add_pages(connection: &Connection, sql: &str, name: &str, size: &mut Size) -> Result<()> {

@@ -3,11 +3,11 @@
 //! source.
 
 use std::borrow::Cow;
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, c_int};
 
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use rusqlite::vtab::{Module, VTab};
+use rusqlite::vtab::{IndexConstraintOp, IndexInfo, Module, VTab};
 
 use super::dialect::Source;
 use super::execution::Execution;
@@ -43,6 +43,31 @@ pub(super) fn declaration(
     declaration
         .map(Cow::Owned)
         .map_err(rusqlite::Error::NulError)
+}
+
+/// Asks SQLite for all arguments, which follow `width` columns, and tells it the estimated number
+/// of rows. Returns `false` if it does not have their values yet.
+pub(super) fn use_arguments(info: &mut IndexInfo, width: usize, rows: i64) -> bool {
+    let mut arguments = Vec::new();
+    for (place, constraint) in info.constraints().enumerate() {
+        let column = usize::try_from(constraint.column()).ok();
+        let Some(argument) = column.and_then(|it| it.checked_sub(width)) else {
+            continue;
+        };
+        let equal = constraint.operator() == IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ;
+        if !constraint.is_usable() || !equal {
+            return false;
+        }
+        arguments.push((place, argument));
+    }
+    for (place, argument) in arguments {
+        let mut usage = info.constraint_usage(place);
+        usage.set_argv_index(argument as c_int + 1);
+        usage.set_omit(true);
+    }
+    info.set_estimated_rows(rows);
+    info.set_estimated_cost(rows as f64);
+    true
 }
 
 /// The source whose index is the first argument.

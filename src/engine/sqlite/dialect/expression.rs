@@ -158,6 +158,7 @@ impl Renderer<'_> {
                 None => return Err(Error::internal("a plan names a column that is not there")),
             },
             Some(Relation::Derived) => format!("c{column}"),
+            Some(Relation::Hashed) => format!("c{}", self.hashed_column(relation, column)),
             None => {
                 return Err(Error::internal(
                     "a plan names a relation that is not in FROM",

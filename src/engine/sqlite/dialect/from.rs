@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::compute::{Leaves, call};
-use super::{Fold, FoldKind, Relation, Renderer, Source, alias, quoted, stored_name, walk};
+use super::{Fold, FoldKind, Place, Relation, Renderer, Source, alias, quoted, stored_name, walk};
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result};
 use crate::plan::expression::Expression;
@@ -42,16 +42,15 @@ impl Renderer<'_> {
     }
 
     /// `beside` collects the relations to the left, to which LATERAL may refer.
-    fn item(&mut self, item: &From, beside: &mut BTreeSet<RelationId>) -> Result<String> {
+    pub(super) fn item(
+        &mut self,
+        item: &From,
+        beside: &mut BTreeSet<RelationId>,
+    ) -> Result<String> {
         let rendered = match item {
             From::Table {
                 relation, table, ..
-            } => {
-                let rows = self.table_rows(table)?;
-                self.relations
-                    .insert(*relation, Relation::Table(table.clone()));
-                format!("{rows} AS {}", alias(*relation))
-            }
+            } => self.table(*relation, table)?,
             From::Common {
                 relation, common, ..
             } => {
@@ -114,6 +113,7 @@ impl Renderer<'_> {
     /// Renders a subquery in FROM. SQLite merges many subqueries into the outer
     /// query, and would then evaluate a volatile column wherever it is used.
     fn derived(&mut self, query: &Query) -> Result<String> {
+        let query = &*self.with_inner_groups(query);
         let query = &*self.layered(query);
         let sql = self.query(query)?;
         if !walk::has_volatile_columns(query) {
@@ -168,6 +168,19 @@ impl Renderer<'_> {
             None => " ON 1".to_owned(),
         };
         Ok(format!("{left} {word} {right}{on}"))
+    }
+
+    fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
+        let mut sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
+        self.relations
+            .insert(relation, Relation::Table(table.clone()));
+        if self.place != Place::Repeated {
+            self.out.scanned.insert(relation, table.id);
+            if !self.overlaid.contains_key(&table.id) {
+                sql.push_str(" NOT INDEXED");
+            }
+        }
+        Ok(sql)
     }
 
     /// A stored table, combined with the rows that the transaction has written.

@@ -10,7 +10,7 @@ use super::aggregate::counted;
 use super::compute::call;
 use super::expression::{aggregate_class, is_column};
 use super::from::rows_call;
-use super::{GroupedFold, Grouping, Renderer, Source, walk};
+use super::{GroupedFold, Grouping, Place, Renderer, Source, walk};
 use crate::error::{Error, Result};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::FunctionBody;
@@ -24,8 +24,7 @@ const PARTS_MAX: usize = 400;
 impl Renderer<'_> {
     /// The query, with the groups that are to be hashed in subqueries of their own.
     pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
-        let has_effects = |it: &Expression| visit::is_volatile_call(it) || it.is_session_call();
-        if !has_groups(query) || visit::any_within(query, &mut |it| has_effects(it)) {
+        if !has_groups(query) || walk::has_effects(query) {
             return Cow::Borrowed(query);
         }
         let mut query = query.clone();
@@ -33,17 +32,39 @@ impl Renderer<'_> {
         Cow::Owned(query)
     }
 
+    /// The same for a query in FROM or WITH, which only the form that scans may change.
+    pub(super) fn with_inner_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
+        match self.place {
+            Place::First => self.with_hashed_groups(query),
+            Place::Once | Place::Repeated => Cow::Borrowed(query),
+        }
+    }
+
+    /// Whether the query has to read all rows of its tables before it can return one.
+    pub(super) fn has_hashed_groups(&self, query: &Query) -> bool {
+        let Body::Select(select) = &query.body else {
+            return false;
+        };
+        matches!(&select.from[..], [From::Subquery { relation, query, .. }]
+            if self.hashed.contains(relation) || self.has_hashed_groups(query))
+    }
+
     fn mark_groups(&mut self, query: &mut Query) {
         let Body::Select(select) = &mut query.body else {
             return;
         };
         if passes_all_rows(select)
-            && let [From::Subquery { query, .. }] = &mut select.from[..]
+            && let [
+                From::Subquery {
+                    relation, query, ..
+                },
+            ] = &mut select.from[..]
+            && !self.hashed.contains(relation)
         {
             self.mark_groups(query);
         }
         if let Body::Select(select) = &query.body
-            && is_worth_hashing(query, select)
+            && is_worth_hashing(query, select, self.place)
         {
             let (split, groups) = self.split_groups(query, select);
             self.hashed.insert(groups);
@@ -121,7 +142,7 @@ fn passes_all_rows(select: &Select) -> bool {
     select.filter.is_none() && !select.projection.iter().any(has_set_call)
 }
 
-fn is_worth_hashing(query: &Query, select: &Select) -> bool {
+fn is_worth_hashing(query: &Query, select: &Select, place: Place) -> bool {
     let mut parts = 0;
     let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
     visit::own_expressions(query, &mut |it| {
@@ -129,7 +150,7 @@ fn is_worth_hashing(query: &Query, select: &Select) -> bool {
         is_possible &= !walk::any(it, &Expression::is_set_call);
         is_possible &= !visit::part_within(it, &mut needs_all_rows);
     });
-    let has_order = |key| is_read_in_order(key, query, select);
+    let has_order = |key| is_read_in_order(key, query, select, place);
     is_possible
         && parts <= PARTS_MAX
         && !select.group_by.is_empty()
@@ -149,7 +170,7 @@ fn needs_all_rows(part: &Expression) -> bool {
 
 /// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
 /// row only if LIMIT ends the query early.
-fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
+fn is_read_in_order(key: &Expression, query: &Query, select: &Select, place: Place) -> bool {
     let Some((table, column)) = walk::stored_column(key, &select.from) else {
         return false;
     };
@@ -158,5 +179,8 @@ fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
         SortBy::Expression(by) => Some(by),
     });
     let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
-    table.key_positions().first() == Some(&column) || ends_early && walk::leads_index(table, column)
+    // A join through hash tables returns the rows in the order of its largest item.
+    let keeps_order = place != Place::First || matches!(select.from[..], [From::Table { .. }]);
+    keeps_order && table.key_positions().first() == Some(&column)
+        || ends_early && walk::leads_index(table, column)
 }

@@ -198,7 +198,7 @@ fn is_correlated(select: &Select) -> bool {
 
 /// The SELECT with LEFT instead of RIGHT JOIN. SQLite makes no index for the right
 /// side of a RIGHT or FULL JOIN.
-fn with_left_joins(select: &Select) -> Cow<'_, Select> {
+pub(super) fn with_left_joins(select: &Select) -> Cow<'_, Select> {
     fn has_right(item: &From) -> bool {
         match item {
             From::Join {
@@ -449,7 +449,7 @@ fn rename(expression: &mut Expression, from: RelationId, to: RelationId) {
     each_child(expression, &mut |child| rename(child, from, to));
 }
 
-fn relation_of(item: &From) -> Option<RelationId> {
+pub(super) fn relation_of(item: &From) -> Option<RelationId> {
     match item {
         From::Table { relation, .. }
         | From::Common { relation, .. }

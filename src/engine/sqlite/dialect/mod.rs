@@ -26,6 +26,7 @@ pub(super) mod from;
 mod hashed;
 mod joins;
 mod layers;
+pub(super) mod scans;
 mod select;
 mod set;
 mod subquery;
@@ -35,6 +36,9 @@ mod window;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
@@ -75,9 +79,29 @@ pub struct Rendered {
     pub computed: Vec<Computed>,
     pub folds: Vec<Fold>,
     pub sources: Vec<Source>,
-    /// If the query keeps groups in a hash table: the form that sorts them instead.
+    /// If the query has hash tables: a form without them, which can use the disk.
     pub sorting: Option<Arc<Rendered>>,
+    pub has_joins: bool,
+    /// The form that scans tables, if there is one, and when the tables were measured for it.
+    pub scanning: Mutex<Option<(Instant, Option<Arc<Scanning>>)>>,
+    /// In that form, the tables that are scanned.
+    pub scanned: BTreeMap<RelationId, TableId>,
+    /// In that form, whether a LIMIT would let the other one end before it has read them.
+    pub may_end_early: bool,
 }
+
+/// The form of a query that scans its tables; see [`scans`].
+#[derive(Debug)]
+pub struct Scanning {
+    pub rendered: Arc<Rendered>,
+    /// The estimated size of these tables.
+    pub bytes: u64,
+    /// Whether the other form would read most of them, too.
+    pub is_faster: bool,
+}
+
+/// The estimated numbers of rows.
+pub type TableRows = BTreeMap<TableId, u64>;
 
 impl Rendered {
     /// Whether SQLite runs the query without calling our functions, and the
@@ -180,6 +204,8 @@ pub enum Source {
     Records(Vec<Type>),
     /// The groups of the `pyql_group` call in the argument.
     Groups(Grouping),
+    /// No rows, but the types of the keys in a `pyql_hash` call.
+    Keys(Vec<Type>),
     /// The rows of a table that the transaction has written: the types of the
     /// columns and the positions of the key.
     Overlay {
@@ -192,15 +218,85 @@ pub enum Source {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
-    let mut rendered = render_with(query, overlaid, true)?;
-    let is_hashed = |it: &Source| matches!(it, Source::Groups(_));
+    let rows = &TableRows::new();
+    let form = |hashes| Form {
+        place: Place::Repeated,
+        hashes,
+        rows,
+        hashed_columns: HashMap::new(),
+    };
+    let (rendered, _) = render_as(query, overlaid, form(true))?;
+    with_sorting(rendered, || render_as(query, overlaid, form(false)))
+}
+
+/// Renders the form that scans tables. `None` if the query calls functions with effects, whose
+/// number and order would change.
+pub fn render_scans(
+    query: &Query,
+    overlaid: &Overlaid,
+    rows: &TableRows,
+) -> Result<Option<Rendered>> {
+    if walk::has_effects(query) {
+        return Ok(None);
+    }
+    let render = |place, hashed_columns| {
+        let hashes = place == Place::First;
+        render_as(
+            query,
+            overlaid,
+            Form {
+                place,
+                hashes,
+                rows,
+                hashed_columns,
+            },
+        )
+    };
+    // A hash table is rendered before the uses of its columns.
+    let (_, used) = render(Place::First, HashMap::new())?;
+    let (rendered, _) = render(Place::First, used)?;
+    with_sorting(rendered, || render(Place::Once, HashMap::new())).map(Some)
+}
+
+fn with_sorting<T>(
+    mut rendered: Rendered,
+    render: impl FnOnce() -> Result<(Rendered, T)>,
+) -> Result<Rendered> {
+    let is_hashed = |it: &Source| matches!(it, Source::Groups(_) | Source::Keys(_));
     if rendered.sources.iter().any(is_hashed) {
-        rendered.sorting = Some(Arc::new(render_with(query, overlaid, false)?));
+        rendered.sorting = Some(Arc::new(render()?.0));
     }
     Ok(rendered)
 }
 
-fn render_with(query: &Query, overlaid: &Overlaid, hashes_groups: bool) -> Result<Rendered> {
+/// How a query is to be rendered.
+struct Form<'a> {
+    place: Place,
+    /// Whether the outermost groups are kept in a hash table.
+    hashes: bool,
+    rows: &'a TableRows,
+    hashed_columns: HashedColumns,
+}
+
+/// For each item in a hash table, the columns that the query uses.
+type HashedColumns = HashMap<RelationId, Vec<usize>>;
+
+/// When a part of a query runs, which decides whether it may scan its tables.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// Once, and before the first row of the result. It may also have hash tables, because the
+    /// query can start again if they grow too large.
+    First,
+    Once,
+    /// Perhaps for each row of another part. It is left to SQLite.
+    Repeated,
+}
+
+fn render_as(
+    query: &Query,
+    overlaid: &Overlaid,
+    form: Form<'_>,
+) -> Result<(Rendered, HashedColumns)> {
     let mut renderer = Renderer {
         out: Rendered::default(),
         overlaid,
@@ -208,6 +304,9 @@ fn render_with(query: &Query, overlaid: &Overlaid, hashes_groups: bool) -> Resul
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
+        place: form.place,
+        rows: form.rows,
+        hashed_columns: form.hashed_columns,
         made: 0,
         // Settings must not be read before the query has changed them.
         lazy: any_within(query, &mut changes_setting).into(),
@@ -215,7 +314,7 @@ fn render_with(query: &Query, overlaid: &Overlaid, hashes_groups: bool) -> Resul
         common_columns: HashMap::new(),
         copied_before: copied_queries(),
     };
-    let query = &*match hashes_groups {
+    let query = &*match form.hashes {
         true => renderer.with_hashed_groups(query),
         false => Cow::Borrowed(query),
     };
@@ -224,7 +323,7 @@ fn render_with(query: &Query, overlaid: &Overlaid, hashes_groups: bool) -> Resul
     renderer.out.sql = sql;
     renderer.out.columns = query.columns.iter().map(|c| c.ty.clone()).collect();
     scope::check()?;
-    Ok(renderer.out)
+    Ok((renderer.out, renderer.hashed_columns))
 }
 
 fn changes_setting(part: &Expression) -> bool {
@@ -234,6 +333,13 @@ fn changes_setting(part: &Expression) -> bool {
 /// The tables that a query reads, including those in subqueries.
 pub fn tables(query: &Query) -> Vec<TableId> {
     walk::tables(query)
+}
+
+/// The same with their definitions.
+pub(super) fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
+    let mut found = BTreeMap::new();
+    walk::each_table(query, &mut |it| drop(found.insert(it.id, it.clone())));
+    found
 }
 
 struct Renderer<'a> {
@@ -248,6 +354,9 @@ struct Renderer<'a> {
     side_by_side: HashMap<RelationId, Vec<Expression>>,
     /// The subqueries whose groups are kept in a hash table.
     hashed: BTreeSet<RelationId>,
+    place: Place,
+    rows: &'a TableRows,
+    hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
     made: u32,
     /// The number of enclosing branches that may not be evaluated. Nothing in
@@ -274,6 +383,7 @@ struct ItemColumn {
 enum Relation {
     Table(Arc<Table>),
     Derived,
+    Hashed,
 }
 
 impl Renderer<'_> {

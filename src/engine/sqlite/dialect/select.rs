@@ -1,7 +1,7 @@
 //! Renders queries with SELECT, VALUES, WITH, ORDER BY and LIMIT.
 
 use super::expression::UNPADDED;
-use super::{Relation, Renderer, joins, walk};
+use super::{Place, Relation, Renderer, joins, scans, walk};
 use crate::engine::sqlite::values::collation;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::is_immutable;
@@ -22,6 +22,9 @@ impl Renderer<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<String> {
         self.check_size(query)?;
         let query = &*self.layered(query);
+        if query.limit.is_some() && self.place != Place::Repeated {
+            self.out.may_end_early |= !self.has_hashed_groups(query);
+        }
         let with = self.with(query)?;
         let body = match &query.body {
             Body::Select(select) => match &select.distinct {
@@ -33,7 +36,7 @@ impl Renderer<'_> {
                 let values = self.values(rows, false)?;
                 values + &self.order_by(&query.order_by, query, None)?
             }
-            Body::SetOperation { .. } => self.set_query(query)?,
+            Body::SetOperation { .. } => self.at(Place::Once, |it| it.set_query(query))?,
         };
         let limit = self.limit(query)?;
         Ok(format!("{with}{body}{limit}"))
@@ -54,6 +57,7 @@ impl Renderer<'_> {
                 (false, _) => ", ",
             });
             let volatile = visit::is_volatile_query(&common.query);
+            let place = self.place_of(common, outer);
             let materialized = match common.materialized {
                 _ if volatile && self.is_single_scan(common, outer) => "",
                 // It must be evaluated only once, however often it is used.
@@ -61,17 +65,28 @@ impl Renderer<'_> {
                 Some(true) => "MATERIALIZED ",
                 Some(false) => "NOT MATERIALIZED ",
                 None if self.common_uses.get(&common.id).is_some_and(|n| *n > 1) => "MATERIALIZED ",
+                None if place == Place::First && scans::is_grouped(&common.query) => {
+                    "MATERIALIZED "
+                }
                 None => "",
+            };
+            let place = if materialized == "MATERIALIZED " {
+                place
+            } else {
+                Place::Repeated
             };
             let described = joins::columns_of(&common.query, materialized == "MATERIALIZED ");
             self.common_columns.insert(common.id, described);
             let columns: Vec<String> = (0..common.query.columns.len().max(1))
                 .map(|place| format!("c{place}"))
                 .collect();
-            let query = match common.recursive && walk::names_common(&common.query, common.id) {
-                true => self.recursive(common)?,
-                false => self.query(&common.query)?,
-            };
+            let query = self.at(place, |it| {
+                if common.recursive && walk::names_common(&common.query, common.id) {
+                    return it.recursive(common);
+                }
+                let query = it.with_inner_groups(&common.query);
+                it.query(&query)
+            })?;
             let id = common.id.0;
             let columns = columns.join(", ");
             sql.push_str(&format!("w{id}({columns}) AS {materialized}({query})"));
@@ -170,8 +185,18 @@ impl Renderer<'_> {
     }
 
     pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
+        let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
+        self.out.has_joins |= is_join;
+        if is_join && let Some(rendered) = self.hashed_join(select)? {
+            return Ok(rendered);
+        }
         let select = &*self.with_stored_items(select);
-        let from = self.items(&select.from)?;
+        let place = if is_join {
+            Place::Repeated
+        } else {
+            Place::First
+        };
+        let from = self.at(place, |it| it.items(&select.from))?;
         let filter = match &select.filter {
             Some(filter) => format!(" WHERE {}", self.condition(filter)?),
             None => String::new(),

@@ -5,7 +5,7 @@ use super::compute::call;
 use super::exists::as_membership;
 use super::expression::{UNPADDED, not};
 use super::layers::is_membership;
-use super::{Binding, Fold, FoldKind, Relation, Renderer, alias, walk};
+use super::{Binding, Fold, FoldKind, Place, Relation, Renderer, alias, walk};
 use crate::error::{Error, Result};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::FunctionRef;
@@ -16,6 +16,19 @@ use crate::types::{Array, Type, Value};
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
+        // EXISTS needs only the first row.
+        let is_scanned = self.place != Place::Repeated
+            && !matches!(expression.kind, ExpressionKind::Exists { .. })
+            && !visit::subquery(expression).is_none_or(visit::depends_on_outside);
+        let place = if is_scanned {
+            Place::Once
+        } else {
+            Place::Repeated
+        };
+        self.at(place, |it| it.subquery_here(expression))
+    }
+
+    fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
         use ExpressionKind as K;
         match &expression.kind {
             K::AnyQuery {

@@ -1,12 +1,13 @@
 //! Examines which parts expressions and queries contain.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use crate::catalog::schema::{IndexKey, Table};
 use crate::plan::evaluate::walk::children;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
-use crate::plan::visit::{is_volatile, is_volatile_call};
+use crate::plan::visit::{any_within, is_volatile, is_volatile_call};
 use crate::types::id::TableId;
 
 /// Whether the condition is true for this expression or any expression in it.
@@ -48,6 +49,13 @@ pub(super) fn needs_engine(expression: &Expression) -> bool {
             | K::Scalar(_)
             | K::ArrayQuery(_)
     )
+}
+
+/// Whether the query calls a function that is volatile or needs the session.
+pub(super) fn has_effects(query: &Query) -> bool {
+    any_within(query, &mut |it| {
+        is_volatile_call(it) || it.is_session_call()
+    })
 }
 
 pub(super) fn is_aggregate(part: &Expression) -> bool {
@@ -166,16 +174,22 @@ impl Visit<'_> {
 
 pub(super) fn tables(query: &Query) -> Vec<TableId> {
     let mut found = BTreeSet::new();
+    each_table(query, &mut |table| {
+        found.insert(table.id);
+    });
+    found.into_iter().collect()
+}
+
+pub(super) fn each_table(query: &Query, visit: &mut dyn FnMut(&Arc<Table>)) {
     Visit {
         expression: &mut |_| {},
         from: &mut |item| {
             if let From::Table { table, .. } = item {
-                found.insert(table.id);
+                visit(table);
             }
         },
     }
     .query(query);
-    found.into_iter().collect()
 }
 
 /// The relations whose columns an item of FROM uses.

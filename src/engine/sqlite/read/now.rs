@@ -12,6 +12,7 @@ use super::{INLINE_BYTES, INLINE_TICKS, Reader};
 use crate::engine::sqlite::connections::{Borrowed, Snapshot};
 use crate::engine::sqlite::dialect::Rendered;
 use crate::engine::sqlite::query::{self, Failure};
+use crate::engine::sqlite::strategy;
 use crate::limits::scope::{self, BRIEF_UNITS};
 use crate::plan::context::Context;
 use crate::plan::query::Query;
@@ -37,7 +38,10 @@ impl Reader {
     ) -> Option<Vec<Row>> {
         let _brief = scope::enter_brief(BRIEF_UNITS);
         let rendered = self.plans.get(read.query, None).ok()?;
-        if !rendered.is_native() || self.plans.is_slow(&rendered) {
+        if !rendered.is_native()
+            || self.plans.is_slow(&rendered)
+            || strategy::is_forced(&rendered, read.context)
+        {
             return None;
         }
         let connection = self.connections.borrow_with_snapshot().ok()?;
