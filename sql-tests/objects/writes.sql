@@ -72,3 +72,13 @@ EXECUTE put('a', 'b', false);
 EXECUTE put('a', 'a', true);
 INSERT INTO slots VALUES (1, 'a', false) ON CONFLICT (k) WHERE gone = false AND k > 0 AND 'a' = state DO NOTHING;
 INSERT INTO slots VALUES (1, 'a', false) ON CONFLICT (k) WHERE state = 'c' DO NOTHING;
+-- Checks see the time and the settings of the session.
+CREATE TABLE timely (id int PRIMARY KEY, made timestamptz CHECK (made <= now()), due date CHECK (due >= current_date),
+  tenant text CHECK (tenant = current_setting('app.tenant')));
+SET app.tenant = 'a';
+INSERT INTO timely VALUES (1, '2020-01-01', '2999-01-01', 'a');
+UPDATE timely SET made = '2021-01-01' WHERE id = 1;
+UPDATE timely SET due = '2020-01-01' WHERE id = 1;
+SET app.tenant = 'b';
+UPDATE timely SET made = NULL WHERE id = 1;
+SELECT id, due FROM timely;

@@ -22,7 +22,7 @@ use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::deparse;
-use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::evaluate::{evaluate, is_evaluable, is_immutable};
 use crate::plan::pin;
 use crate::plan::point::{self, Point};
 use crate::plan::statement::{Insert, InsertSource, Isolation, Returning, Statement, Update};
@@ -228,6 +228,10 @@ impl Caller<'_> {
             .iter()
             .any(|(place, _)| concerns_key(&rules, *place) || rules.generated.involves(*place))
         {
+            return Ok(None);
+        }
+        // Only replicas see the new row, and they have neither a clock nor settings.
+        if !rules.checks.iter().all(|it| is_immutable(&it.expression)) {
             return Ok(None);
         }
         let mut set = Vec::with_capacity(update.set.len());

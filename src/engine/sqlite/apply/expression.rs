@@ -14,7 +14,7 @@ use crate::catalog::schema::{Schema, Table};
 use crate::error::Result;
 use crate::plan::bind::{Binding, table_expression};
 use crate::plan::context::{Context, FOLDING_UNITS, RandomState, Variables};
-use crate::plan::evaluate::{Scope, evaluate};
+use crate::plan::evaluate::{Scope, evaluate, is_immutable};
 use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
 use crate::types::settings::{Io, Settings};
@@ -49,6 +49,10 @@ impl TableExpression {
 
     pub(super) fn ty(&self) -> &Type {
         &self.expression.ty
+    }
+
+    pub(super) fn is_immutable(&self) -> bool {
+        is_immutable(&self.expression)
     }
 
     pub(super) fn evaluate(&self, row: &[Value], parameters: &[Value]) -> Result<Value> {

@@ -121,10 +121,12 @@ impl StoredTable {
         let (name, columns) = (quote(&table.flat_name()), all_names(table));
         let places: Vec<String> = (1..=table.columns.len()).map(|n| format!("?{n}")).collect();
         let mut checks = Vec::new();
-        // Only the leader runs routines, and it has evaluated those checks.
+        // Only the leader has routines, a clock and settings, and it has evaluated such checks.
         for check in table.checks.iter().filter(|it| !has_calls(&it.expression)) {
             let condition = TableExpression::parse(&check.expression, table, schema)?;
-            checks.push((check.clone(), condition));
+            if condition.is_immutable() {
+                checks.push((check.clone(), condition));
+            }
         }
         // PostgreSQL checks them in the order of their names.
         checks.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
