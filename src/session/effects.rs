@@ -172,6 +172,22 @@ impl SessionEffects {
         statement.journal
     }
 
+    /// Releases the locks that these steps have taken and not released.
+    pub(super) fn undo(&self, steps: &[LockStep]) {
+        let mut taken = BTreeMap::<AdvisoryLock, i64>::new();
+        for step in steps {
+            match step {
+                LockStep::Lock(lock) => *taken.entry(*lock).or_default() += 1,
+                LockStep::Unlock(lock) => *taken.entry(*lock).or_default() -= 1,
+            }
+        }
+        for (lock, count) in taken {
+            for _ in 0..count {
+                self.cluster.advisory.unlock(self.owner, lock);
+            }
+        }
+    }
+
     /// Sets the statement aside while a routine runs. Also returns the effects that must happen
     /// before the routine's own.
     pub(super) fn suspend_statement(&self) -> (Running, Vec<Effect>) {

@@ -97,7 +97,7 @@ use cancel::Cancel;
 pub use cancel::Canceller;
 use counting::Counting;
 use cursor::{Budget, Cursor};
-use effects::OwnEffects;
+use effects::{LockStep, OwnEffects};
 pub use following::SessionState;
 use monitor::Observer;
 use parsed::ParsedSettings;
@@ -159,6 +159,8 @@ pub struct Session {
     /// The number of routines that are running, and of those that triggers have called.
     call_depth: u32,
     trigger_depth: u32,
+    /// What routines have done to advisory locks in the client's statement.
+    lock_steps: Vec<LockStep>,
     /// Whether the running script may end the transaction.
     may_commit: bool,
     /// When the client's statement began, while it may call routines.
@@ -276,6 +278,7 @@ impl Session {
             programs: Arc::default(),
             call_depth: 0,
             trigger_depth: 0,
+            lock_steps: Vec::new(),
             may_commit: false,
             statement_time: None,
             reported: Vec::new(),
@@ -417,6 +420,7 @@ impl Session {
         if reply.is_err() {
             self.fail();
         }
+        self.lock_steps = Vec::new();
         self.count_outcome(reply.as_ref().err());
         self.end_timing(plan, began);
         reply

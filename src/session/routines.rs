@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 use futures::future::BoxFuture;
 
 use super::Session;
+use super::block::Outside;
 use super::cancel::check_cancel;
 use super::reply::{Reply, Tag, done};
 use super::script::InSession;
 use super::variables::SessionVariables;
 use crate::catalog::routine::Language;
-use crate::dispatch::evaluate::{Caller, CallerMark};
+use crate::dispatch::evaluate::{Caller, CallerMark, DeferredMark};
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result};
 use crate::leader::transaction::OpenTransaction;
@@ -24,6 +25,19 @@ use crate::types::Value;
 
 /// The maximum number of such routines that run inside each other.
 const DEPTH_MAX: u32 = 64;
+
+/// What a session had when a statement began. The numbers are lengths of its lists.
+struct Mark {
+    effects: usize,
+    notices: usize,
+    cursors: u64,
+    deferred: DeferredMark,
+    lock_steps: usize,
+    settings: SavedSettings,
+}
+
+/// The settings of a session, and those that it will have after its transaction.
+pub(super) struct SavedSettings(Arc<SessionVariables>, Option<Outside>);
 
 impl Caller for Session {
     fn call<'a>(
@@ -55,23 +69,49 @@ impl Caller for Session {
     }
 
     fn mark(&self) -> CallerMark {
-        CallerMark {
+        CallerMark(Box::new(Mark {
             effects: self.effects.savepoint(),
             notices: self.notices.len(),
             cursors: self.cursors_opened,
             deferred: self.block.deferred.mark(),
-        }
+            lock_steps: self.lock_steps.len(),
+            settings: self.save_settings(),
+        }))
     }
 
-    fn rewind(&mut self, mark: CallerMark) {
+    fn rewind(&mut self, mark: &CallerMark, starts_again: bool) {
+        let Some(mark) = mark.0.downcast_ref::<Mark>() else {
+            return;
+        };
         self.effects.roll_back(mark.effects);
-        self.notices.truncate(mark.notices);
         self.block.deferred.rewind(mark.deferred);
         self.cursors.retain(|_, it| it.number < mark.cursors);
+        self.return_to_settings(&mark.settings);
+        if starts_again {
+            self.notices.truncate(mark.notices);
+            let kept = mark.lock_steps.min(self.lock_steps.len());
+            self.effects.undo(&self.lock_steps.split_off(kept));
+        }
     }
 }
 
 impl Session {
+    pub(super) fn save_settings(&self) -> SavedSettings {
+        SavedSettings(self.shared_variables(), self.block.outside.clone())
+    }
+
+    /// Returns to saved settings in the middle of a statement.
+    pub(super) fn return_to_settings(&mut self, SavedSettings(variables, outside): &SavedSettings) {
+        self.block.outside.clone_from(outside);
+        if self.variables != **variables {
+            self.variables = SessionVariables::clone(variables);
+            self.settings_changed();
+            let statement = std::mem::take(&mut self.effects.state.lock().statement);
+            self.effects
+                .resume_statement(statement, self.shared_variables());
+        }
+    }
+
     pub(super) fn check_depth(&self) -> Result<()> {
         match self.call_depth < DEPTH_MAX {
             true => Ok(()),

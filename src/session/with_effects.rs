@@ -159,6 +159,11 @@ impl Session {
     pub(super) fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
         for effect in journal {
             match effect {
+                // The statement that has called the routine may be evaluated again.
+                Effect::Step(step) if self.call_depth > 0 && !self.may_commit => {
+                    self.lock_steps.push(step);
+                    self.limits.check_gathered(size_of_val(&*self.lock_steps))?;
+                }
                 Effect::Step(_) => {}
                 Effect::NotOwned(lock) => {
                     let message = format!("you don't own a lock of type {}", lock.mode_name());

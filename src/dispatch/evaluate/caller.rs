@@ -1,5 +1,7 @@
 //! What a statement needs from its session to call routines.
 
+use std::any::Any;
+
 use futures::future::BoxFuture;
 
 use crate::error::Result;
@@ -21,18 +23,13 @@ pub trait Caller: Send + Sync {
 
     fn mark(&self) -> CallerMark;
 
-    /// Forgets the notices, notifications, cursors and deferred calls since a mark, because the statement starts again.
-    fn rewind(&mut self, mark: CallerMark);
+    /// Undoes what routines have done to the session since a mark. If the statement has failed
+    /// and does not start again, their notices and advisory locks stay.
+    fn rewind(&mut self, mark: &CallerMark, starts_again: bool);
 }
 
-/// How many of each a session has had.
-#[derive(Clone, Copy)]
-pub struct CallerMark {
-    pub effects: usize,
-    pub notices: usize,
-    pub cursors: u64,
-    pub deferred: DeferredMark,
-}
+/// A state of the session, which only the session can read.
+pub struct CallerMark(pub Box<dyn Any + Send + Sync>);
 
 /// How many calls of triggers a transaction has deferred, and how many of them it has made.
 pub type DeferredMark = (usize, usize);

@@ -107,7 +107,7 @@ impl Evaluator<'_> {
         };
         if let Err(refused) = &rows {
             self.transaction.return_to(&place);
-            self.rewind_caller(mark, matches!(refused, Refused::Replan));
+            self.rewind_caller(mark.as_ref(), matches!(refused, Refused::Replan));
         }
         rows
     }
@@ -191,15 +191,10 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
-    /// Drops the notifications of a statement that has failed. If it starts again, its notices, too.
-    pub(super) fn rewind_caller(&mut self, mark: Option<CallerMark>, starts_again: bool) {
-        if let (Some(caller), Some(mut mark)) = (&mut self.caller, mark) {
-            mark.notices = if starts_again {
-                mark.notices
-            } else {
-                usize::MAX
-            };
-            caller.rewind(mark);
+    /// See [`Caller::rewind`](super::Caller::rewind).
+    pub(super) fn rewind_caller(&mut self, mark: Option<&CallerMark>, starts_again: bool) {
+        if let (Some(caller), Some(mark)) = (&mut self.caller, mark) {
+            caller.rewind(mark, starts_again);
         }
     }
 }

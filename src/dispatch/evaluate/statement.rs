@@ -38,13 +38,13 @@ impl Evaluator<'_> {
             self.fired = Default::default();
             match outcome {
                 Err(Interrupted::Refused(refused)) if snapshot.is_none_or(|it| !it.outdated) => {
-                    self.rewind_caller(mark, matches!(refused, Refused::Replan));
+                    self.rewind_caller(mark.as_ref(), matches!(refused, Refused::Replan));
                     return Err(refused);
                 }
                 _ if self.wait_limits.cancel.is_cancelled() => return Err(cancelled().into()),
                 _ => restart(),
             }
-            self.rewind_caller(mark, true);
+            self.rewind_caller(mark.as_ref(), true);
         }
         let message = "could not serialize access: the rows change too fast";
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).into())
