@@ -76,11 +76,12 @@ impl Dispatch {
         for (id, counter) in counters.chain(call.sequences.iter().flat_map(|own| own.moved())) {
             Arc::make_mut(&mut definition).counters.insert(id, counter);
         }
+        let user = call.viewer.as_ref().unwrap_or(&call.user);
         let dispatch = self.this.upgrade();
         let live = Viewpoint {
             dispatch: dispatch.ok_or_else(|| Error::unavailable("the node is stopping"))?,
             own: cluster.clone(),
-            user: call.user.clone(),
+            user: user.clone(),
             context: call.context.clone(),
         };
         Ok(CatalogView {
@@ -88,7 +89,7 @@ impl Dispatch {
             cluster: definition,
             schema: call.schema.clone(),
             system: self.system.schema().clone(),
-            user: call.user.clone(),
+            user: user.clone(),
             context: call.context.clone(),
             live: Box::new(live),
             session: call.session.clone().unwrap_or_default(),

@@ -36,6 +36,7 @@ mod read_now;
 mod receipt;
 mod repeat;
 mod reply;
+mod restricted;
 mod role;
 mod routines;
 mod running;
@@ -117,6 +118,8 @@ pub struct Session {
     actor: Arc<Actor>,
     /// The role of the running function with SECURITY DEFINER.
     definer: Option<Role>,
+    /// See [`restricted`].
+    is_restricted: bool,
     database: Arc<str>,
     variables: SessionVariables,
     /// A copy of the variables for expression contexts. It is created when it
@@ -248,6 +251,7 @@ impl Session {
         let mut session = Session {
             actor: Actor::system(),
             definer: None,
+            is_restricted: false,
             temporary: Arc::new(Temporary::new(&cluster, &limits)),
             had_temporary: false,
             effects: OwnEffects::new(observer, None),
@@ -463,6 +467,7 @@ impl Session {
         plan: &Arc<Plan>,
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
+        self.check_leaves_nothing(&plan.statement)?;
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) if statement.has_statements() => {

@@ -52,6 +52,9 @@ impl Session {
     pub(super) fn check_role(&self, setting: &str, value: Option<&str>) -> Result<()> {
         let roles = &self.actor.roles;
         match (setting, value) {
+            (ROLE | AUTHORIZATION, _) if self.is_restricted => {
+                self.check_unrestricted(&format!("set parameter \"{setting}\""))
+            }
             (ROLE | AUTHORIZATION, _) if self.definer.is_some() => Err(refused(format!(
                 "cannot set parameter \"{setting}\" within security-definer function"
             ))),

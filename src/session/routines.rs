@@ -64,6 +64,7 @@ impl Caller for Session {
     }
 
     fn defer(&mut self, invocation: Invocation) -> Result<()> {
+        self.check_unrestricted("fire deferred trigger")?;
         self.limits
             .check_gathered(self.block.deferred.add(invocation))
     }

@@ -96,11 +96,11 @@ impl Session {
         else {
             return self.run_current(plan, parameters, schema).await;
         };
-        // The functions of a materialized view must not get the rights of who refreshes it.
-        let caller = self.act_as(Some(self.actor.roles.owning(schema.owner_of(view.0))));
-        let ran = Box::pin(self.run_current(plan, parameters, schema)).await;
-        self.act_as(caller);
-        ran
+        let owner = self.actor.roles.owning(schema.owner_of(view.0));
+        let plan = plan.clone();
+        let refresh =
+            async move |session: &mut Session| session.run_current(&plan, parameters, schema).await;
+        Box::pin(self.run_restricted(owner, refresh)).await
     }
 
     /// Runs a plan that was made for this schema.
@@ -143,6 +143,7 @@ impl Session {
             relayed: self.relayed,
             uncommitted: self.resent.answers_ahead.then_some(&uncommitted),
             user: self.user.clone(),
+            viewer: self.restricted_viewer(),
             session: plan.system.then(|| Arc::new(self.objects())),
         };
         let ran = match self.block.transaction.take_if(|_| plan.needs_session) {

@@ -173,6 +173,7 @@ impl Session {
                     self.at_commit(Action::Notify(Arc::new(notification)))?
                 }
                 Effect::Interrupt(_, Some((session, how))) => {
+                    self.check_unrestricted("interrupt a session")?;
                     (session.interrupt)(how);
                     check_cancel(&self.token())?;
                 }

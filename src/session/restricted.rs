@@ -1,0 +1,71 @@
+//! REFRESH MATERIALIZED VIEW runs code of the view's owner in the session of another user. That
+//! code has only the owner's rights, and must leave nothing that the user would run later.
+
+use std::sync::Arc;
+
+use super::Session;
+use super::reply::Reply;
+use crate::auth::rights::is_admin;
+use crate::catalog::User;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::privilege::Role;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::refused::Refused;
+use crate::plan::statement::{ChannelStatement, SessionStatement, Statement};
+
+impl Session {
+    /// Does work as the owner of an object. The settings are as before when it ends.
+    pub(super) async fn run_restricted(
+        &mut self,
+        owner: Role,
+        work: impl AsyncFnOnce(&mut Session) -> Result<Reply, Refused>,
+    ) -> Result<Reply, Refused> {
+        let (settings, caller) = (self.save_settings(), self.act_as(Some(owner)));
+        let was_restricted = std::mem::replace(&mut self.is_restricted, true);
+        let ran = work(self).await;
+        let (statement, due) = self.effects.suspend_statement();
+        let ran = ran.and_then(|reply| Ok(self.apply_effects(due).map(|()| reply)?));
+        self.is_restricted = was_restricted;
+        self.act_as(caller);
+        self.return_to_settings(&settings);
+        self.effects
+            .resume_statement(statement, self.shared_variables());
+        ran
+    }
+
+    /// Fails in restricted work. `action` completes "cannot".
+    pub(super) fn check_unrestricted(&self, action: &str) -> Result<()> {
+        match self.is_restricted {
+            true => Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                format!("cannot {action} within security-restricted operation"),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails in restricted work if a statement would leave something in the session.
+    pub(super) fn check_leaves_nothing(&self, statement: &Statement) -> Result<()> {
+        use SessionStatement as S;
+        self.check_unrestricted(match statement {
+            _ if !self.is_restricted => return Ok(()),
+            Statement::Schema(it) if it.changes.iter().any(SchemaChange::is_temporary) => {
+                "create temporary table"
+            }
+            Statement::Session(S::Prepare { .. }) => "execute PREPARE",
+            Statement::Session(S::Deallocate(_)) => "execute DEALLOCATE",
+            Statement::Session(S::Discard(_)) => "execute DISCARD",
+            Statement::Session(S::Close(_)) => "execute CLOSE",
+            Statement::Session(S::Declare { hold: true, .. }) => "create a cursor WITH HOLD",
+            Statement::Session(S::Channel(ChannelStatement::Listen(_))) => "execute LISTEN",
+            Statement::Session(S::Channel(ChannelStatement::Unlisten(_))) => "execute UNLISTEN",
+            _ => return Ok(()),
+        })
+    }
+
+    /// The user whose view of the system replaces that of an admin in restricted work.
+    pub(super) fn restricted_viewer(&self) -> Option<Arc<User>> {
+        let is_replaced = self.is_restricted && is_admin(&self.user);
+        is_replaced.then(|| self.actor.user.clone()).flatten()
+    }
+}
