@@ -23,3 +23,21 @@ BEGIN; SET LOCAL app.name = 'kept'; REFRESH MATERIALIZED VIEW running; SHOW sear
 SET app.name = 'role'; REFRESH MATERIALIZED VIEW setting;
 SET app.name = 'search_path'; REFRESH MATERIALIZED VIEW setting;
 SELECT current_user = session_user, current_setting('search_path'), * FROM setting;
+-- The action of a foreign key fires BEFORE triggers as the owner of their table.
+SET ROLE or_ben;
+CREATE TABLE parent (id int PRIMARY KEY);
+INSERT INTO parent VALUES (1);
+CREATE TABLE whole (id int) PARTITION BY LIST (id);
+CREATE TABLE part PARTITION OF whole DEFAULT;
+GRANT REFERENCES, TRIGGER ON parent, whole TO or_ann;
+SET ROLE or_ann;
+CREATE TABLE child (id int REFERENCES parent ON DELETE CASCADE);
+INSERT INTO child VALUES (1);
+CREATE TRIGGER a BEFORE DELETE ON child EXECUTE FUNCTION tell();
+CREATE TRIGGER b BEFORE DELETE ON child FOR EACH ROW EXECUTE FUNCTION tell();
+CREATE TRIGGER c AFTER DELETE ON child FOR EACH ROW EXECUTE FUNCTION tell();
+-- A trigger for rows needs the privilege on the partitions, too.
+CREATE TRIGGER a BEFORE DELETE ON whole FOR EACH ROW EXECUTE FUNCTION tell();
+SET ROLE or_ben;
+DELETE FROM parent;
+RESET ROLE;

@@ -27,6 +27,19 @@ pub struct Firing {
     pub new: Value,
     /// The transition tables of the trigger, each as an array of records.
     pub tables: Vec<(String, Value)>,
+    /// Whether it runs as the owner of the table, as it does BEFORE the action of a foreign key.
+    pub is_as_owner: bool,
+}
+
+impl Invocation {
+    /// The oid of the object whose owner it runs as. `None` if it has the rights of its caller.
+    pub fn definer(&self) -> Option<u32> {
+        match &self.firing {
+            _ if self.routine.options.is_security_definer => Some(self.routine.id.0),
+            Some(firing) if firing.is_as_owner => Some(firing.table.id.0),
+            _ => None,
+        }
+    }
 }
 
 /// The error for routines that call each other too deeply.

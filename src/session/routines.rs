@@ -241,9 +241,9 @@ impl Session {
             let program = self.limits.run_on(invocation.routine.body.len(), || {
                 self.programs.get(invocation)
             })?;
-            let (routine, schema) = (&invocation.routine, self.schema()?);
-            let owner = self.actor.roles.owning(schema.owner_of(routine.id.0));
-            let definer = routine.options.is_security_definer.then_some(owner);
+            let schema = self.schema()?;
+            let owner = |object| self.actor.roles.owning(schema.owner_of(object));
+            let definer = invocation.definer().map(owner);
             let caller = self.act_as(definer.or(self.definer));
             let ran = interpreter::call(&program, invocation, &mut InSession(self)).await;
             self.act_as(caller);

@@ -12,6 +12,8 @@ use crate::types::id::TableId;
 pub struct Fired {
     /// The events for which the triggers FOR EACH STATEMENT were fired or queued.
     pub(super) begun: Vec<(TableId, Event)>,
+    /// Whether the action of a foreign key fires the triggers.
+    pub(super) follows_key: bool,
     pub(super) rows: Vec<Due>,
     /// The approximate size of `rows`.
     pub(super) bytes: usize,

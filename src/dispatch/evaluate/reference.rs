@@ -80,8 +80,10 @@ impl Evaluator<'_> {
                     }
                 }
                 _ => {
-                    self.follow(reference, action, values, gained, depth)
-                        .await?
+                    let outer = std::mem::replace(&mut self.fired.follows_key, true);
+                    let followed = self.follow(reference, action, values, gained, depth).await;
+                    self.fired.follows_key = outer;
+                    followed?
                 }
             }
         }

@@ -259,6 +259,7 @@ impl Evaluator<'_> {
             old,
             new,
             tables,
+            is_as_owner: self.fired.follows_key,
         };
         let Some(routine) = armed.routine.clone() else {
             return match armed.trigger.routine {

@@ -71,8 +71,8 @@ impl Routines for Programs {
         step(outer)?;
         let (program, mut context) = (self.get(invocation)?, outer.over(&outer.schema));
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
-        if invocation.routine.options.is_security_definer {
-            context.actor = outer.actor.owner_of(&outer.schema, invocation.routine.id.0);
+        if let Some(object) = invocation.definer() {
+            context.actor = outer.actor.owner_of(&outer.schema, object);
         }
         for (name, values) in &invocation.routine.options.settings {
             if name == "search_path" {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::alter::{ALSO_IN_PARTITIONS, invalid};
 use super::index::{all_indexes, index_with, same_column};
 use crate::catalog::change::SchemaChange;
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::catalog::schema::{Check, ForeignKey, PrimaryKey, Schema, Table};
 use crate::catalog::trigger::Trigger;
 use crate::error::{Error, Result, SqlState};
@@ -274,6 +275,11 @@ impl Definer<'_> {
                 model.name, table.name
             );
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        let before = self.binding.schema;
+        if earlier.is_none() && before.has_object(table.id.0) {
+            self.actor()
+                .expect(before, table.id.0, Kind::Table, Privileges::TRIGGER)?;
         }
         let id = own.as_ref().map_or_else(|| self.object(), |it| it.id);
         let is_switched = earlier.is_none_or(|it| it.enabled != model.enabled);
