@@ -223,3 +223,8 @@ SELECT parameter_name, parameter_mode, data_type, ordinal_position FROM informat
 ALTER SCHEMA app RENAME TO other;
 SELECT other.depth(3);
 DROP SCHEMA other CASCADE;
+-- A volatile function sees what the calls for earlier rows have written.
+CREATE TABLE taken (id int);
+CREATE FUNCTION take(int) RETURNS int LANGUAGE sql AS 'INSERT INTO taken VALUES ($1) RETURNING id';
+CREATE FUNCTION has_room(int) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) < 2 FROM taken); END';
+SELECT take(i) FROM generate_series(1, 6) AS i WHERE has_room(i);

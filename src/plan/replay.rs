@@ -82,6 +82,8 @@ struct Calls {
     /// How many this round has made.
     made: usize,
     changes: bool,
+    /// Whether a result depends on what other calls have written before.
+    sees_changes: bool,
 }
 
 impl Replay {
@@ -121,6 +123,7 @@ impl Replay {
             repetition,
             Repetition::Changing | Repetition::StableChanging
         );
+        calls.sees_changes = repetition == Repetition::Harmless;
         let is_same = repetition == Repetition::Same;
         if let Some(result) = calls.results.get(if is_same { 0 } else { number }) {
             return Ok(Some(result.clone()));
@@ -215,6 +218,9 @@ impl Replay {
     /// Keeps the result of a call. Returns the size of all that is kept, in bytes.
     pub fn answer(&self, wanted: &Wanted, result: Vec<Value>) -> usize {
         let mut state = self.0.lock();
+        if state.calls[wanted.place].changes && state.collecting == Collecting::Harmless {
+            state.forget_guesses();
+        }
         state.keep(wanted.place, result);
         state.bytes
     }
@@ -251,6 +257,16 @@ impl State {
         self.trail.push(place);
         self.calls[place].made += 1;
         (place, self.calls[place].made - 1)
+    }
+
+    /// Forgets the results that were computed ahead, since a call before them has written.
+    fn forget_guesses(&mut self) {
+        for calls in self.calls.iter_mut().filter(|it| it.sees_changes) {
+            for result in calls.results.drain(calls.made.min(calls.results.len())..) {
+                self.bytes -= row_bytes(&result);
+                self.room = GROWTH;
+            }
+        }
     }
 
     fn keep(&mut self, place: usize, result: Vec<Value>) {
