@@ -189,9 +189,15 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let nested = format!("SELECT {}'a b'{}", "ROW(".repeat(28), ")".repeat(28));
     let padded = "SELECT array_fill('a'::text, ARRAY[90])::char(10000000)[]";
     let growing = "DO $$ DECLARE r record; BEGIN SELECT 1 INTO r; LOOP SELECT r a, r b INTO r; END LOOP; END $$";
+    let variables: String = (0..15_000).map(|it| format!("v{it} int;")).collect();
     let timed = "SET statement_timeout = '300ms'";
     for (limit, sql, expected) in [
         (timed, format!("SELECT '{numbers}'::numeric[]"), "57014"),
+        (
+            timed,
+            format!("DO 'DECLARE {variables} BEGIN END'"),
+            "57014",
+        ),
         ("RESET ALL", nested, "54000"),
         ("RESET ALL", "SELECT down(1)".to_owned(), "54001"),
         ("RESET ALL", "SELECT dig(1)".to_owned(), "54001"),
@@ -218,6 +224,52 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
             wrong.push(format!("COPY to {table}: {found:?}, not 57014"));
         }
     }
+}
+
+/// Values that fit into the memory of a statement one by one count together.
+pub(crate) async fn values_are_added_up() -> Vec<String> {
+    let data = tempfile::tempdir().expect("a directory");
+    let memory = ["--memory".to_owned(), (400 << 20).to_string()];
+    let sandbox = Sandbox::with(&data.path().join("data"), &memory);
+    let client = sandbox.client().await;
+    let each = |text: &str, between: &str| {
+        let all = (0..20).map(|it| text.replace('#', &it.to_string()));
+        all.collect::<Vec<_>>().join(between)
+    };
+    let large = "repeat(repeat('x', 1000), 2000 + #)";
+    let (values, set) = (each(large, ","), each(&format!("c# = {large}"), ","));
+    let script =
+        |declared: &str, body: &str| format!("DO $$ DECLARE {declared} BEGIN {body}; END $$");
+    let define = format!(
+        "SET work_mem = '16MB'; CREATE TABLE wide ({}, id serial PRIMARY KEY);
+        INSERT INTO wide DEFAULT VALUES;
+        CREATE FUNCTION hold() RETURNS int LANGUAGE plpgsql AS $$ DECLARE s text := repeat(repeat('x', 1000), 4000);
+        BEGIN RETURN (SELECT hold()); END $$",
+        each("c# text", ",")
+    );
+    client.batch_execute(&define).await.expect("they are new");
+    let mut wrong = Vec::new();
+    for sql in [
+        format!("INSERT INTO wide VALUES ({values})"),
+        format!(
+            "INSERT INTO wide VALUES {}",
+            each(&format!("({large})"), ",")
+        ),
+        format!("INSERT INTO wide DEFAULT VALUES RETURNING {values}"),
+        format!("UPDATE wide SET {set}"),
+        format!("UPDATE wide SET {set} WHERE id = 1"),
+        script("", &format!("PERFORM {values}")),
+        script("", &format!("EXECUTE 'SELECT 1' USING {values}")),
+        script("", &format!("RAISE '{}', {values}", each("%", " "))),
+        script(&each(&format!("v# text := {large};"), ""), "NULL"),
+        "SELECT hold()".to_owned(),
+    ] {
+        let found = state(&client, &sql).await;
+        if found != "53200" {
+            wrong.push(format!("{sql:.60}: {found}, not 53200"));
+        }
+    }
+    wrong
 }
 
 /// An endless script ends, and releases its locks, when its user loses access.

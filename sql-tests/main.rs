@@ -560,6 +560,11 @@ async fn large_values_stop_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn values_are_added_up() {
+    report(&limits::values_are_added_up().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn temporary_files_have_a_limit() {
     report(&limits::temporary_files_have_a_limit().await);
 }

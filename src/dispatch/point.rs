@@ -22,14 +22,14 @@ use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::deparse;
-use crate::plan::evaluate::{evaluate, is_evaluable, is_immutable};
+use crate::plan::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use crate::plan::pin;
 use crate::plan::point::{self, Point};
 use crate::plan::statement::{Insert, InsertSource, Isolation, Returning, Statement, Update};
 use crate::types::id::{TableId, UserId};
 use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::write::{Assigned, Assignment, Write};
-use crate::types::{Row, Value};
+use crate::types::{Row, Value, row_bytes};
 
 /// The maximum number of rows of an INSERT that is run as a point write.
 const POINT_ROWS_MAX: usize = 1000;
@@ -160,7 +160,7 @@ impl Caller<'_> {
         }
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
-        let mut returned = Vec::new();
+        let (mut returned, mut total) = (Vec::<Row>::new(), Total::default());
         for row in rows {
             let mut row = row_of_values(insert, row, self.parameters, self.context)?;
             let leaf = named.route(&row, self.context)?;
@@ -186,6 +186,8 @@ impl Caller<'_> {
                 let whole = leaf.map(|it| it.widen(&row));
                 returned.push(self.returned(insert, returning, whole.as_ref().unwrap_or(&row))?);
             }
+            let bytes = row_bytes(&row) + returned.last().map_or(0, |it| row_bytes(it));
+            total.add(bytes, self.context)?;
             complete.push(row);
         }
         // A row may reference another row of the same statement, because
@@ -207,10 +209,7 @@ impl Caller<'_> {
             others: &[],
             parameters: self.parameters,
         };
-        let values = returning.expressions.iter();
-        values
-            .map(|it| evaluate(it, &scope, self.context))
-            .collect()
+        evaluate_all(&returning.expressions, &scope, self.context)
     }
 
     fn update(&self, statement: &Statement, update: &Update) -> Result<Option<PointWrite>> {
@@ -234,7 +233,7 @@ impl Caller<'_> {
         if !rules.checks.iter().all(|it| is_immutable(&it.expression)) {
             return Ok(None);
         }
-        let mut set = Vec::with_capacity(update.set.len());
+        let (mut set, mut total) = (Vec::with_capacity(update.set.len()), Total::default());
         for (place, expression) in &update.set {
             if rules.guards.iter().any(|(guarded, _)| guarded == place) {
                 return Ok(None);
@@ -242,6 +241,7 @@ impl Caller<'_> {
             let Some(pinned) = pin::pin(expression, self.parameters, self.context)? else {
                 return Ok(None);
             };
+            total.add(row_bytes(&pinned.parameters), self.context)?;
             let value = match pinned.expression.kind {
                 crate::plan::expression::ExpressionKind::Parameter(0) => {
                     let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);

@@ -56,7 +56,8 @@ impl Kept {
         match fits || bytes <= before {
             true => Ok(()),
             false => Err(out_of_memory(
-                "Cursors, transactions and prepared statements keep too much memory.".to_owned(),
+                "Cursors, transactions, prepared statements and variables keep too much memory."
+                    .to_owned(),
                 "Close those that are no longer needed.",
             )),
         }

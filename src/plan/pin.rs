@@ -5,7 +5,7 @@
 //! expression gives the same result on every replica.
 
 use super::context::Context;
-use super::evaluate::{evaluate, is_immutable, volatility, walk};
+use super::evaluate::{Total, evaluate, is_immutable, volatility, walk};
 use super::expression::{Expression, ExpressionKind};
 use super::function::Volatility;
 use crate::error::Result;
@@ -42,7 +42,12 @@ pub fn pin(
         expression.kind = ExpressionKind::Parameter(0);
         return Ok(Some(pinned));
     }
-    let complete = replace(expression, found, parameters, context)?;
+    let complete = replace(
+        expression,
+        (found, &mut Total::default()),
+        parameters,
+        context,
+    )?;
     let kept = complete && is_immutable(expression) && is_quick(expression);
     Ok(kept.then_some(pinned))
 }
@@ -86,12 +91,12 @@ const LINEAR: [&str; 12] = [
 /// determines whether a volatile function is called.
 fn replace(
     expression: &mut Expression,
-    found: &mut Vec<Value>,
+    (found, total): (&mut Vec<Value>, &mut Total),
     parameters: &[Value],
     context: &Context,
 ) -> Result<bool> {
     if !walk::names_outside(expression) {
-        found.push(evaluate(expression, parameters, context)?);
+        found.push(total.evaluate(expression, parameters, context)?);
         let parameter = ExpressionKind::Parameter(found.len() - 1);
         expression.kind = match expression.ty == Type::Unknown || expression.ty.is_record() {
             true => parameter,
@@ -113,7 +118,7 @@ fn replace(
     let mut outcome = Ok(true);
     walk::each_child(expression, &mut |child| {
         if let Ok(true) = outcome {
-            outcome = replace(child, found, parameters, context);
+            outcome = replace(child, (found, total), parameters, context);
         }
     });
     outcome

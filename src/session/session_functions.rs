@@ -11,7 +11,7 @@ use super::reply::{Reply, Tag};
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::cancelled;
-use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::evaluate::{Total, evaluate, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::{Body, Query};
 use crate::types::Value;
@@ -74,11 +74,11 @@ impl Session {
             return Ok(None);
         };
         let schema = self.schema()?;
-        let mut row = Vec::with_capacity(targets.len());
+        let (mut row, mut total) = (Vec::with_capacity(targets.len()), Total::default());
         for target in targets {
             let context = self.context(&schema);
             let Some((own, arguments)) = own_call(target) else {
-                row.push(evaluate(target, parameters, &context)?);
+                row.push(total.evaluate(target, parameters, &context)?);
                 continue;
             };
             let values = arguments

@@ -14,7 +14,7 @@ use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::transaction::ReadState;
 use crate::plan::Plan;
 use crate::plan::bind::Binding;
-use crate::plan::evaluate::{NoScope, evaluate};
+use crate::plan::evaluate::{NoScope, Total, evaluate};
 use crate::plan::statement::{
     AdminStatement, SessionStatement, SettingValue, Statement, TransactionStatement,
 };
@@ -251,9 +251,10 @@ impl Session {
             system: &context.system,
             context: &context,
         };
+        let mut total = Total::default();
         let values = arguments.iter().zip(&plan.parameters).map(|(text, ty)| {
             let argument = crate::plan::bind::argument(text, ty, &binding)?;
-            evaluate(&argument, &NoScope, &context)
+            total.evaluate(&argument, &NoScope, &context)
         });
         let values = values.collect::<Result<Vec<Value>>>()?;
         Box::pin(self.execute_plan(&plan, values.into())).await

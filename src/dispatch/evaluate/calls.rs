@@ -12,7 +12,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::Closer;
 use crate::plan::context::Context;
-use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::evaluate::{evaluate_all, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::invocation::Invocation;
 use crate::plan::query::Query;
@@ -96,11 +96,8 @@ impl Evaluator<'_> {
             .filter(|all| all.iter().all(is_evaluable));
         let rows = match expressions {
             Some(all) => {
-                let row = self.computed(|context, parameters| {
-                    all.iter()
-                        .map(|it| evaluate(it, parameters, context))
-                        .collect()
-                });
+                let row =
+                    self.computed(|context, parameters| evaluate_all(all, parameters, context));
                 row.await.map(|row| vec![row]).map_err(Refused::from)
             }
             None => self.rows_locked(query).await,

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
-use crate::plan::evaluate::evaluate;
+use crate::plan::evaluate::Total;
 use crate::plan::evaluation::Evaluation;
 use crate::plan::query::{Query, RelationId};
 use crate::plan::statement::CheckedRow;
@@ -203,11 +203,12 @@ fn updated(
         others: &others(&change.evaluation, rest),
         parameters,
     };
+    let mut total = Total::default();
     for (place, expression) in set {
         let mut computed = change.evaluation.computed.iter();
         new[*place] = match computed.position(|computed| computed == place) {
             Some(number) => rest[number].clone(),
-            None => evaluate(expression, &scope, context)?,
+            None => total.evaluate(expression, &scope, context)?,
         };
     }
     Ok(Some(new))

@@ -21,7 +21,7 @@ use crate::leader::refused::{Refused, cancelled};
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::{Rules, lookup_any};
 use crate::plan::context::Context;
-use crate::plan::evaluate::{NoScope, RowScope, evaluate, holds};
+use crate::plan::evaluate::{NoScope, RowScope, Total, holds};
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::Expression;
 use crate::plan::query::RelationId;
@@ -51,8 +51,9 @@ impl Copying {
         for (place, value) in self.columns.iter().zip(values) {
             row[*place] = value;
         }
+        let mut total = Total::default();
         for (place, default) in &self.defaults {
-            row[*place] = evaluate(default, &NoScope, context)?;
+            row[*place] = total.evaluate(default, &NoScope, context)?;
         }
         let Some((filter, relation)) = self.filter.as_deref() else {
             return Ok(Some(row));

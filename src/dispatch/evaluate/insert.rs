@@ -12,7 +12,7 @@ use crate::catalog::trigger::Event;
 use crate::error::Result;
 use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
-use crate::plan::evaluate::{RowScope, evaluate, is_evaluable};
+use crate::plan::evaluate::{RowScope, Total, is_evaluable};
 use crate::plan::expression::Expression;
 use crate::plan::query::{Body, OutputColumn, Query};
 use crate::plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
@@ -223,14 +223,14 @@ fn row_of_result(
     else {
         return Ok(result.to_vec());
     };
-    let mut result = Cow::Borrowed(result);
+    let (mut result, mut total) = (Cow::Borrowed(result), Total::default());
     for (place, expression) in computed {
         let scope = RowScope {
             relation: *results,
             row: &result,
             parameters,
         };
-        result.to_mut()[*place] = evaluate(expression, &scope, context)?;
+        result.to_mut()[*place] = total.evaluate(expression, &scope, context)?;
     }
     let scope = RowScope {
         relation: *results,
@@ -239,7 +239,7 @@ fn row_of_result(
     };
     let row = columns.iter().map(|column| match column {
         InsertColumn::Result(place) => Ok(result[*place].clone()),
-        InsertColumn::Default(expression) => evaluate(expression, &scope, context),
+        InsertColumn::Default(expression) => total.evaluate(expression, &scope, context),
     });
     row.collect()
 }
@@ -251,11 +251,11 @@ pub(in crate::dispatch) fn row_of_values(
     parameters: &[Value],
     context: &Context,
 ) -> Result<Row> {
-    let mut values = vec![Value::Null; row.len()];
+    let (mut values, mut total) = (vec![Value::Null; row.len()], Total::default());
     let is_last = |place: &usize| insert.defaults_last.contains(place);
     let first = (0..row.len()).filter(|place| !is_last(place));
     for place in first.chain(insert.defaults_last.iter().copied()) {
-        values[place] = evaluate(&row[place], parameters, context)?;
+        values[place] = total.evaluate(&row[place], parameters, context)?;
     }
     Ok(values)
 }

@@ -9,7 +9,7 @@ use crate::dispatch::read::Question;
 use crate::error::{Error, Result};
 use crate::leader::refused::Refused;
 use crate::plan::constraints::violation;
-use crate::plan::evaluate::{RowScope, evaluate};
+use crate::plan::evaluate::{RowScope, evaluate, evaluate_all};
 use crate::plan::memory_table::MemoryQuery;
 use crate::plan::query::RelationId;
 use crate::plan::statement::{CheckedRow, Returning, ViewCheck};
@@ -41,11 +41,7 @@ impl Evaluator<'_> {
                 others,
                 parameters,
             };
-            returning
-                .expressions
-                .iter()
-                .map(|it| evaluate(it, &scope, context))
-                .collect()
+            evaluate_all(&returning.expressions, &scope, context)
         });
         done.keep(values.await?, &self.context.limits)
     }

@@ -12,7 +12,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
 use crate::leader::transaction::{ReadState, concurrent_update};
 use crate::plan::constraints::{Rules, Unique};
-use crate::plan::evaluate::evaluate;
+use crate::plan::evaluate::{Total, evaluate};
 use crate::plan::query::RelationId;
 use crate::plan::statement::{CheckedRow, ConflictUpdate, Insert, OnConflict, ViewCheck};
 use crate::types::id::{ObjectId, TableId};
@@ -234,9 +234,9 @@ impl Evaluator<'_> {
             {
                 return Ok(None);
             }
-            let mut new = existing.clone();
+            let (mut new, mut total) = (existing.clone(), Total::default());
             for (place, expression) in &update.set {
-                new[*place] = evaluate(expression, &scope, context)?;
+                new[*place] = total.evaluate(expression, &scope, context)?;
             }
             Ok(Some(new))
         });

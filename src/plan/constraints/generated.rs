@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::plan::bind::{self, Binding};
 use crate::plan::coerce::{Strength, coerce};
 use crate::plan::context::Context;
-use crate::plan::evaluate::{RowScope, evaluate};
+use crate::plan::evaluate::{RowScope, Total};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::query::RelationId;
 use crate::plan::visit;
@@ -60,13 +60,14 @@ impl Generated {
 
     /// Computes them in a new or changed row.
     pub fn fill(&self, row: &mut Row, context: &Context) -> Result<()> {
+        let mut total = Total::default();
         for (place, value, relation) in &self.values {
             let scope = RowScope {
                 relation: *relation,
                 row,
                 parameters: &[],
             };
-            row[*place] = evaluate(value, &scope, context)?;
+            row[*place] = total.evaluate(value, &scope, context)?;
         }
         Ok(())
     }

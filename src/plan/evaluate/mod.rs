@@ -8,9 +8,11 @@ pub mod cast;
 mod domain;
 mod fold;
 pub(super) mod subscript;
+mod total;
 pub mod walk;
 
 pub use fold::fold;
+pub use total::{Total, evaluate_all};
 
 use std::sync::Arc;
 

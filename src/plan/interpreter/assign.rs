@@ -191,7 +191,7 @@ impl Script<'_> {
             (None, _) => {}
         }
         self.variables.put(at, (value, ty));
-        Ok(())
+        self.count_memory()
     }
 
     /// Checks the constraints of the domains in a type.

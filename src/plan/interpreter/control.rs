@@ -3,9 +3,10 @@
 use super::variables::Variable;
 use super::{Flow, Script, null};
 use crate::error::{Error, Result, SqlState};
+use crate::limits::Kept;
 use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Step, Target};
 use crate::plan::statement::FetchCount;
-use crate::types::{Type, Value};
+use crate::types::{Type, Value, row_bytes};
 
 /// The statements of a loop.
 #[derive(Clone, Copy)]
@@ -94,6 +95,7 @@ impl Script<'_> {
 
     /// Runs the statements once. Returns the jump that ends the loop, if any.
     async fn round(&mut self, body: Body<'_>) -> Flow {
+        self.work = 0;
         self.host.pause().await?;
         self.context = self.host.context()?;
         let jump = self.steps(body.steps).await?;
@@ -150,6 +152,8 @@ impl Script<'_> {
         body: Body<'_>,
     ) -> Flow {
         let (mut jump, has_run) = (None, !values.is_empty());
+        let mut kept = Kept::new(&self.context.limits);
+        kept.resize(row_bytes(&values))?;
         for value in values {
             match are_rows {
                 true => self.store_row(targets, (value, ty.clone()))?,

@@ -23,7 +23,7 @@ use super::context::Context;
 use super::script::{Block, Body, Jump, Step};
 use super::statement::TransactionStatement;
 use crate::error::{Error, Result, SqlState};
-use crate::limits::scope;
+use crate::limits::{Kept, scope};
 use crate::types::id::ObjectId;
 use crate::types::{Type, Value};
 pub use alone::Programs;
@@ -31,6 +31,12 @@ pub use call::call;
 pub use host::{Found, Host, Opening, rows_type};
 use program::Plans;
 use variables::{Variable, Variables};
+
+/// The work after which a script without loops lets others run and looks for a cancel request.
+const WORK_PER_PAUSE: usize = 4096;
+
+/// The memory of variables is counted in steps of this size, so that small ones cost nothing.
+const COUNTED_BYTES: usize = 4096;
 
 /// A block while it runs.
 struct Script<'a> {
@@ -40,6 +46,10 @@ struct Script<'a> {
     /// `None` in DO.
     routine: Option<ObjectId>,
     variables: Variables,
+    /// The memory of the variables.
+    kept: Kept,
+    /// The number of variables that its statements have seen since the last pause.
+    work: usize,
     plans: &'a Plans,
     /// The number of rows of the last statement.
     row_count: u64,
@@ -76,8 +86,11 @@ pub async fn run(body: &Body, host: &mut dyn Host) -> Result<()> {
 
 impl<'a> Script<'a> {
     fn new(host: &'a mut dyn Host, plans: &'a Plans, body: &Body) -> Result<Script<'a>> {
+        let context = host.context()?;
         Ok(Script {
-            context: host.context()?,
+            kept: Kept::new(&context.limits),
+            work: 0,
+            context,
             host,
             routine: None,
             variables: Variables::new(body.conflict),
@@ -95,10 +108,26 @@ impl<'a> Script<'a> {
         })
     }
 
+    /// Fails if its variables, or those of all running scripts, take too much memory.
+    fn count_memory(&mut self) -> Result<()> {
+        let bytes = self.variables.bytes();
+        self.context.limits.check_gathered(bytes)?;
+        self.kept.resize(bytes - bytes % COUNTED_BYTES)
+    }
+
+    async fn pause_if_due(&mut self) -> Result<()> {
+        if self.work >= WORK_PER_PAUSE {
+            self.work = 0;
+            self.host.pause().await?;
+        }
+        Ok(())
+    }
+
     async fn block(&mut self, block: &Block) -> Flow {
         let outer = self.variables.count();
         let ran = async {
             for declaration in &block.declarations {
+                self.pause_if_due().await?;
                 self.declare(declaration, block.label.as_deref()).await?;
             }
             self.with_handlers(block).await
@@ -151,6 +180,7 @@ impl<'a> Script<'a> {
     fn steps<'s>(&'s mut self, steps: &'s [Step]) -> BoxFuture<'s, Flow> {
         Box::pin(async move {
             for step in steps {
+                self.pause_if_due().await?;
                 if let Some(jump) = self.step(step).await? {
                     return Ok(Some(jump));
                 }

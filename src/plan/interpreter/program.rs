@@ -14,6 +14,9 @@ use crate::plan::parse::parse_body;
 use crate::plan::script::{Body, Named};
 use crate::types::settings::Settings;
 
+/// The maximum number of names of variables that the plans of a script keep.
+const KEPT_NAMES_MAX: usize = 1 << 18;
+
 pub struct Program {
     pub(super) routine: Arc<Routine>,
     pub(super) body: Body,
@@ -73,6 +76,10 @@ impl Plans {
             schema: Arc::downgrade(&context.schema),
             settings: context.settings.clone(),
         };
-        self.0.lock().insert(sql.to_owned(), planned);
+        let mut plans = self.0.lock();
+        if plans.len() * plan.variables.as_ref().map_or(0, |it| it.len()) > KEPT_NAMES_MAX {
+            plans.clear();
+        }
+        plans.insert(sql.to_owned(), planned);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::evaluate::Total;
 use crate::plan::function::routine_text;
 use crate::plan::script::{Raise, Target, condition};
 use crate::types::{Type, Value};
@@ -11,12 +12,13 @@ const LEVELS: [&str; 5] = ["DEBUG", "LOG", "NOTICE", "WARNING", "INFO"];
 
 impl Script<'_> {
     pub(super) async fn raise(&mut self, raise: &Raise) -> Result<()> {
-        let mut message = raise.format.first().cloned();
+        let (mut message, mut total) = (raise.format.first().cloned(), Total::default());
         for (argument, after) in raise.arguments.iter().zip(raise.format.iter().skip(1)) {
             let value = self.printed(argument).await?;
             message
                 .get_or_insert_default()
                 .extend([value.as_deref().unwrap_or("<NULL>"), after]);
+            total.add(value.map_or(0, |it| it.len()), &self.context)?;
         }
         let mut state = raise.state.unwrap_or(match raise.level {
             "exception" => SqlState::RAISE_EXCEPTION,
@@ -27,6 +29,7 @@ impl Script<'_> {
         for (name, text) in &raise.options {
             let value = self.printed(text).await?;
             let value = value.ok_or_else(|| null("RAISE statement option cannot be null"))?;
+            total.add(value.len(), &self.context)?;
             match *name {
                 "message" => message = Some(value),
                 "errcode" => {

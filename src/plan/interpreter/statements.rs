@@ -6,13 +6,16 @@ use super::host::{Found, rows_type};
 use super::variables::{Typed, field_at, fields};
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::evaluate::{evaluate, is_evaluable};
+use crate::plan::evaluate::{Total, evaluate_all, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::script::{Conflict, Destination, Named, Source, Target};
 use crate::plan::statement::{RoutineCall, SessionStatement, Statement, TransactionStatement};
 use crate::plan::{Derived, Plan};
 use crate::plan::{parse, visit};
 use crate::types::{Type, Value};
+
+/// The maximum number of names of variables and of their fields that a statement can see.
+const NAMES_MAX: usize = 20_000;
 
 impl Script<'_> {
     pub(super) async fn statement(
@@ -99,9 +102,11 @@ impl Script<'_> {
     ) -> Result<(String, Vec<Typed>)> {
         let sql = self.printed(text).await?;
         let sql = sql.ok_or_else(|| null("query string argument of EXECUTE is null"))?;
-        let mut values = Vec::with_capacity(parameters.len());
+        let (mut values, mut total) = (Vec::with_capacity(parameters.len()), Total::default());
         for parameter in parameters {
-            values.push(self.value(parameter).await?);
+            let value = self.value(parameter).await?;
+            total.add(value.0.heap_bytes(), &self.context)?;
+            values.push(value);
         }
         Ok((sql, values))
     }
@@ -214,6 +219,11 @@ impl Script<'_> {
     /// Plans a statement of the script's text. Returns the values of its variables, too.
     pub(super) fn plan(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
         let (names, mut values) = self.variables.visible();
+        if names.len() > NAMES_MAX {
+            let message = format!("a script can have at most {NAMES_MAX} variables and fields");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.work += names.len();
         let plan = match self.plans.get(sql, &names, &self.context) {
             Some(plan) => plan,
             None => {
@@ -237,10 +247,11 @@ impl Script<'_> {
         self.check_allowed(plan, parameters.len())?;
         let ty = rows_type(plan);
         if let Some(expressions) = without_tables(plan) {
-            let row = expressions
-                .iter()
-                .map(|it| evaluate(it, parameters.as_slice(), &self.context));
-            let rows = vec![row.collect::<Result<_>>()?];
+            let rows = vec![evaluate_all(
+                expressions,
+                parameters.as_slice(),
+                &self.context,
+            )?];
             return Ok(Found {
                 ty,
                 rows,

@@ -1,5 +1,6 @@
 //! The variables of a script, and the names by which its statements know them.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::error::{Error, Result, SqlState};
@@ -26,6 +27,8 @@ pub(super) struct Variable {
     pub(super) label: Option<String>,
     pub(super) ty: Type,
     pub(super) value: Value,
+    /// The memory of an assigned value. That of an argument counts for the caller.
+    pub(super) bytes: usize,
     /// Whether it takes the type of each row that is assigned.
     pub(super) is_record: bool,
     pub(super) is_constant: bool,
@@ -44,6 +47,7 @@ impl Variable {
             label: None,
             ty,
             value,
+            bytes: 0,
             is_record: false,
             is_constant: false,
             not_null: false,
@@ -105,7 +109,12 @@ impl Variables {
     pub(super) fn put(&mut self, place: usize, (value, ty): Typed) {
         let variable = &mut self.all[place];
         self.visible.take_if(|_| variable.ty != ty);
+        variable.bytes = value.heap_bytes();
         (variable.value, variable.ty) = (value, ty);
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.all.iter().map(|it| it.bytes).sum()
     }
 
     pub(super) fn transition_tables(&self) -> Vec<&Variable> {
@@ -133,6 +142,7 @@ impl Variables {
 
     fn names(&self) -> (Arc<[Named]>, Vec<Place>) {
         let (mut names, mut places, conflict) = (Vec::<Named>::new(), Vec::new(), self.conflict);
+        let mut seen = HashSet::new();
         for (at, variable) in self.all.iter().enumerate().rev() {
             let at = variable.alias_of.unwrap_or(at);
             let labelled = variable
@@ -140,11 +150,12 @@ impl Variables {
                 .clone()
                 .map(|it| vec![it, variable.name.clone()]);
             for path in labelled.into_iter().chain([vec![variable.name.clone()]]) {
-                if names.iter().any(|it| it.path == path) {
+                if !seen.insert(path.clone()) {
                     continue;
                 }
                 for (field, (name, ty)) in fields(&self.all[at].ty).iter().enumerate() {
-                    let path = path.iter().chain([name]).cloned().collect();
+                    let path: Vec<_> = path.iter().chain([name]).cloned().collect();
+                    seen.insert(path.clone());
                     names.push(Named {
                         path,
                         ty: ty.clone(),
