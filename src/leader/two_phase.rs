@@ -165,7 +165,13 @@ async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result
         cluster.tasks.token(),
     )
     .await;
-    Ok(decided.map_err(Refused::into_error)?.0)
+    match decided.map_err(Refused::into_error) {
+        // No client has asked for that.
+        Err(error) if error.state() == SqlState::QUERY_CANCELED => {
+            Err(Error::unavailable("the leader has stopped"))
+        }
+        decided => Ok(decided?.0),
+    }
 }
 
 /// Releases the claims of a transaction unless the log has it as prepared. `written` is the entry

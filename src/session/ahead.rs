@@ -62,7 +62,7 @@ impl Session {
     }
 
     /// Whether a commit now might enter the log.
-    fn has_changes(&self) -> bool {
+    pub(super) fn has_changes(&self) -> bool {
         let transaction = self.block.transaction.as_ref();
         let acts = |it: &Pending| matches!(it, Pending::Commit { .. });
         transaction.is_some_and(|it| !it.written.is_empty() || !it.changes.is_empty())

@@ -166,6 +166,8 @@ pub struct Session {
     lock_steps: Vec<LockStep>,
     /// Whether the running script may end the transaction.
     may_commit: bool,
+    /// Whether a script has committed changes in the client's last statement.
+    has_committed_part: bool,
     /// When the client's statement began, while it may call routines.
     statement_time: Option<i64>,
     /// Hashes of the settings, with their names, as the client knows them.
@@ -284,6 +286,7 @@ impl Session {
             trigger_depth: 0,
             lock_steps: Vec::new(),
             may_commit: false,
+            has_committed_part: false,
             statement_time: None,
             reported: Vec::new(),
             reports_due: true,
@@ -401,7 +404,7 @@ impl Session {
             return Err(error);
         }
         self.cluster.replicas.rest.note_use();
-        self.counting.has_ended = false;
+        (self.counting.has_ended, self.has_committed_part) = (false, false);
         let began = self.begin_timing();
         // Rows of the previous statement may still be computed and change
         // sequences.
@@ -427,7 +430,7 @@ impl Session {
         self.lock_steps = Vec::new();
         self.count_outcome(reply.as_ref().err());
         self.end_timing(plan, began);
-        reply
+        reply.map_err(|error| self.unless_partly_committed(error))
     }
 
     /// Logs the sequence values that a statement used, before the client sees

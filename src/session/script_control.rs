@@ -42,7 +42,9 @@ impl Session {
             if let Some(transaction) = self.block.open_transaction() {
                 transaction.used_sequence |= self.used_sequence.swap(false, Ordering::Relaxed);
             }
+            let has_changes = self.has_changes();
             ended = self.end_committed().await;
+            self.has_committed_part |= has_changes && ended.is_ok();
         } else {
             self.end_rolled_back();
         }
@@ -51,6 +53,22 @@ impl Session {
             self.block.modes = modes;
         }
         ended
+    }
+
+    /// The errors for a change of the leader invite the client to try again, which would repeat
+    /// what a script has committed.
+    pub(super) fn unless_partly_committed(&self, error: Error) -> Error {
+        let invites = matches!(
+            error.state(),
+            SqlState::SERIALIZATION_FAILURE | SqlState::CANNOT_CONNECT_NOW
+        );
+        match self.has_committed_part && invites && self.cluster.log.check_tenure().is_err() {
+            true => Error::new(
+                SqlState::OUTCOME_UNKNOWN,
+                "the leader was lost after the statement had committed a part of its work",
+            ),
+            false => error,
+        }
     }
 
     pub(super) async fn open_in_script(&mut self, opening: Opening) -> Result<String> {

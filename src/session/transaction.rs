@@ -42,7 +42,10 @@ impl Session {
                 self.end_rolled_back();
                 Ok(())
             }
-            false => self.end_committed().await,
+            false => {
+                let committed = self.end_committed().await;
+                committed.map_err(|error| self.unless_partly_committed(error))
+            }
         }
     }
 
