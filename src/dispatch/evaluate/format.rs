@@ -6,7 +6,7 @@ use crate::catalog::group::{
     FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES,
     FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
-use crate::catalog::schema::{Column, Index, IndexKey, Table};
+use crate::catalog::schema::{Column, Index, IndexKey, Schema, Table};
 use crate::catalog::trigger::SUPPRESS_REDUNDANT;
 use crate::error::Result;
 use crate::plan::function::{Returns, registry};
@@ -14,10 +14,14 @@ use crate::plan::parse::uses::Uses;
 use crate::types::Type;
 use crate::types::packed::Kind;
 
-pub(super) fn check_format(changes: &[SchemaChange], catalog: &Catalog) -> Result<()> {
+pub(super) fn check_format(
+    changes: &[SchemaChange],
+    schema: &Schema,
+    catalog: &Catalog,
+) -> Result<()> {
     let mut contents = Contents::default();
     for change in changes.iter().filter(|it| !it.is_temporary()) {
-        if let Some((format, feature)) = feature_of(change) {
+        if let Some((format, feature)) = feature_of(change, schema) {
             catalog.expect_format(format, feature)?;
         }
         if !catalog.all_nodes_know(FORMAT_CLAUSES.max(FORMAT_PACKED_TYPES)) {
@@ -33,7 +37,7 @@ pub(super) fn check_format(changes: &[SchemaChange], catalog: &Catalog) -> Resul
 }
 
 /// The format that the kind of a change needs, and what messages call it.
-fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
+fn feature_of(change: &SchemaChange, schema: &Schema) -> Option<(u32, &'static str)> {
     Some(match change {
         SchemaChange::Rights(_) => (FORMAT_RIGHTS, "privileges and policies"),
         SchemaChange::PutRoutine(it) if it.aggregate.is_some() => (FORMAT_AGGREGATES, "aggregates"),
@@ -45,6 +49,11 @@ fn feature_of(change: &SchemaChange) -> Option<(u32, &'static str)> {
                 .any(|it| !it.options.is_usual() || it.routine == SUPPRESS_REDUNDANT) =>
         {
             (FORMAT_PROCEDURES, "triggers of this kind")
+        }
+        SchemaChange::PutTriggers { table, triggers }
+            if !triggers.is_empty() && schema.views.contains_key(table) =>
+        {
+            (FORMAT_PROCEDURES, "triggers on views")
         }
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
         _ => return None,

@@ -40,7 +40,7 @@ impl Evaluator<'_> {
         for change in &statement.changes {
             self.count_hidden_keys(change).await?;
         }
-        check_format(&statement.changes, &self.context.catalog)?;
+        check_format(&statement.changes, &self.schema, &self.context.catalog)?;
         check_storable(&self.schema, &self.schema.apply(&statement.changes)?)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
