@@ -178,15 +178,14 @@ async fn nodes_are_removed_under_load() {
 #[ignore = "long; runs with PYQL_TEST_ALL=1"]
 async fn learners_serve_and_are_promoted() {
     let mut group = Group::start(1).await;
-    let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1,
-        "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"}});
-    let asking = http().post(format!("{}/cluster/pyql/join", group.nodes[0].url()));
-    let sent = asking
-        .basic_auth("admin", Some(PASSWORD))
-        .json(&absent)
-        .send()
-        .await;
-    assert_eq!(sent.expect("it answers").status(), 200);
+    for (format, expected) in [(1, 400), (1000, 200)] {
+        let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1,
+            "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"},
+            "version": {"release": "other", "format": format}});
+        let asking = http().post(format!("{}/cluster/pyql/join", group.nodes[0].url()));
+        let sent = asking.basic_auth("admin", Some(PASSWORD)).json(&absent);
+        assert_eq!(sent.send().await.expect("it answers").status(), expected);
+    }
     for id in 3..=6 {
         group
             .nodes
@@ -201,12 +200,6 @@ async fn learners_serve_and_are_promoted() {
     )
     .await;
     under_load(learner.client().await, async {
-        shows(
-            &learner,
-            "CALL pyql.remove_node(3)",
-            "node 2 must be upgraded",
-        )
-        .await;
         shows(&learner, "CALL pyql.remove_node(2)", "").await;
         group.nodes[1].kill();
         group.nodes[2].signal("-STOP");

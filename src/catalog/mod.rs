@@ -427,6 +427,13 @@ impl Catalog {
             .all(|it| group::Version::knows(it.version.as_ref(), format))
     }
 
+    /// The latest format that all nodes know, and that the data may therefore use.
+    pub fn common_format(&self) -> u32 {
+        let versions = self.nodes.values().map(|it| it.version.as_ref());
+        let formats = versions.map(|it| it.map_or(0, |it| it.format));
+        formats.min().unwrap_or(0)
+    }
+
     /// Fails if a node has a version that does not know the format of a feature.
     pub fn expect_format(&self, format: u32, feature: &str) -> Result<()> {
         let mut nodes = self.nodes.values();

@@ -116,7 +116,10 @@ impl Dispatch {
         let has_removals = catalog.epoch.is_some()
             || !catalog.removed.is_empty()
             || catalog.nodes.values().any(|it| it.is_leaving);
-        if has_removals && !Version::knows(record.version.as_ref(), FORMAT_REMOVAL) {
+        let needed = catalog
+            .common_format()
+            .max(if has_removals { FORMAT_REMOVAL } else { 0 });
+        if needed > 0 && !Version::knows(record.version.as_ref(), needed) {
             return Err(refused("this version is too old for the log of the group"));
         }
         // A request to join does not prove that its sender has the key.

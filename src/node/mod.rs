@@ -39,7 +39,7 @@ use crate::tls::{Identity, ServerTls};
 use crate::types::id::{ClusterId, NodeId};
 use config::refused_certificate;
 pub use config::{GroupConfig, Joining, NodeConfig};
-use directory::open_directory;
+use directory::{open_directory, raise_format};
 use group::Membership;
 use places::Places;
 
@@ -150,6 +150,11 @@ impl Node {
         }
         self.serving.begun().await?;
         let catalog = self.parts.log.state().catalog.clone();
+        raise_format(
+            &membership.data,
+            &self.parts.runtime,
+            catalog.common_format(),
+        )?;
         match catalog.nodes.get(&self.id()) {
             Some(own) => membership.keep_name(&self.parts.runtime, own),
             None => Ok(()),

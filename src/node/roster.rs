@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use super::directory::raise_format;
 use super::group::Membership;
 use super::kept::Kept;
 use crate::catalog::Catalog;
@@ -62,7 +63,7 @@ impl Membership {
     }
 
     async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {
-        let mut written = None;
+        let (mut written, mut format) = (None, 0);
         loop {
             let catalog = parts.log.state().catalog.clone();
             peers.learn(&catalog.reachable());
@@ -86,6 +87,12 @@ impl Membership {
             let own = catalog.nodes.get(&self.node);
             if let Some(Err(error)) = own.map(|own| self.keep_name(&parts.runtime, own)) {
                 tracing::warn!(%error, "the node's name is not kept");
+            }
+            if catalog.common_format() > format {
+                match raise_format(&self.data, &parts.runtime, catalog.common_format()) {
+                    Ok(()) => format = catalog.common_format(),
+                    Err(error) => tracing::warn!(%error, "the format of the data is not kept"),
+                }
             }
             // The client that has removed a node may get its answer through that node.
             parts.runtime.sleep(LOOK_EVERY).await;
