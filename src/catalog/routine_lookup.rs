@@ -34,6 +34,12 @@ impl Schema {
         self.triggers.get(&table).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether a table and its partitions have the same triggers in another schema.
+    pub fn has_same_triggers(&self, other: &Schema, table: TableId) -> bool {
+        let mut tree = self.partition_tree(table).into_iter();
+        tree.all(|it| self.triggers_of(it) == other.triggers_of(it))
+    }
+
     /// Whether a view has an INSTEAD OF trigger for an event.
     pub fn has_instead_trigger(&self, view: TableId, event: Event) -> bool {
         let mut triggers = self.triggers_of(view).iter();

@@ -335,7 +335,7 @@ pub async fn run(
         return Ok(None);
     } else {
         // A write that need not wait is not to carry this large future.
-        Box::pin(wait_for_claims(caller.cluster, &point.claims, wait_limits)).await?
+        Box::pin(wait_for_claims(caller, &point, wait_limits)).await?
     };
     let order = Order {
         id: caller.cluster.ids.next(),
@@ -356,16 +356,21 @@ pub async fn run(
 }
 
 async fn wait_for_claims(
-    cluster: &Arc<DataCluster>,
-    claims: &[(ClaimKey, Mode)],
+    Caller {
+        cluster, schema, ..
+    }: &Caller<'_>,
+    point: &PointWrite,
     limits: &WaitLimits,
 ) -> Result<Held, Refused> {
     // If the future is dropped, this releases the claims taken so far.
-    let waiter = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
-    for (key, mode) in claims {
+    let waiter = OpenTransaction::new(Arc::clone(cluster), Isolation::ReadCommitted, false);
+    for (key, mode) in &point.claims {
         waiter
             .claim(*key, *mode, ReadState::Fresh, Contended::Wait, limits)
             .await?;
+    }
+    for table in point.write.tables() {
+        cluster.check_planned(schema.stored(), *table)?;
     }
     Ok(Held::Of(waiter.keep_claims()))
 }

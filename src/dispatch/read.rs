@@ -66,7 +66,9 @@ impl Question {
     /// they were when it was planned.
     fn holds_under(&self, now: &Schema) -> bool {
         let then = self.context.schema.stored();
-        let same = |table: &TableId| then.has_same_table(now, *table);
+        let same = |table: &TableId| {
+            then.has_same_table(now, *table) && then.rights_of(table.0) == now.rights_of(table.0)
+        };
         // The replicas do not know schema changes of an open transaction.
         then.version == self.schema && tables(&self.query).iter().all(same)
     }

@@ -12,7 +12,7 @@ use super::advisory::AdvisoryLocks;
 use super::channels::Channels;
 use super::claim::Claims;
 use super::prepared::PreparedOwners;
-use super::refused::dropped;
+use super::refused::{Refused, dropped};
 use super::sequence::Counters;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
@@ -185,6 +185,17 @@ impl DataCluster {
         let definition = found.ok_or_else(dropped)?;
         self.remember(&definition.schema);
         Ok(definition)
+    }
+
+    /// Fails if the triggers or rights of a table are no longer those of a plan. A write that has
+    /// waited for the transaction that changed them must obey the new ones.
+    pub fn check_planned(&self, planned: &Schema, table: TableId) -> Result<(), Refused> {
+        let now = &self.definition()?.schema;
+        let holds = now.version == planned.version
+            || table.is_temporary()
+            || now.has_same_triggers(planned, table)
+                && now.rights_of(table.0) == planned.rights_of(table.0);
+        holds.then_some(()).ok_or(Refused::Replan)
     }
 
     fn remember(&self, schema: &Arc<Schema>) {

@@ -332,7 +332,10 @@ impl Worker {
             return Err(no_access(&definition.name).into());
         }
         if definition.schema.version != order.schema.version {
-            let is_same = |table: &TableId| order.schema.has_same_table(&definition.schema, *table);
+            let is_same = |table: &TableId| {
+                order.schema.has_same_table(&definition.schema, *table)
+                    && order.schema.has_same_triggers(&definition.schema, *table)
+            };
             let same = match &order.content {
                 Content::Schema { .. } => false,
                 Content::Pieced(completed) => completed.tables.iter().all(is_same),

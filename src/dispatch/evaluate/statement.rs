@@ -61,6 +61,10 @@ impl Evaluator<'_> {
         };
         for table in writing.tables()? {
             self.claim_table(table, mode).await?;
+            if self.transaction.changes.is_empty() {
+                let cluster = &self.transaction.cluster;
+                cluster.check_planned(self.schema.stored(), table)?;
+            }
         }
         // From here on, changed keys are recorded until the statement has
         // claimed its keys.
