@@ -26,6 +26,7 @@ pub(crate) async fn is_shown_and_interrupted(group: &Group) -> Vec<String> {
     let calls =
         "SELECT calls, rows FROM pg_stat_statements WHERE query LIKE 'UPDATE seen SET n = n%'";
     wrong.check("statements", &values(&watcher, calls).await, "2 2");
+    reads_of_a_follower(group, &watcher, &mut wrong).await;
     let admin = group.admin(1).await;
     let hidden = "SELECT DISTINCT query FROM pg_stat_activity WHERE usename = 'demo'";
     wrong.check(
@@ -39,6 +40,44 @@ pub(crate) async fn is_shown_and_interrupted(group: &Group) -> Vec<String> {
     let own = answer(&watcher, "SELECT pg_terminate_backend(pg_backend_pid())").await;
     wrong.check("itself", &own, "57P01");
     wrong.0
+}
+
+/// The leader would answer these reads only if the follower had lost its lease.
+async fn reads_of_a_follower(group: &Group, watcher: &Client, wrong: &mut Differences) {
+    let reader = group.nodes[1].client().await;
+    let process = values(&reader, "SELECT pg_backend_pid()").await;
+    let shown = |state| {
+        format!("SELECT query FROM pg_stat_activity WHERE pid = {process} AND state = '{state}'")
+    };
+    let (quick, calls) = (
+        "SELECT max(n) FROM seen",
+        "SELECT calls FROM pg_stat_statements WHERE query LIKE 'SELECT max(n)%'",
+    );
+    for expected in ["1", "2"] {
+        values(&reader, quick).await;
+        wrong.check("counted reads", &values(watcher, calls).await, expected);
+    }
+    for last in [quick, "SET work_mem = '8MB'"] {
+        values(&reader, last).await;
+        wrong.check(
+            "the last statement",
+            &values(watcher, &shown("idle")).await,
+            last,
+        );
+    }
+    values(&reader, quick).await;
+    values(watcher, "SELECT pg_stat_statements_reset()").await;
+    wrong.check("after a reset", &values(watcher, calls).await, "");
+    let slow = "SELECT count(*) FROM generate_series(1, 100000) a, generate_series(1, 100000) b WHERE a # b = 3";
+    for (function, end) in [("cancel", "57014"), ("terminate", "57P01")] {
+        let (ended, found) = tokio::join!(answer(&reader, slow), async {
+            let found = first_rows(watcher, &shown("active")).await;
+            values(watcher, &format!("SELECT pg_{function}_backend({process})")).await;
+            found
+        });
+        wrong.check("a running read", &found, slow);
+        wrong.check(function, &ended, end);
+    }
 }
 
 async fn one_waits_for_another(

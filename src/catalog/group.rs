@@ -41,8 +41,11 @@ pub const FORMAT_RIGHTS: u32 = 5;
 /// and INSTEAD OF triggers.
 pub const FORMAT_PROCEDURES: u32 = 6;
 
+/// The format from which on nodes tell the leader about the reads that they answer.
+pub const FORMAT_FOLLOWER_READS: u32 = 7;
+
 /// The format of this program. It grows with each new kind of log entry or key.
-const FORMAT: u32 = FORMAT_PROCEDURES;
+const FORMAT: u32 = 7;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;

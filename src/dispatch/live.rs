@@ -77,7 +77,7 @@ impl Live for Viewpoint {
     }
 
     fn sessions(&self) -> Vec<SessionView> {
-        self.dispatch.presences.views()
+        self.dispatch.presences.views_with_reads()
     }
 
     fn transactions(&self) -> Vec<TransactionView> {

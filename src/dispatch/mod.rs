@@ -16,6 +16,7 @@ mod compact;
 pub mod detour;
 pub mod evaluate;
 mod explain;
+mod follower_reads;
 mod following;
 mod handover;
 mod jobs;

@@ -1,5 +1,6 @@
 //! The sessions that are connected to this node, for `pg_stat_activity`.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use dashmap::DashMap;
@@ -8,10 +9,13 @@ use parking_lot::Mutex;
 use crate::plan::monitor::Interrupt;
 use crate::system::SessionView;
 use crate::system::work::{Activity, Client};
+use crate::types::id::NodeId;
 
 /// The sessions of this node by process id.
 pub struct Presences {
     all: DashMap<i32, Arc<Presence>>,
+    /// When the nodes were last asked for the reads that they answer, and these by process id.
+    reads: Mutex<(i64, HashMap<i32, Activity>)>,
     /// When the node began to serve sessions, in microseconds since 2000-01-01 UTC.
     pub since: i64,
 }
@@ -23,6 +27,8 @@ pub struct Presence {
     pub database: u32,
     pub application: Mutex<String>,
     pub client: Client,
+    /// The client's node, if that may answer its reads.
+    pub reader: Option<NodeId>,
     pub activity: Mutex<Activity>,
     pub interrupt: Box<dyn Fn(Interrupt) + Send + Sync>,
     /// The number by which the claims of its data cluster know it.
@@ -40,6 +46,7 @@ impl Presences {
     pub fn new(since: i64) -> Presences {
         Presences {
             all: DashMap::new(),
+            reads: Mutex::default(),
             since,
         }
     }
@@ -69,9 +76,43 @@ impl Presences {
         self.all.get(&process).map(|it| it.clone())
     }
 
+    /// The sessions that show a statement, by process id.
+    pub(super) fn with_statements(&self) -> Vec<(i32, Activity)> {
+        let all = self
+            .all
+            .iter()
+            .map(|it| (*it.key(), it.activity.lock().clone()));
+        all.filter(|it| it.1.statement_at.is_some()).collect()
+    }
+
+    /// Keeps the answers of the nodes, unless later ones are known.
+    pub(super) fn learn_reads(&self, asked_at: i64, reads: HashMap<i32, Activity>) {
+        let mut known = self.reads.lock();
+        if known.0 <= asked_at {
+            *known = (asked_at, reads);
+        }
+    }
+
+    /// The sessions as this node knows them.
     pub fn views(&self) -> Vec<SessionView> {
+        self.views_with(|_, activity| activity)
+    }
+
+    /// The same with the reads that were last gathered from the nodes.
+    pub(super) fn views_with_reads(&self) -> Vec<SessionView> {
+        let (asked_at, reads) = &*self.reads.lock();
+        self.views_with(|process, own| match reads.get(&process) {
+            Some(read) if !own.is_active && own.changed_at <= *asked_at => Activity {
+                connected_at: own.connected_at,
+                ..read.clone()
+            },
+            _ => own,
+        })
+    }
+
+    fn views_with(&self, shown: impl Fn(i32, Activity) -> Activity) -> Vec<SessionView> {
         let view = |process: i32, presence: &Presence| {
-            let activity = presence.activity.lock().clone();
+            let activity = shown(process, presence.activity.lock().clone());
             SessionView {
                 id: u64::try_from(process).unwrap_or_default(),
                 user: presence.user.to_string(),

@@ -62,7 +62,18 @@ impl Statistics {
     }
 
     pub fn count(&self, session: Owner, event: Event) {
-        self.shards[session.0 as usize % SHARDS].0[event as usize].fetch_add(1, Ordering::Relaxed);
+        self.add(session, event, 1);
+    }
+
+    pub fn add(&self, session: Owner, event: Event, count: u64) {
+        self.shards[session.0 as usize % SHARDS].0[event as usize]
+            .fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Returns a count and sets it to zero.
+    pub fn take(&self, event: Event) -> u64 {
+        let all = self.shards.iter().map(|it| &it.0[event as usize]);
+        all.map(|it| it.swap(0, Ordering::Relaxed)).sum()
     }
 
     /// Counts the rows of writes that go to the log. A point write counts even if it finds no row.

@@ -54,6 +54,9 @@ pub const LEAVE: &str = "/leave";
 /// The path at which a former leader asks the present one for the outcome of a transaction.
 pub const OUTCOME: &str = "/outcome";
 
+/// The path at which the leader asks a node about the reads that it answers.
+pub const READS: &str = "/reads";
+
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
     identity: PeerIdentity,

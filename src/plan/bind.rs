@@ -184,6 +184,7 @@ struct Binder<'a> {
     /// See [`Plan::partitions`].
     partitions: BTreeMap<TableId, Vec<TableId>>,
     system: bool,
+    concerns_followers: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
     /// Whether the statement has WHERE CURRENT OF.
@@ -241,6 +242,7 @@ impl<'a> Binder<'a> {
             tables: Vec::new(),
             partitions: BTreeMap::new(),
             system: false,
+            concerns_followers: false,
             locking: false,
             uses_cursor: false,
             scopes: Vec::new(),
@@ -336,6 +338,7 @@ impl<'a> Binder<'a> {
             tables: self.tables,
             partitions: self.partitions,
             system: self.system,
+            concerns_followers: self.concerns_followers,
             locking: self.locking,
             uses_cursor: self.uses_cursor,
             schema_version: self.binding.schema.planning_version(),
@@ -517,6 +520,7 @@ impl<'a> Binder<'a> {
     fn uses(&mut self, table: &Table) {
         if table.namespace.is_system() {
             self.system = true;
+            self.concerns_followers |= super::monitor::concerns_followers(&table.name);
         } else if !self.tables.contains(&table.id) {
             self.tables.push(table.id);
         }

@@ -68,6 +68,8 @@ pub struct Plan {
     pub partitions: BTreeMap<TableId, Vec<TableId>>,
     /// Whether the statement uses system relations.
     pub system: bool,
+    /// Whether it shows or resets what followers know of their reads.
+    pub concerns_followers: bool,
     /// Whether a query in the statement, at any depth, has FOR UPDATE or a
     /// similar clause.
     pub locking: bool,
@@ -132,6 +134,7 @@ impl Plan {
             tables: Vec::new(),
             partitions: BTreeMap::new(),
             system: false,
+            concerns_followers: false,
             locking: false,
             uses_cursor: false,
             needs_session: false,

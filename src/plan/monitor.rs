@@ -35,8 +35,21 @@ pub enum Counters {
 }
 
 /// What one session can do to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Interrupt {
     Cancel,
     Terminate,
+}
+
+/// Whether the system relation or function with this name shows or resets what followers know of
+/// their reads.
+pub fn concerns_followers(name: &str) -> bool {
+    matches!(
+        name,
+        "pg_stat_activity"
+            | "pg_stat_database"
+            | "pg_stat_reset"
+            | "pg_stat_statements"
+            | "pg_stat_statements_reset"
+    )
 }

@@ -16,6 +16,7 @@ use crate::plan::monitor::Interrupt;
 use crate::plan::statement::Statement;
 use crate::runtime::Instant;
 use crate::system::work::{Activity, Client};
+use crate::types::id::NodeId;
 
 /// So many bytes of a statement are shown, as with PostgreSQL's `track_activity_query_size`.
 const SHOWN_BYTES_MAX: usize = 1024;
@@ -30,7 +31,7 @@ impl Session {
     pub fn register_activity(
         &mut self,
         process: i32,
-        client: Client,
+        (client, reader): (Client, Option<NodeId>),
         interrupt: impl Fn(Interrupt) + Send + Sync + 'static,
     ) {
         self.count(Event::Session);
@@ -42,6 +43,7 @@ impl Session {
             database: self.cluster.id.oid(),
             application: Mutex::new(self.application()),
             client,
+            reader,
             activity: Mutex::new(Activity {
                 connected_at: self.now(),
                 ..Activity::default()
@@ -77,6 +79,15 @@ impl Session {
     pub fn show_idle(&mut self) {
         self.counting.running = None;
         self.update_activity(|activity, _| (activity.is_active, activity.whole) = (false, None));
+    }
+
+    /// Notes in a session for reads that the leader gets the client's next statement.
+    pub fn hide_statement(&mut self) {
+        self.counting.running = None;
+        if let Some(present) = &self.present {
+            let mut activity = present.presence.activity.lock();
+            (activity.statement_at, activity.is_active) = (None, false);
+        }
     }
 
     fn update_activity(&self, change: impl FnOnce(&mut Activity, i64)) {

@@ -24,7 +24,10 @@ impl Session {
         let was_restricted = std::mem::replace(&mut self.is_restricted, true);
         let ran = work(self).await;
         let (statement, due) = self.effects.suspend_statement();
-        let ran = ran.and_then(|reply| Ok(self.apply_effects(due).map(|()| reply)?));
+        let ran = match ran {
+            Ok(reply) => (self.apply_effects(due).await.map(|()| reply)).map_err(Refused::from),
+            failed => failed,
+        };
         self.is_restricted = was_restricted;
         self.act_as(caller);
         self.return_to_settings(&settings);

@@ -216,7 +216,7 @@ impl Session {
     async fn call_apart(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
         let (outer, due) = self.effects.suspend_statement();
         let before = self.block.recorded.mark();
-        let ran = match self.apply_effects(due) {
+        let ran = match self.apply_effects(due).await {
             Ok(()) => self.call_with_settings(invocation).await,
             Err(error) => Err(error),
         };

@@ -110,6 +110,9 @@ impl Session {
         parameters: Arc<[Value]>,
         schema: Arc<Schema>,
     ) -> Result<Reply, Refused> {
+        if plan.concerns_followers {
+            Box::pin(self.dispatch.gather_reads(self.cluster.id)).await;
+        }
         self.enter_transaction(&plan.statement, plan.locking || plan.needs_session)?;
         self.block.deferred.expect_none_for(&plan.statement)?;
         let restarts = matches!(

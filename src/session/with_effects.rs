@@ -54,7 +54,9 @@ impl Session {
         }
         let journal = self.effects.end_statement();
         let terminated: Vec<i32> = journal.iter().filter_map(terminated).collect();
-        let mut reply = reply.and_then(|reply| self.apply_effects(journal).map(|()| reply));
+        if reply.is_ok() {
+            reply = self.apply_effects(journal).await.and(reply);
+        }
         if reply.is_ok() && !terminated.is_empty() {
             reply = self.wait_for_end(&terminated).await.and(reply);
         }
@@ -156,7 +158,7 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
+    pub(super) async fn apply_effects(&mut self, journal: Vec<Effect>) -> Result<()> {
         for effect in journal {
             match effect {
                 // The statement that has called the routine may be evaluated again.
@@ -172,10 +174,13 @@ impl Session {
                 Effect::Notify(notification) => {
                     self.at_commit(Action::Notify(Arc::new(notification)))?
                 }
-                Effect::Interrupt(_, Some((session, how))) => {
+                Effect::Interrupt(process, Some((session, how))) => {
                     self.check_unrestricted("interrupt a session")?;
                     (session.interrupt)(how);
                     check_cancel(&self.token())?;
+                    if let Some(node) = session.reader {
+                        Box::pin(self.dispatch.interrupt_read(node, process, how)).await;
+                    }
                 }
                 Effect::Interrupt(process, None) => {
                     let message = format!("PID {process} is not a PostgreSQL backend process");

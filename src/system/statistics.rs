@@ -30,7 +30,7 @@ impl RowCounts {
 }
 
 /// The calls of one statement by one user. Times are in milliseconds.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct StatementCounts {
     /// The oid of the user.
     pub user: u32,

@@ -50,13 +50,14 @@ pub struct Client {
 }
 
 /// What a session is doing. Times are in microseconds since 2000-01-01 UTC.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Activity {
     pub connected_at: i64,
     /// The beginning of the running or last statement, and its time.
     pub statement: String,
     pub statement_at: Option<i64>,
     /// The running statement, if that is shown only in part. It is for the session itself.
+    #[serde(skip)]
     pub whole: Option<Arc<str>>,
     /// When the session last became active or idle.
     pub changed_at: i64,

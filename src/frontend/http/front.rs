@@ -63,6 +63,7 @@ impl Front {
             peer::ROSTER,
             peer::LEAVE,
             peer::OUTCOME,
+            peer::READS,
             host::PATH,
             DETOUR,
         ]

@@ -37,7 +37,7 @@ use crate::host::PATH;
 use crate::leader::successor::Question;
 use crate::peer::OUTCOME;
 use crate::peer::multiplex::{Multiplexer, Side};
-use crate::peer::{LEAVE, LOG, NODE, Protocol};
+use crate::peer::{LEAVE, LOG, NODE, Protocol, READS};
 use crate::runtime::Threads;
 use crate::types::id::NodeId;
 
@@ -205,6 +205,7 @@ impl Server {
         let bytes = body.to_bytes();
         let answer = match path.as_str() {
             DETOUR => self.http.following().pass_to_program(&bytes).await,
+            READS => self.http.following().answer_about_reads(&bytes),
             LOG => self.parts.log.receive(&bytes).await,
             PATH => self.parts.host.receive(&bytes).await,
             LEAVE => self.dismiss(caller).await,

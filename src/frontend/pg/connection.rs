@@ -157,7 +157,7 @@ impl Connection {
             canceller.cancel();
         };
         self.session
-            .register_activity(self.registration.process, client, interrupt);
+            .register_activity(self.registration.process, (client, self.reader), interrupt);
         self.session.show_idle();
     }
 

@@ -15,18 +15,16 @@ const STATEMENTS_MAX: usize = 5000;
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// By the oid of the user and the hash of the text.
+type Counts = HashMap<(u32, i64), StatementCounts>;
+
 #[derive(Default)]
-pub struct Statements(Mutex<HashMap<(u32, i64), StatementCounts>>);
+pub struct Statements(Mutex<Counts>);
 
 impl Statements {
     pub fn count(&self, user: u32, text: &str, time: Duration, rows: u64) {
         let id = xxh3_64(text.as_bytes()) as i64;
         let mut all = self.0.lock();
-        if all.len() >= STATEMENTS_MAX && !all.contains_key(&(user, id)) {
-            let mut by_calls: Vec<_> = all.iter().map(|(key, it)| (it.calls, *key)).collect();
-            let (rare, ..) = by_calls.select_nth_unstable(STATEMENTS_MAX / 10);
-            rare.iter().for_each(|(_, key)| drop(all.remove(key)));
-        }
+        make_room(&mut all, (user, id));
         let own = all.entry((user, id)).or_insert_with(|| StatementCounts {
             user,
             id,
@@ -43,12 +41,46 @@ impl Statements {
         (own.least, own.most) = (own.least.min(time), own.most.max(time));
     }
 
+    /// Adds what another node has counted.
+    pub fn add(&self, others: Vec<StatementCounts>) {
+        let mut all = self.0.lock();
+        for other in others {
+            let key = (other.user, other.id);
+            make_room(&mut all, key);
+            let Some(own) = all.get_mut(&key) else {
+                all.insert(key, other);
+                continue;
+            };
+            // The variance of two samples together, after Chan, Golub and LeVeque (1979).
+            let share = other.calls as f64 / (own.calls + other.calls) as f64;
+            let distance = other.mean - own.mean;
+            own.squares += other.squares + distance * distance * own.calls as f64 * share;
+            own.mean += distance * share;
+            own.calls += other.calls;
+            own.rows += other.rows;
+            (own.least, own.most) = (own.least.min(other.least), own.most.max(other.most));
+        }
+    }
+
+    /// Returns all counts and forgets them.
+    pub fn take(&self) -> Vec<StatementCounts> {
+        std::mem::take(&mut *self.0.lock()).into_values().collect()
+    }
+
     pub fn all(&self) -> Vec<StatementCounts> {
         self.0.lock().values().cloned().collect()
     }
 
     pub fn reset(&self) {
         self.0.lock().clear();
+    }
+}
+
+fn make_room(all: &mut Counts, key: (u32, i64)) {
+    if all.len() >= STATEMENTS_MAX && !all.contains_key(&key) {
+        let mut by_calls: Vec<_> = all.iter().map(|(key, it)| (it.calls, *key)).collect();
+        let (rare, ..) = by_calls.select_nth_unstable(STATEMENTS_MAX / 10);
+        rare.iter().for_each(|(_, key)| drop(all.remove(key)));
     }
 }
 
@@ -59,9 +91,11 @@ mod tests {
     #[test]
     fn frequent_statements_outlast_rare_ones() {
         let statements = Statements::default();
-        for milliseconds in [2, 4, 6] {
-            statements.count(1, "often", Duration::from_millis(milliseconds), 5);
+        let follower = Statements::default();
+        for (node, milliseconds) in [(&statements, 2), (&statements, 6), (&follower, 4)] {
+            node.count(1, "often", Duration::from_millis(milliseconds), 5);
         }
+        statements.add(follower.take());
         for number in 0..2 * STATEMENTS_MAX {
             statements.count(1, &number.to_string(), Duration::ZERO, 0);
         }

@@ -58,6 +58,7 @@ impl Binder<'_> {
             return self.spread_call(function, call, arguments, place);
         }
         let resolved = self.resolve(&name, call, &arguments, place)?;
+        self.concerns_followers |= crate::plan::monitor::concerns_followers(&name);
         if resolved.function.is_window() {
             return Err(self.error(
                 SqlState::WRONG_OBJECT_TYPE,

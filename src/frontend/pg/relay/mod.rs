@@ -127,9 +127,9 @@ impl Relay {
         conversation.journal.memory = Some(Kept::new(&Arc::new(Limits::shared(limits))));
         Relay {
             server: server.clone(),
+            reads: Reads::new(server.clone(), socket, &client),
             client,
             standing,
-            reads: Reads::new(server.clone(), socket),
             conversation: Mutex::new(conversation),
             introduction: Introduction {
                 session: Some(rand::random()),

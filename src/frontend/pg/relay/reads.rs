@@ -8,6 +8,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use tokio_util::sync::CancellationToken;
+
 use super::conversation::{Conversation, Statement};
 use super::frames::HEADER_BYTES;
 use super::request::{Kind, first, is_query};
@@ -19,12 +21,14 @@ use crate::frontend::pg::error::Stop;
 use crate::frontend::pg::frame::put_message;
 use crate::frontend::pg::message::Parse;
 use crate::frontend::pg::wire::Wire;
-use crate::session::Session;
+use crate::session::{Client, Session};
 
 /// The reads of one client.
 pub(super) struct Reads {
     server: Arc<Server>,
     client: ClientSocket,
+    /// That of the client's [`Wire`].
+    terminated: CancellationToken,
     /// The session for reads; `None` if there is none yet.
     connection: Option<Box<Connection>>,
     /// For each statement that the leader has prepared its number, and whether it was
@@ -37,10 +41,11 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    pub(super) fn new(server: Arc<Server>, client: ClientSocket) -> Reads {
+    pub(super) fn new(server: Arc<Server>, client: ClientSocket, wire: &Wire) -> Reads {
         Reads {
             server,
             client,
+            terminated: wire.terminated.clone(),
             connection: None,
             prepared: HashMap::new(),
             unnamed: None,
@@ -51,6 +56,18 @@ impl Reads {
     /// Answers the next request of the client. Returns `false` without any effect if
     /// the leader must get it.
     pub(super) async fn answer(
+        &mut self,
+        conversation: &mut Conversation,
+        wire: &mut Wire,
+    ) -> Result<bool, Stop> {
+        let answered = self.try_answer(conversation, wire).await;
+        if let (Ok(false), Some(connection)) = (&answered, &mut self.connection) {
+            connection.session.hide_statement();
+        }
+        answered
+    }
+
+    async fn try_answer(
         &mut self,
         conversation: &mut Conversation,
         wire: &mut Wire,
@@ -121,7 +138,10 @@ impl Reads {
         let Some(registration) = cancels.register_as(*process, secret, session.canceller()) else {
             return false;
         };
-        let connection = Connection::for_reads(dispatch, session, registration);
+        let mut connection = Connection::for_reads(dispatch, session, registration);
+        connection.wire.terminated = self.terminated.clone();
+        // The leader knows the client's address.
+        connection.register(Client::default());
         self.connection = Some(Box::new(connection));
         true
     }

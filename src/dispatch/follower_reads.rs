@@ -1,0 +1,106 @@
+//! Shows, counts and interrupts the reads that nodes answer without the leader.
+//!
+//! Such a read causes no message. The leader asks the nodes when a statement needs to know.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::Dispatch;
+use crate::catalog::group::{FORMAT_FOLLOWER_READS, Version};
+use crate::leader::claim::Owner;
+use crate::leader::statistics::Event;
+use crate::peer::READS;
+use crate::plan::monitor::Interrupt;
+use crate::system::statistics::StatementCounts;
+use crate::system::work::Activity;
+use crate::types::datetime::UNIX_EPOCH;
+use crate::types::id::{ClusterId, NodeId};
+
+/// The time for which the leader waits for a node. After that, its reads are not shown.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize)]
+enum Request {
+    /// Asks for a [`Report`] with the statements of this data cluster.
+    Report(ClusterId),
+    /// Interrupts the session with this process id.
+    Interrupt(i32, Interrupt),
+}
+
+/// A node forgets the counts that it reports, and the leader adds them to its own.
+#[derive(Default, Serialize, Deserialize)]
+struct Report {
+    /// By process id, the sessions whose running or last statement is a read at this node.
+    sessions: Vec<(i32, Activity)>,
+    commits: Vec<(ClusterId, u64)>,
+    statements: Vec<StatementCounts>,
+}
+
+impl Dispatch {
+    /// Collects the reads of all nodes for a statement in this data cluster.
+    pub async fn gather_reads(&self, own: ClusterId) {
+        let asked_at = self.runtime.unix_micros() + UNIX_EPOCH;
+        let (catalog, request) = (self.catalog(), Request::Report(own));
+        // This node is among them, since its clients from before its election are still relayed.
+        let nodes = catalog.nodes.keys();
+        let reports = join_all(nodes.map(|it| self.ask_about_reads(*it, &request))).await;
+        let mut sessions = HashMap::new();
+        for report in reports.into_iter().flatten() {
+            sessions.extend(report.sessions);
+            for (id, commits) in report.commits {
+                if let Some(cluster) = self.clusters.get(&id) {
+                    cluster.statistics.add(Owner(0), Event::Commit, commits);
+                }
+            }
+            if let Some(cluster) = self.clusters.get(&own) {
+                cluster.statistics.statements.add(report.statements);
+            }
+        }
+        self.presences.learn_reads(asked_at, sessions);
+    }
+
+    /// Interrupts the read that a node may be answering for a session.
+    pub async fn interrupt_read(&self, node: NodeId, process: i32, how: Interrupt) {
+        let request = Request::Interrupt(process, how);
+        self.ask_about_reads(node, &request).await;
+    }
+
+    async fn ask_about_reads(&self, node: NodeId, request: &Request) -> Option<Report> {
+        let (peers, catalog) = (self.peers.as_ref()?, self.catalog());
+        let version = catalog.nodes.get(&node)?.version.as_ref();
+        if !Version::knows(version, FORMAT_FOLLOWER_READS) || self.log.is_quiet(node) {
+            return None;
+        }
+        let call = peers.call(node, READS, rmp_serde::to_vec_named(request).ok()?);
+        let answer = self.runtime.timeout(ANSWER_MAX, call).await.ok()?;
+        rmp_serde::from_slice(&answer.ok()?).ok()
+    }
+
+    /// Answers the leader's request about the reads of this node. `None` if it cannot be read.
+    pub fn answer_about_reads(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let mut report = Report::default();
+        match rmp_serde::from_slice(bytes).ok()? {
+            Request::Interrupt(process, how) => {
+                if let Some(session) = self.presences.get(process) {
+                    (session.interrupt)(how);
+                }
+            }
+            Request::Report(own) => {
+                report.sessions = self.presences.with_statements();
+                for cluster in self.data_clusters() {
+                    let statistics = &cluster.statistics;
+                    report
+                        .commits
+                        .push((cluster.id, statistics.take(Event::Commit)));
+                    if cluster.id == own {
+                        report.statements = statistics.statements.take();
+                    }
+                }
+            }
+        }
+        rmp_serde::to_vec_named(&report).ok()
+    }
+}
