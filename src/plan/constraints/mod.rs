@@ -5,7 +5,9 @@
 
 pub(crate) mod entry_size;
 pub mod generated;
+pub mod lookup;
 pub mod outdated;
+mod reference;
 pub mod triggers;
 pub mod violation;
 
@@ -14,27 +16,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::catalog::routine::has_calls;
-use crate::catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
 use crate::plan::evaluate::{RowScope, evaluate};
-use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::plan::expression::{Expression, ExpressionKind, Guard};
-use crate::plan::function::resolve;
+use crate::plan::expression::{Expression, Guard};
 use crate::plan::partition::tree::{Fence, Leaf, Partitions};
 use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
 use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
-use crate::types::{Numeric, Row, Type, Value};
+use crate::types::{Row, Type, Value};
 use entry_size::EntrySizes;
 use generated::Generated;
+use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
+pub use reference::Reference;
 use triggers::Armed;
-use violation::columns_text;
-
-/// The relation id of the table in lookup queries.
-const LOOKUP: RelationId = RelationId(0);
 
 /// The compiled constraints of a table.
 pub struct Rules {
@@ -125,23 +123,6 @@ pub struct CompiledCheck {
     pub relation: RelationId,
 }
 
-/// A foreign key with both of its tables.
-pub struct Reference {
-    pub key: ForeignKey,
-    pub child: Arc<Table>,
-    pub child_places: Vec<usize>,
-    pub parent: Arc<Table>,
-    pub parent_places: Vec<usize>,
-    /// The referenced unique key, as used in claims, and the order of its
-    /// columns as positions in `parent_places`.
-    pub unique: ObjectId,
-    pub unique_order: Vec<usize>,
-    /// Returns the referencing rows for values of the foreign key.
-    pub children: Arc<Query>,
-    /// Returns the referenced row for values of the foreign key.
-    pub parents: Arc<Query>,
-}
-
 /// Whether an expression may contain names of objects as constants of types such
 /// as regclass, or calls of routines. These depend on the schema.
 fn names_objects(expression: &str) -> bool {
@@ -190,13 +171,6 @@ impl Rules {
                 relation,
             }))
         });
-        let parents = table.foreign_keys.iter().map(|key| {
-            let parent = schema.table(key.parent).ok_or_else(|| missing(key))?;
-            reference(&in_effect(key, table, schema), table, parent)
-        });
-        let children = schema
-            .children_of(table.id)
-            .map(|(child, key)| reference(&in_effect(key, child, schema), child, table));
         // Other sessions use these constraints as well, so a cancel request of
         // this session must not affect them.
         let for_keys = Arc::new(Context {
@@ -217,8 +191,8 @@ impl Rules {
             fence: Fence::of(table, &binding)?,
             partitions: Partitions::of(table, &binding)?,
             checks,
-            parents: parents.collect::<Result<_>>()?,
-            children: children.collect::<Result<_>>()?,
+            parents: Reference::all_from(table, schema)?,
+            children: Reference::all_to(table, schema)?,
             sizes: EntrySizes::new(table, has_entry_limit.clone()),
             context: for_keys,
         })
@@ -401,151 +375,6 @@ impl Rules {
     }
 }
 
-impl Reference {
-    /// Returns the values of a referencing row in the foreign key. Returns
-    /// `None` if the row references nothing because of a null.
-    pub fn child_values(&self, row: &Row) -> Result<Option<Vec<Value>>> {
-        let values: Vec<Value> = self
-            .child_places
-            .iter()
-            .map(|place| row[*place].clone())
-            .collect();
-        let nulls = values.iter().filter(|value| value.is_null()).count();
-        if nulls == 0 {
-            return Ok(Some(values));
-        }
-        if self.key.match_full && nulls < values.len() {
-            return Err(violation::mixed_nulls(&self.child, &self.key.name));
-        }
-        Ok(None)
-    }
-
-    pub fn parent_values(&self, row: &Row) -> Vec<Value> {
-        self.parent_places
-            .iter()
-            .map(|place| row[*place].clone())
-            .collect()
-    }
-
-    /// Returns the claim key of the referenced row with these values.
-    pub fn parent_claim(&self, values: &[Value]) -> ClaimKey {
-        ClaimKey::of(self.parent.id, self.unique, &self.ordered(values))
-    }
-
-    /// Returns the referenced values with the order and the types of the unique key's columns.
-    pub fn ordered(&self, values: &[Value]) -> Vec<Value> {
-        let converted = self.unique_order.iter().map(|place| {
-            let ty = &self.parent.columns[self.parent_places[*place]].ty;
-            as_key_of(ty, &values[*place])
-        });
-        converted.collect()
-    }
-
-    /// Returns the error 23503 for a row that references a missing row.
-    pub fn no_parent(&self, values: &[Value], context: &Context) -> Error {
-        let key = columns_text(&self.child, &self.child_places, values, context.io());
-        violation::no_parent(&self.child, &self.key.name, &self.parent, &key)
-    }
-
-    /// Returns the error 23503 for a referenced row that is changed or deleted.
-    pub fn still_referenced(&self, values: &[Value], context: &Context) -> Error {
-        let key = columns_text(&self.parent, &self.parent_places, values, context.io());
-        let (child, declared) = context.schema.declared_key(&self.child, &self.key);
-        violation::still_referenced(&self.parent, child, &declared.name, &key)
-    }
-}
-
-/// Returns the equal value of a type, if there is one. A foreign key may link an integer and a
-/// numeric, whose keys are encoded differently.
-fn as_key_of(ty: &Type, value: &Value) -> Value {
-    match (value, ty) {
-        (Value::Int(number), Type::Numeric(_)) => Value::Numeric(Numeric::from_i64(*number)),
-        (Value::Numeric(number), _) if ty.is_integer() => {
-            let integer = number.trimmed().to_string().parse();
-            integer.map_or_else(|_| value.clone(), Value::Int)
-        }
-        _ => value.clone(),
-    }
-}
-
-/// Returns a foreign key as DISABLE TRIGGER ALL leaves it. Replicas rely on every row having
-/// its parent, so it is deferred where PostgreSQL would not check it at all.
-fn in_effect(key: &ForeignKey, child: &Table, schema: &Schema) -> ForeignKey {
-    let mut key = key.clone();
-    let [of_child, of_parent] =
-        [child.id, key.parent].map(|it| schema.disabled_triggers.contains(&it));
-    if of_child || of_parent {
-        (key.deferrable, key.initially_deferred) = (true, true);
-    }
-    if of_parent {
-        (key.on_delete, key.on_update) = (Action::NoAction, Action::NoAction);
-    }
-    key
-}
-
-fn missing(key: &ForeignKey) -> Error {
-    Error::internal(format!("foreign key \"{}\" refers to no table", key.name))
-}
-
-fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Result<Arc<Reference>> {
-    let place = |table: &Table, id| table.position(id).ok_or_else(|| missing(key));
-    let child_places: Vec<usize> = key
-        .columns
-        .iter()
-        .map(|id| place(child, *id))
-        .collect::<Result<_>>()?;
-    let parent_places: Vec<usize> = key
-        .parent_columns
-        .iter()
-        .map(|id| place(parent, *id))
-        .collect::<Result<_>>()?;
-    let (unique, order) = referenced(parent, &parent_places).ok_or_else(|| missing(key))?;
-    let unique_order = order
-        .iter()
-        .filter_map(|place| parent_places.iter().position(|other| other == place))
-        .collect();
-    Ok(Arc::new(Reference {
-        key: key.clone(),
-        child: child.clone(),
-        parent: parent.clone(),
-        children: lookup(child, &child_places)?,
-        parents: lookup(parent, &parent_places)?,
-        child_places,
-        parent_places,
-        unique,
-        unique_order,
-    }))
-}
-
-/// Returns the unique key that has exactly these columns, and its columns in
-/// their own order.
-fn referenced(parent: &Table, places: &[usize]) -> Option<(ObjectId, Vec<usize>)> {
-    let same = |columns: &[usize]| {
-        columns.len() == places.len() && columns.iter().all(|column| places.contains(column))
-    };
-    let key = parent.key_positions();
-    if matches!(parent.key, PrimaryKey::Declared { .. }) && same(&key) {
-        return Some((PRIMARY_KEY, key));
-    }
-    parent
-        .indexes
-        .iter()
-        .filter(|index| index.unique && index.predicate.is_none() && !index.options.deferrable)
-        .find_map(|index| {
-            let columns: Option<Vec<usize>> = index
-                .columns
-                .iter()
-                .map(|column| match &column.key {
-                    IndexKey::Column(id) => parent.position(*id),
-                    IndexKey::Expression(..) => None,
-                })
-                .collect();
-            columns
-                .filter(|columns| same(columns))
-                .map(|columns| (index.id, columns))
-        })
-}
-
 fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
     let key = table.key_positions();
     let (object, name) = match &table.key {
@@ -608,91 +437,4 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
         });
     }
     Ok(uniques)
-}
-
-/// Checks that a stored expression uses the relation id of lookup queries.
-fn over_lookup(expression: &Expression, relation: RelationId) -> Result<Expression> {
-    match relation == LOOKUP {
-        true => Ok(expression.clone()),
-        false => Err(Error::internal(
-            "a stored expression is bound over another relation",
-        )),
-    }
-}
-
-/// Returns a query for the rows whose columns at these positions equal the
-/// parameters.
-pub fn lookup(table: &Arc<Table>, places: &[usize]) -> Result<Arc<Query>> {
-    let sides = places
-        .iter()
-        .map(|place| Expression::column(LOOKUP, *place, table.columns[*place].ty.clone()))
-        .collect();
-    lookup_by(table, sides, None, false)
-}
-
-/// Returns a query for the rows whose column is in the array that is passed as
-/// the parameter.
-pub fn lookup_any(table: &Arc<Table>, place: usize) -> Result<Arc<Query>> {
-    let column = Expression::column(LOOKUP, place, table.columns[place].ty.clone());
-    let ty = column.ty.without_modifier();
-    let array = Expression {
-        kind: ExpressionKind::Parameter(0),
-        ty: Type::Array(Box::new(ty.clone())),
-    };
-    let filter = Expression {
-        kind: ExpressionKind::AnyArray {
-            operand: Box::new(column),
-            array: Box::new(array),
-            operator: resolve::operator("=", &[ty.clone(), ty])?.function,
-            all: false,
-        },
-        ty: Type::Bool,
-    };
-    let from = from_table(table, LOOKUP);
-    let select = plain(whole_row(table, LOOKUP), vec![from], Some(filter));
-    Ok(Arc::new(of_select(select)))
-}
-
-fn lookup_by(
-    table: &Arc<Table>,
-    sides: Vec<Expression>,
-    condition: Option<Expression>,
-    nulls_equal: bool,
-) -> Result<Arc<Query>> {
-    let mut conditions = Vec::with_capacity(sides.len() + 1);
-    for (number, side) in sides.into_iter().enumerate() {
-        let ty = side.ty.without_modifier();
-        let parameter = Expression {
-            kind: ExpressionKind::Parameter(number),
-            ty: side.ty.clone(),
-        };
-        let kind = if nulls_equal {
-            ExpressionKind::IsDistinct {
-                left: Box::new(side),
-                right: Box::new(parameter),
-                negated: true,
-            }
-        } else {
-            let equal = resolve::operator("=", &[ty.clone(), ty])?.function;
-            ExpressionKind::Call {
-                function: equal,
-                arguments: vec![side, parameter],
-            }
-        };
-        conditions.push(Expression {
-            kind,
-            ty: Type::Bool,
-        });
-    }
-    conditions.extend(condition);
-    let filter = Expression {
-        kind: ExpressionKind::And(conditions),
-        ty: Type::Bool,
-    };
-    let from = from_table(table, LOOKUP);
-    Ok(Arc::new(of_select(plain(
-        whole_row(table, LOOKUP),
-        vec![from],
-        Some(filter),
-    ))))
 }
