@@ -44,6 +44,10 @@ pub const FORMAT_PROCEDURES: u32 = 6;
 /// The format from which on nodes tell the leader about the reads that they answer.
 pub const FORMAT_FOLLOWER_READS: u32 = 7;
 
+/// The format from which on foreign keys can reference partitioned tables, and name the columns
+/// that ON DELETE sets.
+pub const FORMAT_FOREIGN_KEYS: u32 = 7;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = 7;
 

@@ -64,6 +64,14 @@ impl Schema {
         found.unwrap_or((table, key))
     }
 
+    /// The foreign keys to a table and to those of which it is a part, each with its table.
+    pub fn references_to(
+        &self,
+        table: TableId,
+    ) -> impl Iterator<Item = (&Arc<Table>, &ForeignKey)> {
+        self.lineage(table).flat_map(|it| self.children_of(it))
+    }
+
     /// The partitions directly below a table, in the order of their bounds.
     pub fn partitions_of(&self, table: TableId) -> Vec<(TableId, &Bound)> {
         if !self.is_partitioned(table) {
@@ -134,6 +142,15 @@ impl Schema {
         };
         self.partition_tree(table).into_iter().all(is_same)
             && self.lineage(table).all(is_bounded_alike)
+            && self
+                .keys_to_partitions(table)
+                .eq(other.keys_to_partitions(table))
+    }
+
+    /// The foreign keys that a write to a table must obey, although no replica would refuse it.
+    fn keys_to_partitions(&self, table: TableId) -> impl Iterator<Item = &ForeignKey> {
+        let whole = self.lineage(table).filter(|it| self.is_partitioned(*it));
+        whole.flat_map(|it| self.children_of(it)).map(|it| it.1)
     }
 
     /// The tables whose rows or bounds change if `table` becomes a partition of `parent`, or stops
@@ -181,6 +198,12 @@ impl Table {
     pub fn includes_partitions(&self) -> bool {
         let last = self.columns.last();
         last.is_some_and(|it| it.hidden && it.name == PARTITION_COLUMN)
+    }
+
+    /// Its columns that have the names of these columns of another table.
+    pub fn same_columns(&self, other: &Table, columns: &[ColumnId]) -> Option<Vec<ColumnId>> {
+        let own = |id: &ColumnId| Some(self.column_named(&other.column(*id)?.name)?.1.id);
+        columns.iter().map(own).collect()
     }
 
     /// The type of a part of its partition key.

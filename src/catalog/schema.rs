@@ -320,6 +320,19 @@ pub struct ForeignKey {
     pub not_valid: bool,
     pub deferrable: bool,
     pub initially_deferred: bool,
+    /// Whether the parent is partitioned, so that only the leader finds the referenced rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub to_partitions: bool,
+    /// The columns of ON DELETE SET NULL (…) or SET DEFAULT (…); empty for all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delete_columns: Vec<ColumnId>,
+}
+
+impl ForeignKey {
+    /// Whether all rows satisfy it within its two tables, which is all that replicas can check.
+    pub fn holds_on_replicas(&self) -> bool {
+        !self.not_valid && !self.to_partitions
+    }
 }
 
 /// What a foreign key does when its parent row is deleted or the parent's key
@@ -515,9 +528,11 @@ impl Schema {
 }
 
 impl Table {
-    /// The foreign keys that all rows satisfy. Replicas enforce only these.
+    /// The foreign keys that replicas enforce.
     pub fn valid_foreign_keys(&self) -> impl Iterator<Item = &ForeignKey> {
-        self.foreign_keys.iter().filter(|key| !key.not_valid)
+        self.foreign_keys
+            .iter()
+            .filter(|key| key.holds_on_replicas())
     }
 
     /// Its quoted name with that of its namespace.

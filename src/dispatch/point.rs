@@ -153,9 +153,9 @@ impl Caller<'_> {
             return Ok(None);
         }
         let mut rules = named.clone();
-        // Replicas check the parents of a point write, but not for keys that are NOT VALID.
+        // Replicas check the parents of a point write, but not for all keys.
         let mut keys = rules.parents.iter().map(|parent| &parent.key);
-        if keys.any(|key| key.deferrable || key.not_valid) {
+        if keys.any(|key| key.deferrable || !key.holds_on_replicas()) {
             return Ok(None);
         }
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];

@@ -141,7 +141,7 @@ pub fn fires_in_session(statement: &Statement, schema: &Schema) -> bool {
         );
         let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
         let children = schema
-            .children_of(table)
+            .references_to(table)
             .filter(|(_, key)| has_actions && (acts(key.on_delete) || acts(key.on_update)));
         due.extend(children.map(|(child, _)| (child.id, true)));
     }

@@ -388,6 +388,8 @@ pub enum SchemaCheck {
         parent_columns: Vec<usize>,
         constraint: String,
         match_full: bool,
+        /// Whether `parent` is a partition that is detached, so that no row may reference it.
+        is_detached: bool,
     },
 }
 

@@ -574,6 +574,7 @@ pub struct Reference {
     /// Empty if the reference is to the parent's primary key.
     pub columns: Vec<Name>,
     pub on_delete: Action,
+    pub delete_columns: Vec<Name>,
     pub on_update: Action,
     pub match_full: bool,
     pub deferrable: bool,

@@ -19,7 +19,7 @@ use crate::types::{Row, Value, row_bytes};
 
 /// What has become of a row.
 struct Changed {
-    /// The old and the new row in the partition that had it.
+    /// The old and the new row with the columns of the partition that had it, which it may have left.
     stored: (Row, Option<Row>),
     /// The row for RETURNING. `None` if a trigger has kept it out of its new partition.
     shown: Option<Row>,
@@ -152,7 +152,7 @@ impl Evaluator<'_> {
             }
             _ => {}
         }
-        let stored = (old, new.filter(|_| stays));
+        let mut stored = (old, new.filter(|_| stays));
         self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
             .await?;
         let shown = match stays {
@@ -162,6 +162,10 @@ impl Evaluator<'_> {
         if let Some(row) = &shown {
             self.check_row((checks, CheckedRow::OfView), target, row)
                 .await?;
+        }
+        if !stays && !rules.children.is_empty() {
+            // For a foreign key to the whole table, the row was updated.
+            stored.1 = shown.clone().map(|it| source.narrow(it));
         }
         Ok(Some(Changed { stored, shown }))
     }

@@ -134,10 +134,7 @@ impl Evaluator<'_> {
             // The keys of postponed checks are not claimed yet.
             match &check {
                 Deferred::Foreign(check) if check.end == End::Child => {
-                    let table = check.reference.parent.id;
-                    let claim = check.reference.parent_claim(&check.values);
-                    self.claim_key(table, claim, Mode::KeyShare, ReadState::Fresh)
-                        .await?;
+                    self.claim_parent(&check.reference, &check.values).await?;
                 }
                 Deferred::Foreign(_) => {}
                 Deferred::Unique(check) => {
@@ -169,11 +166,11 @@ impl Evaluator<'_> {
             Deferred::Unique(check) => check.rules.duplicate(&check.key, &self.context),
             Deferred::Foreign(check) => {
                 let (reference, values) = (&check.reference, &check.values);
-                let claim = reference.parent_claim(values);
+                let claim = self.parent_claim(reference, values).ok().flatten();
+                let has_changed =
+                    claim.is_some_and(|it| self.transaction.changed_since_snapshot(it.1));
                 match check.end {
-                    End::Child if self.transaction.changed_since_snapshot(claim) => {
-                        concurrent_update()
-                    }
+                    End::Child if has_changed => concurrent_update(),
                     End::Child => reference.no_parent(values, &self.context),
                     End::Parent => reference.still_referenced(values, &self.context),
                 }

@@ -7,6 +7,7 @@ use super::queries::{CHILD, PARENT, count_of_rows};
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::Refused;
+use crate::plan::constraints::lookup::comparison;
 use crate::plan::constraints::violation;
 use crate::plan::evaluation::{from_table, plain};
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -193,7 +194,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Searches for a row without a referenced row by an outer join.
+    /// Searches for a row without a referenced row by an outer join, or for one that references a
+    /// detached partition by an inner one.
     async fn check_foreign_key(&mut self, check: &SchemaCheck) -> Result<(), Refused> {
         let SchemaCheck::ForeignKey {
             table,
@@ -202,41 +204,30 @@ impl Evaluator<'_> {
             parent,
             parent_columns,
             constraint,
+            is_detached,
             ..
         } = check
         else {
             return Ok(());
         };
-        let (child, parent) = (&self.table(*table).await?, &self.table(*parent).await?);
-        let mut matches = Vec::with_capacity(columns.len());
-        let mut conditions = Vec::with_capacity(columns.len() + 1);
-        let mut shown = Vec::with_capacity(columns.len());
-        for ((_, left), parent_column) in columns.iter().zip(parent_columns) {
-            let right = Expression::column(
-                PARENT,
-                *parent_column,
-                parent.columns[*parent_column].ty.clone(),
-            );
-            let types = [left.ty.without_modifier(), right.ty.without_modifier()];
-            let equal = resolve::operator("=", &types)?.function;
-            conditions.push(not(is_null(left.clone())));
-            shown.push(left.clone());
-            matches.push(Expression {
-                kind: ExpressionKind::Call {
-                    function: equal,
-                    arguments: vec![left.clone(), right],
-                },
-                ty: Type::Bool,
-            });
-        }
-        let missing = Expression::column(
-            PARENT,
-            parent_columns[0],
-            parent.columns[parent_columns[0]].ty.clone(),
+        let (child, parent) = (
+            &self.table(*table).await?,
+            &self.whole_table(*parent).await?,
         );
-        conditions.push(is_null(missing));
+        let referenced = |at: usize| Expression::column(PARENT, at, parent.columns[at].ty.clone());
+        let shown: Vec<_> = columns.iter().map(|it| it.1.clone()).collect();
+        let mut conditions: Vec<_> = shown.iter().map(|it| not(is_null(it.clone()))).collect();
+        let mut matches = Vec::with_capacity(columns.len());
+        for (left, at) in shown.iter().zip(parent_columns) {
+            matches.push(comparison("=", left.clone(), referenced(*at))?);
+        }
+        conditions.extend((!is_detached).then(|| is_null(referenced(parent_columns[0]))));
         let join = From::Join {
-            kind: JoinKind::Left,
+            kind: if *is_detached {
+                JoinKind::Inner
+            } else {
+                JoinKind::Left
+            },
             left: Box::new(from_table(child, *relation)),
             right: Box::new(from_table(parent, PARENT)),
             on: Some(and(matches)),
@@ -247,7 +238,22 @@ impl Evaluator<'_> {
         };
         let names = columns.iter().map(|(name, _)| &**name);
         let key = self.key_text(names, &shown, &row);
-        Err(violation::no_parent(child, constraint, parent, &key).into())
+        Err(match is_detached {
+            true => violation::detached(parent, child, constraint, &key).into(),
+            false => violation::no_parent(child, constraint, parent, &key).into(),
+        })
+    }
+
+    /// Like [`Evaluator::table`], with the rows of its partitions.
+    async fn whole_table(&mut self, id: TableId) -> Result<Arc<Table>, Refused> {
+        for partition in self.schema.partition_tree(id).split_off(1) {
+            self.table(partition).await?;
+        }
+        let table = self.table(id).await?;
+        Ok(match self.schema.is_partitioned(id) {
+            true => Arc::new(table.with_partitions()),
+            false => table,
+        })
     }
 
     fn key_text<'a>(

@@ -3,10 +3,10 @@
 use crate::catalog::Catalog;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::group::{
-    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES,
-    FORMAT_RIGHTS, FORMAT_ROUTINES,
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_FOREIGN_KEYS, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS,
+    FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
-use crate::catalog::schema::{Column, Index, IndexKey, Schema, Table};
+use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
 use crate::catalog::trigger::SUPPRESS_REDUNDANT;
 use crate::error::Result;
 use crate::plan::function::{Returns, registry};
@@ -56,8 +56,17 @@ fn feature_of(change: &SchemaChange, schema: &Schema) -> Option<(u32, &'static s
             (FORMAT_PROCEDURES, "triggers on views")
         }
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
+        SchemaChange::AddForeignKey { key, .. } => return feature_of_key(key),
+        SchemaChange::CreateTable(table) => {
+            return table.foreign_keys.iter().find_map(feature_of_key);
+        }
         _ => return None,
     })
+}
+
+fn feature_of_key(key: &ForeignKey) -> Option<(u32, &'static str)> {
+    let is_new = key.to_partitions || !key.delete_columns.is_empty();
+    is_new.then_some((FORMAT_FOREIGN_KEYS, "foreign keys of this kind"))
 }
 
 /// The types and stored expressions of changes, except for those of policies and partition keys,

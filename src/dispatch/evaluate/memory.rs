@@ -100,7 +100,9 @@ impl Evaluator<'_> {
             return Ok(());
         }
         for parent in self.transaction.written.parents() {
-            self.claim_shared(parent).await?;
+            for table in self.schema.partition_tree(parent) {
+                self.claim_shared(table).await?;
+            }
         }
         Ok(())
     }

@@ -92,7 +92,7 @@ impl Evaluator<'_> {
         let Some(set) = change.set else {
             return rules.children.iter().all(|reference| {
                 let child = reference.child.id;
-                let is_leaf = self.schema.children_of(child).next().is_none();
+                let is_leaf = self.schema.references_to(child).next().is_none();
                 reference.key.on_delete == Action::NoAction || (child != rules.table.id && is_leaf)
             });
         };

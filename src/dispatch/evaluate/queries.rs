@@ -1,11 +1,15 @@
 //! Queries that the evaluation of statements needs internally.
 
+use std::sync::Arc;
+
 use super::evaluator::Evaluator;
-use crate::error::Result;
+use crate::catalog::schema::Table;
+use crate::error::{Error, Result};
 use crate::leader::refused::Refused;
 use crate::plan::evaluation::of_select;
 use crate::plan::expression::{Aggregate, Expression, ExpressionKind};
 use crate::plan::function::resolve;
+use crate::plan::partition::expand::expand;
 use crate::plan::query::{RelationId, Select};
 use crate::types::{Row, Type, Value};
 
@@ -34,6 +38,15 @@ impl Evaluator<'_> {
     pub(super) async fn first_now(&mut self, select: Select) -> Result<Option<Row>, Refused> {
         let mut query = of_select(select);
         query.limit = Some(Expression::constant(Value::Int(1), Type::Int8));
+        if !self.schema.partitioning.is_empty() {
+            // The context does not know the partitions that this statement has attached.
+            let partitions_of = |whole: &Arc<Table>| {
+                let rules = self.rules(self.schema.without_partitions(whole))?;
+                let partitions = rules.partitions.clone();
+                partitions.ok_or_else(|| Error::internal("a table without partitions"))
+            };
+            query = expand(&query, &[], &self.context, &partitions_of)?.query;
+        }
         Ok(self.rows_now(query).await?.into_iter().next())
     }
 }

@@ -7,15 +7,15 @@ use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
 use crate::catalog::schema::Action;
 use crate::catalog::trigger::Event;
-use crate::error::{Error, Result};
-use crate::leader::claim::{Mode, PRIMARY_KEY};
+use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
 use crate::leader::deferral::End;
 use crate::leader::transaction::ReadState;
 use crate::plan::bind::{self, Binding};
 use crate::plan::constraints::{Reference, Rules};
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::types::encode::encode_row;
-use crate::types::id::Index;
+use crate::types::id::{Index, TableId};
 use crate::types::{Row, Value, cast, row_bytes};
 
 impl Evaluator<'_> {
@@ -37,13 +37,71 @@ impl Evaluator<'_> {
                 continue;
             }
             if !self.transaction.deferral.is_deferred(&reference.key) {
-                let claim = reference.parent_claim(&values);
-                self.claim_key(reference.parent.id, claim, Mode::KeyShare, ReadState::Fresh)
-                    .await?;
+                self.claim_parent(reference, &values).await?;
             }
             self.remember(reference.clone(), values, End::Child);
         }
         Ok(())
+    }
+
+    /// Keeps others from removing a referenced row.
+    pub(super) async fn claim_parent(
+        &mut self,
+        reference: &Arc<Reference>,
+        values: &[Value],
+    ) -> Attempt<()> {
+        match self.parent_claim(reference, values)? {
+            Some((table, claim)) => {
+                self.claim_key(table, claim, Mode::KeyShare, ReadState::Fresh)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The table and the claim key of a referenced row. `None` if no partition can have it.
+    pub(super) fn parent_claim(
+        &self,
+        reference: &Arc<Reference>,
+        values: &[Value],
+    ) -> Result<Option<(TableId, ClaimKey)>> {
+        let stored = self.stored_reference(reference, values)?;
+        Ok(stored.map(|it| (it.parent.id, it.parent_claim(values))))
+    }
+
+    /// The reference to the table or partition that would have the row with these values.
+    fn stored_reference(
+        &self,
+        reference: &Arc<Reference>,
+        values: &[Value],
+    ) -> Result<Option<Arc<Reference>>> {
+        if !reference.key.to_partitions || reference.parent.id != reference.key.parent {
+            return Ok(Some(reference.clone()));
+        }
+        let lost = || Error::internal("a foreign key has lost its partitions");
+        let whole = self.rules(self.schema.table(reference.parent.id).ok_or_else(lost)?)?;
+        let partitions = whole.partitions.as_ref().ok_or_else(lost)?;
+        let Some(leaf) = partitions.find(&reference.parent_row(values), &self.context)? else {
+            return Ok(None);
+        };
+        let rules = self.rules(&leaf.table)?;
+        let own = rules
+            .children
+            .iter()
+            .find(|it| it.key.id == reference.key.id);
+        own.cloned().ok_or_else(lost).map(Some)
+    }
+
+    /// Whether a row that an UPDATE may have moved is still in the table that a key references.
+    fn stays_referenced(&self, rules: &Rules, reference: &Reference, new: &Row) -> Result<bool> {
+        let lineage = self.schema.lineage(rules.table.id);
+        let levels = lineage.take_while(|it| *it != reference.key.parent).count();
+        let stays = rules.fence.encloses_above(levels, new, &self.context)?;
+        if !stays && levels > 0 {
+            let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is directly referenced in a foreign key";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(stays)
     }
 
     /// Runs the foreign-key actions for a referenced row that loses its key.
@@ -59,6 +117,10 @@ impl Evaluator<'_> {
             if values.iter().any(Value::is_null) {
                 continue;
             }
+            let new = match new {
+                Some(new) if self.stays_referenced(rules, reference, new)? => Some(new),
+                _ => None,
+            };
             let gained = new.map(|new| reference.parent_values(new));
             let action = match new {
                 None => reference.key.on_delete,
@@ -101,7 +163,10 @@ impl Evaluator<'_> {
         // This comes first, because an owner of the whole table may be changing
         // any of its rows.
         self.claim_table(reference.child.id, Mode::Intent).await?;
-        let (rules, set) = (self.rules(&reference.child)?, &reference.child_places);
+        let (rules, set) = (
+            self.rules(&reference.child)?,
+            &reference.set_places(gained.is_none()),
+        );
         let deletes = action == Action::Cascade && gained.is_none();
         self.begin_statement(
             &rules,
@@ -120,7 +185,7 @@ impl Evaluator<'_> {
             let mut new = match (action, &gained) {
                 (Action::Cascade, None) => None,
                 (Action::Cascade, Some(gained)) => Some(self.followed(reference, gained, &child)?),
-                _ => Some(self.released(reference, action, &child)?),
+                _ => Some(self.released(reference, (action, set), &child)?),
             };
             if is_stepwise
                 && !self
@@ -174,11 +239,15 @@ impl Evaluator<'_> {
         Ok(new)
     }
 
-    /// Returns a referencing row with its foreign key set to null or to its
-    /// default.
-    fn released(&self, reference: &Reference, action: Action, child: &Row) -> Result<Row> {
+    /// Returns a referencing row with these columns set to null or to their defaults.
+    fn released(
+        &self,
+        reference: &Reference,
+        (action, set): (Action, &[usize]),
+        child: &Row,
+    ) -> Result<Row> {
         let mut new = child.clone();
-        for place in &reference.child_places {
+        for place in set {
             new[*place] = match (
                 action,
                 self.schema.default_of(&reference.child.columns[*place]),
@@ -201,9 +270,12 @@ impl Evaluator<'_> {
 
     pub(super) async fn find_parent(
         &mut self,
-        reference: &Reference,
+        reference: &Arc<Reference>,
         values: &[Value],
     ) -> Attempt<Option<Row>> {
+        let Some(reference) = self.stored_reference(reference, values)? else {
+            return Ok(None);
+        };
         self.load_converted_tables(&[reference.parent.id]).await?;
         let claim = reference.parent_claim(values);
         let key = (reference.unique == PRIMARY_KEY).then(|| reference.ordered(values));

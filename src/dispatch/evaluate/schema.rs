@@ -61,7 +61,9 @@ impl Evaluator<'_> {
         for check in &statement.later_checks {
             if let SchemaCheck::ForeignKey { table, parent, .. } = check {
                 self.claim_table(*table, Mode::Update).await?;
-                self.claim_table(*parent, Mode::Update).await?;
+                for parent in self.schema.partition_tree(*parent) {
+                    self.claim_table(parent, Mode::Update).await?;
+                }
             }
             self.check_rows(check).await?;
         }
@@ -89,7 +91,8 @@ impl Evaluator<'_> {
         claim.await?;
         for table in repartitioned(&statement.changes, &self.schema)
             .into_iter()
-            .chain(tables_changed(&statement.changes))
+            .chain(tables_changed(&statement.changes, &self.schema))
+            .chain(statement.checks.iter().filter_map(referencing_table))
             .chain(statement.emptied)
         {
             self.claim_table(table, Mode::Update).await?;
@@ -197,8 +200,16 @@ fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
     affected
 }
 
+/// The table whose rows a check of a foreign key reads.
+fn referencing_table(check: &SchemaCheck) -> Option<TableId> {
+    match check {
+        SchemaCheck::ForeignKey { table, .. } => Some(*table),
+        _ => None,
+    }
+}
+
 /// Returns the existing tables that schema changes affect.
-fn tables_changed(changes: &[SchemaChange]) -> BTreeSet<TableId> {
+fn tables_changed(changes: &[SchemaChange], schema: &Schema) -> BTreeSet<TableId> {
     let new: BTreeSet<TableId> = created(changes).map(|table| table.id).collect();
     let referenced = |change: &SchemaChange| match change {
         SchemaChange::AddForeignKey { key, .. } => vec![key.parent],
@@ -209,6 +220,7 @@ fn tables_changed(changes: &[SchemaChange]) -> BTreeSet<TableId> {
     };
     let own = changes.iter().filter_map(SchemaChange::table);
     let others = changes.iter().flat_map(referenced);
+    let others = others.flat_map(|it| schema.partition_tree(it));
     own.chain(others)
         .filter(|table| !new.contains(table))
         .collect()

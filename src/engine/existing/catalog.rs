@@ -140,6 +140,8 @@ fn foreign_key(
         on_delete: *on_delete,
         on_update: *on_update,
         match_full: false,
+        to_partitions: false,
+        delete_columns: Vec::new(),
         deferrable: false,
         initially_deferred: false,
     })

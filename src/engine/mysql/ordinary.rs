@@ -229,6 +229,9 @@ impl Ordinary {
         parent: &Ordinary,
         name: &str,
     ) -> Option<String> {
+        if key.to_partitions || !key.delete_columns.is_empty() {
+            return None;
+        }
         for (own, other) in key.columns.iter().zip(&key.parent_columns) {
             let (own, other) = (self.field(*own)?, parent.field(*other)?);
             if own.declared != other.declared && !(own.is_string() && other.is_string()) {

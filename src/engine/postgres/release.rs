@@ -107,13 +107,7 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
             add_constraint(table, (check.id, &check.name), &context, &mut statements);
         }
     }
-    for table in schema.tables.values() {
-        for key in &table.foreign_keys {
-            add_constraint(table, (key.id, &key.name), &context, &mut statements);
-        }
-    }
-    let tables = schema.tables.values();
-    statements.extend(tables.filter_map(|it| release_partitions::attachment(it, &context)));
+    connect_tables(schema, &context, &mut statements);
     for sequence in sequences {
         let name = sequence.qualified();
         statements.push(privileges::restore(sequence.namespace, &sequence.name));
@@ -136,6 +130,24 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
         Some(format!("COMMENT ON {object} IS {}", quote_literal(text)))
     }));
     statements
+}
+
+/// Adds the foreign keys, and attaches the partitions.
+fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let mut to_partitions = Vec::new();
+    for table in schema.tables.values() {
+        for key in &table.foreign_keys {
+            if !key.to_partitions {
+                add_constraint(table, (key.id, &key.name), context, statements);
+            } else if schema.declared_key(table, key).1.id == key.id {
+                add_constraint(table, (key.id, &key.name), context, &mut to_partitions);
+            }
+        }
+    }
+    let tables = schema.tables.values();
+    statements.extend(tables.filter_map(|it| release_partitions::attachment(it, context)));
+    // The referenced rows are found only after that.
+    statements.append(&mut to_partitions);
 }
 
 /// Creates the views, each after those that it uses. Materialized ones stay tables.

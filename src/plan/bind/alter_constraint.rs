@@ -385,11 +385,9 @@ impl Definer<'_> {
 
     /// Requires that each existing row has a parent row.
     pub(super) fn check_foreign_key(&mut self, table: &Table, key: &ForeignKey) -> Result<()> {
-        if key.parent == table.id
-            && key
-                .parent_columns
-                .iter()
-                .any(|it| self.replaced.contains_key(it))
+        let is_replaced = |it: &ColumnId| self.replaced.contains_key(it);
+        // The statement may also attach the partitions that have the parent rows.
+        if key.to_partitions || key.parent == table.id && key.parent_columns.iter().any(is_replaced)
         {
             return self.check_parents_later(table, key);
         }
@@ -424,6 +422,7 @@ impl Definer<'_> {
             parent_columns,
             constraint: key.name.clone(),
             match_full: key.match_full,
+            is_detached: false,
         });
         Ok(())
     }
@@ -608,6 +607,7 @@ impl Draft {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
+            is_partitioned: false,
         }
     }
 }

@@ -245,28 +245,36 @@ impl Definer<'_> {
 
     /// Requires that each row has a parent row after the changes.
     pub(super) fn check_parents_later(&mut self, child: &Table, key: &ForeignKey) -> Result<()> {
-        let parent = self.current(key.parent)?;
-        let columns = key.columns.iter().filter_map(|id| {
-            let (at, column) = child.position(*id).zip(child.column(*id))?;
-            Some((
-                column.name.clone(),
-                Expression::column(TABLE_RELATION, at, column.ty.clone()),
-            ))
-        });
-        self.later_checks.push(SchemaCheck::ForeignKey {
-            table: child.id,
-            relation: TABLE_RELATION,
-            columns: columns.collect(),
-            parent: parent.id,
-            parent_columns: key
-                .parent_columns
-                .iter()
-                .filter_map(|id| parent.position(*id))
-                .collect(),
-            constraint: key.name.clone(),
-            match_full: key.match_full,
-        });
+        let check = parents_check(child, key, &*self.current(key.parent)?, &key.parent_columns);
+        self.later_checks.push(check);
         Ok(())
+    }
+}
+
+/// The check of a foreign key against these columns of its parent, or of a partition that is detached.
+pub(super) fn parents_check(
+    child: &Table,
+    key: &ForeignKey,
+    parent: &Table,
+    parent_columns: &[ColumnId],
+) -> SchemaCheck {
+    let columns = key.columns.iter().filter_map(|id| {
+        let (at, column) = child.position(*id).zip(child.column(*id))?;
+        Some((
+            column.name.clone(),
+            Expression::column(TABLE_RELATION, at, column.ty.clone()),
+        ))
+    });
+    let (places, is_detached) = (parent_columns.iter(), parent.id != key.parent);
+    SchemaCheck::ForeignKey {
+        table: child.id,
+        relation: TABLE_RELATION,
+        columns: columns.collect(),
+        parent: parent.id,
+        parent_columns: places.filter_map(|id| parent.position(*id)).collect(),
+        constraint: key.name.clone(),
+        match_full: key.match_full && !is_detached,
+        is_detached,
     }
 }
 

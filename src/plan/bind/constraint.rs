@@ -1,5 +1,6 @@
 //! Primary keys, unique constraints, checks and foreign keys.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::define::Definer;
@@ -67,7 +68,8 @@ impl Definer<'_> {
                 draft.edit().checks.push(check);
             }
             TableConstraintKind::ForeignKey { columns, reference } => {
-                let key = self.foreign_key(table, columns, reference, name)?;
+                let mut key = self.foreign_key(table, columns, reference, name)?;
+                key.to_partitions |= draft.is_partitioned && key.parent == table.id;
                 draft.edit().foreign_keys.push(key);
             }
             TableConstraintKind::UsingIndex { .. } => {
@@ -269,6 +271,7 @@ impl Definer<'_> {
         };
         let columns = self.referencing(table, names)?;
         keeps_generated(table, &columns, reference)?;
+        let delete_columns = self.set_on_delete(table, names, &reference.delete_columns)?;
         let parent_columns = self.referenced(&parent, &reference.columns)?;
         if columns.len() != parent_columns.len() {
             return Err(Error::new(
@@ -286,13 +289,7 @@ impl Definer<'_> {
                     ),
                 ));
             }
-            return Err(Error::new(
-                SqlState::INVALID_FOREIGN_KEY,
-                format!(
-                    "there is no unique constraint matching given keys for referenced table \"{}\"",
-                    parent.name
-                ),
-            ));
+            return Err(no_unique_key(&parent));
         }
         let texts = joined(names.iter().map(|name| name.text.as_str()));
         let name = self.free_constraint_name(given, table, &texts, "fkey")?;
@@ -311,7 +308,27 @@ impl Definer<'_> {
             match_full: reference.match_full,
             deferrable: reference.deferrable,
             initially_deferred: reference.initially_deferred,
+            to_partitions: self.schema.is_partitioned(parent.id),
+            delete_columns,
         })
+    }
+
+    /// Finds the columns that ON DELETE names among those of its foreign key.
+    fn set_on_delete(&self, table: &Table, key: &[Name], named: &[Name]) -> Result<Vec<ColumnId>> {
+        let mut columns = self.referencing(table, named)?;
+        if let Some(other) = named
+            .iter()
+            .find(|it| key.iter().all(|own| own.text != it.text))
+        {
+            let name = &other.text;
+            let message = format!(
+                "column \"{name}\" referenced in ON DELETE SET action must be part of foreign key"
+            );
+            return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+        }
+        let mut seen = BTreeSet::new();
+        columns.retain(|it| seen.insert(*it));
+        Ok(columns)
     }
 
     fn referencing(&self, table: &Table, names: &[Name]) -> Result<Vec<ColumnId>> {
@@ -393,6 +410,14 @@ fn keeps_generated(table: &Table, columns: &[ColumnId], reference: &Reference) -
     let message =
         format!("invalid ON {event} action for foreign key constraint containing generated column");
     Err(Error::new(SqlState::SYNTAX_ERROR, message))
+}
+
+pub(super) fn no_unique_key(parent: &Table) -> Error {
+    let name = &parent.name;
+    let message = format!(
+        "there is no unique constraint matching given keys for referenced table \"{name}\""
+    );
+    Error::new(SqlState::INVALID_FOREIGN_KEY, message)
 }
 
 fn not_referable(view: &Table) -> Error {

@@ -141,9 +141,9 @@ impl Definer<'_> {
         }
         let referring: Vec<(TableId, String, ObjectId, String)> = self
             .schema
-            .children_of(id)
-            .filter(|(child, _)| child.id == id || !going.contains(&child.id))
-            .filter(|(child, _)| child.id != id)
+            .references_to(id)
+            .filter(|(child, _)| !going.contains(&child.id))
+            .filter(|(child, key)| self.schema.declared_key(child, key).1.id == key.id)
             .map(|(child, key)| {
                 (
                     child.id,
@@ -167,12 +167,12 @@ impl Definer<'_> {
                 constraint,
             })?;
         }
-        // Foreign keys between tables that are dropped together are dropped
+        // Inherited foreign keys, and those between tables that are dropped together, are dropped
         // first.
         let between: Vec<(TableId, ObjectId)> = self
             .schema
-            .children_of(id)
-            .filter(|(child, _)| child.id != id)
+            .references_to(id)
+            .filter(|(child, key)| child.id != id || key.parent != id)
             .map(|(child, key)| (child.id, key.id))
             .collect();
         for (child, constraint) in between {

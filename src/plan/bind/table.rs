@@ -34,6 +34,8 @@ pub(super) struct Draft {
     pub(super) constraints: Vec<TableConstraint>,
     /// Indexes copied by LIKE … INCLUDING INDEXES.
     pub(super) copied: Vec<crate::catalog::schema::Index>,
+    /// Whether it is a new table with PARTITION BY.
+    pub(super) is_partitioned: bool,
 }
 
 impl Draft {
@@ -52,6 +54,7 @@ impl Definer<'_> {
             return self.already_there(name, create.if_not_exists, TAG);
         }
         let mut draft = self.draft(&name.text);
+        draft.is_partitioned = create.partition_by.is_some();
         self.set_table_options(draft.table.id, &create.options)?;
         if let Some((parent, _)) = &create.partition_of {
             self.draft_partition(&mut draft, parent)?;
@@ -93,6 +96,7 @@ impl Definer<'_> {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
+            is_partitioned: false,
         }
     }
 

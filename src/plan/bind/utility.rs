@@ -86,7 +86,7 @@ impl Binder<'_> {
         let mut at = 0;
         while at < tables.len() {
             let parent = tables[at];
-            let children: Vec<_> = self.binding.schema.children_of(parent).collect();
+            let children: Vec<_> = self.binding.schema.references_to(parent).collect();
             for (child, key) in children {
                 if tables.contains(&child.id) {
                     continue;

@@ -64,27 +64,20 @@ pub(super) fn lookup_by(
 ) -> Result<Arc<Query>> {
     let mut conditions = Vec::with_capacity(sides.len() + 1);
     for (number, side) in sides.into_iter().enumerate() {
-        let ty = side.ty.without_modifier();
         let parameter = Expression {
             kind: ExpressionKind::Parameter(number),
             ty: side.ty.clone(),
         };
-        let kind = if nulls_equal {
-            ExpressionKind::IsDistinct {
-                left: Box::new(side),
-                right: Box::new(parameter),
-                negated: true,
-            }
-        } else {
-            let equal = resolve::operator("=", &[ty.clone(), ty])?.function;
-            ExpressionKind::Call {
-                function: equal,
-                arguments: vec![side, parameter],
-            }
-        };
-        conditions.push(Expression {
-            kind,
-            ty: Type::Bool,
+        conditions.push(match nulls_equal {
+            true => Expression {
+                kind: ExpressionKind::IsDistinct {
+                    left: Box::new(side),
+                    right: Box::new(parameter),
+                    negated: true,
+                },
+                ty: Type::Bool,
+            },
+            false => comparison("=", side, parameter)?,
         });
     }
     conditions.extend(condition);
@@ -98,4 +91,16 @@ pub(super) fn lookup_by(
         vec![from],
         Some(filter),
     ))))
+}
+
+/// Applies an operator to two values that need no conversion for it.
+pub fn comparison(operator: &str, left: Expression, right: Expression) -> Result<Expression> {
+    let function = resolve::operator(operator, &[left.ty.clone(), right.ty.clone()])?.function;
+    Ok(Expression {
+        kind: ExpressionKind::Call {
+            function,
+            arguments: vec![left, right],
+        },
+        ty: Type::Bool,
+    })
 }

@@ -12,7 +12,8 @@ use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
 use crate::types::{Numeric, Row, Type, Value};
 
-/// A foreign key with both of its tables.
+/// A foreign key with both of its tables. If it references a partitioned table, its child has one
+/// reference to that table, and each partition has one of its own.
 pub struct Reference {
     pub key: ForeignKey,
     pub child: Arc<Table>,
@@ -39,12 +40,39 @@ impl Reference {
         all.collect()
     }
 
-    /// Those to a table.
+    /// Those to a table, and to the tables of which it is a part.
     pub(super) fn all_to(table: &Arc<Table>, schema: &Schema) -> Result<Vec<Arc<Reference>>> {
-        let all = schema
-            .children_of(table.id)
-            .map(|(child, key)| reference(&in_effect(key, child, schema), child, table));
+        let all = schema.references_to(table.id).map(|(child, key)| {
+            let mut key = in_effect(key, child, schema);
+            if key.parent != table.id {
+                let whole = schema.table(key.parent);
+                let own = whole.and_then(|it| table.same_columns(it, &key.parent_columns));
+                key.parent_columns = own.ok_or_else(|| missing(&key))?;
+            }
+            reference(&key, child, table)
+        });
         all.collect()
+    }
+
+    /// Returns a row of the parent that has only the referenced values.
+    pub fn parent_row(&self, values: &[Value]) -> Row {
+        let mut row = vec![Value::Null; self.parent.columns.len()];
+        for (place, value) in self.parent_places.iter().zip(values) {
+            row[*place] = as_key_of(&self.parent.columns[*place].ty, value);
+        }
+        row
+    }
+
+    /// The positions of the columns that the action sets if the parent row is deleted or changed.
+    pub fn set_places(&self, is_deleted: bool) -> Vec<usize> {
+        let named = &self.key.delete_columns;
+        match is_deleted && !named.is_empty() {
+            true => named
+                .iter()
+                .filter_map(|it| self.child.position(*it))
+                .collect(),
+            false => self.child_places.clone(),
+        }
     }
 
     /// Returns the values of a referencing row in the foreign key. Returns

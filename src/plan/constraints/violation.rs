@@ -149,6 +149,20 @@ pub fn still_referenced(parent: &Table, child: &Table, constraint: &str, key: &s
         .constraint(constraint)
 }
 
+/// The error 23503 for detaching a partition whose rows are referenced.
+pub fn detached(partition: &Table, child: &Table, constraint: &str, key: &str) -> Error {
+    let (partition, child) = (&partition.name, &child.name);
+    let message = format!(
+        "removing partition \"{partition}\" violates foreign key constraint \"{constraint}\""
+    );
+    Error::new(SqlState::FOREIGN_KEY_VIOLATION, message)
+        .detail(format!(
+            "Key {key} is still referenced from table \"{child}\"."
+        ))
+        .table(child)
+        .constraint(constraint)
+}
+
 /// Formats a key for the details of an error: `(a, b)=(1, x)`.
 pub fn key_text<'a>(
     parts: impl IntoIterator<Item = (&'a str, &'a Type, &'a Value)>,

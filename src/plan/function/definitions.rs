@@ -522,6 +522,9 @@ fn foreign_key(context: &Context, table: &Table, key: &ForeignKey) -> String {
         };
         out.push_str(&format!(" ON {event} {action}"));
     }
+    if !key.delete_columns.is_empty() {
+        out.push_str(&format!(" ({})", names_of(table, &key.delete_columns)));
+    }
     if key.deferrable {
         out.push_str(" DEFERRABLE");
     }

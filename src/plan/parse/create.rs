@@ -473,6 +473,7 @@ impl Parser<'_> {
             table,
             columns,
             on_delete: Action::NoAction,
+            delete_columns: Vec::new(),
             on_update: Action::NoAction,
             match_full: false,
             deferrable: false,
@@ -485,16 +486,25 @@ impl Parser<'_> {
                     None => return self.unsupported("MATCH PARTIAL"),
                 }
             } else if self.take_keywords(&["on", "delete"]) {
-                reference.on_delete = self.action()?;
+                (reference.on_delete, reference.delete_columns) = self.action()?;
             } else if self.take_keywords(&["on", "update"]) {
-                reference.on_update = self.action()?;
+                let (action, columns) = self.action()?;
+                if !columns.is_empty() {
+                    let message = format!(
+                        "a column list with {} is only supported for ON DELETE actions",
+                        action.words()
+                    );
+                    return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+                }
+                reference.on_update = action;
             } else {
                 return Ok(reference);
             }
         }
     }
 
-    fn action(&mut self) -> Result<Action> {
+    /// Parses the action of a foreign key, with the columns that it names.
+    fn action(&mut self) -> Result<(Action, Vec<Name>)> {
         let action = if self.take_keywords(&["no", "action"]) {
             Action::NoAction
         } else if self.take_keyword("restrict") {
@@ -508,10 +518,10 @@ impl Parser<'_> {
         } else {
             return self.unexpected();
         };
-        if self.is_mark("(") {
-            return self.unsupported("a column list of a foreign key's action");
+        match matches!(action, Action::SetNull | Action::SetDefault) && self.is_mark("(") {
+            true => Ok((action, self.parenthesized(Self::name)?)),
+            false => Ok((action, Vec::new())),
         }
-        Ok(action)
     }
 
     /// Parses the rest of CREATE \[UNIQUE\] INDEX.

@@ -25,6 +25,9 @@ pub struct Partitions {
     pub has_late_keys: bool,
 }
 
+/// A level that has no partition for a key, and that key.
+type Missed<'a> = (&'a Router, Vec<Value>);
+
 pub(super) struct Level {
     pub(super) router: Router,
     /// One for each bound.
@@ -63,7 +66,7 @@ impl Partitions {
         }
         let mut leaves = BTreeMap::new();
         let top = Level::new(table.id, table, binding, &mut leaves)?;
-        let is_late = |key: &ForeignKey| key.deferrable || key.not_valid;
+        let is_late = |key: &ForeignKey| key.deferrable || !key.holds_on_replicas();
         let has_late_keys = !schema.disabled_triggers.is_empty()
             || leaves
                 .values()
@@ -81,13 +84,23 @@ impl Partitions {
 
     /// The partition to which a new row belongs.
     pub fn route(&self, row: &[Value], context: &Context) -> Result<&Arc<Leaf>> {
+        self.descend(row, context)?
+            .map_err(|(router, key)| router.no_partition(&key, context))
+    }
+
+    /// The partition that would have a row, if there is one.
+    pub fn find(&self, row: &[Value], context: &Context) -> Result<Option<&Arc<Leaf>>> {
+        Ok(self.descend(row, context)?.ok())
+    }
+
+    fn descend(&self, row: &[Value], context: &Context) -> Result<Result<&Arc<Leaf>, Missed<'_>>> {
         let mut level = &self.top;
         loop {
             let key = level.router.key_of(row, context)?;
             match level.router.find(&key)?.map(|at| &level.members[at]) {
-                Some(Member::Leaf(leaf)) => return Ok(leaf),
+                Some(Member::Leaf(leaf)) => return Ok(Ok(leaf)),
                 Some(Member::Level(below)) => level = below,
-                None => return Err(level.router.no_partition(&key, context)),
+                None => return Ok(Err((&level.router, key))),
             }
         }
     }
@@ -213,7 +226,12 @@ impl Fence {
     }
 
     pub fn encloses(&self, row: &[Value], context: &Context) -> Result<bool> {
-        for (router, own) in &self.levels {
+        self.encloses_above(0, row, context)
+    }
+
+    /// Whether a row belongs to the table that is so many levels above the partition.
+    pub fn encloses_above(&self, levels: usize, row: &[Value], context: &Context) -> Result<bool> {
+        for (router, own) in self.levels.iter().skip(levels) {
             if router.find(&router.key_of(row, context)?)? != Some(*own) {
                 return Ok(false);
             }

@@ -50,6 +50,8 @@ fn refer(table: &mut Table, column: u16, parent: u32) {
         on_delete: Action::Cascade,
         on_update: Action::Cascade,
         match_full: false,
+        to_partitions: false,
+        delete_columns: Vec::new(),
         deferrable: false,
         initially_deferred: false,
     });

@@ -207,7 +207,7 @@ fn table_row(view: &CatalogView, shown: Shown<'_>) -> Row {
     // for foreign keys only if there are triggers.
     let keyed = !table.foreign_keys.is_empty()
         || view.schema.triggers.contains_key(&table.id)
-        || (!shown.is_system() && view.schema.children_of(table.id).next().is_some());
+        || (!shown.is_system() && view.schema.references_to(table.id).next().is_some());
     row.extend([
         Value::Bool(!object::indexes(table).is_empty()),
         Value::Bool(keyed),

@@ -32,6 +32,7 @@ const COLUMNS: &[&str] = &[
     "conpfeqop",
     "conppeqop",
     "conffeqop",
+    "confdelsetcols",
 ];
 
 pub(crate) fn constraints(view: &CatalogView) -> Rows {
@@ -138,6 +139,9 @@ fn foreign_key(
                 .map(|it| oid(equalities.between(it[left], it[right]))),
         )
     }));
+    if !key.delete_columns.is_empty() {
+        row.push(numbers(key.delete_columns.iter().map(|id| id.0.into())));
+    }
     row
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
     let row = |shown: object::Shown<'_>| {
         let keyed = !shown.table.foreign_keys.is_empty()
             || view.schema.triggers.contains_key(&shown.table.id)
-            || (!shown.is_system() && view.schema.children_of(shown.table.id).next().is_some());
+            || (!shown.is_system() && view.schema.references_to(shown.table.id).next().is_some());
         vec![
             Value::text(shown.table.namespace.name()),
             Value::text(shown.table.name.as_str()),

@@ -132,7 +132,7 @@ impl StoredTable {
         checks.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
         let children = schema
             .children_of(table.id)
-            .filter(|(_, key)| !key.not_valid);
+            .filter(|(_, key)| key.holds_on_replicas());
         Ok(StoredTable {
             select: format!("SELECT {columns} FROM {name} WHERE {by_key}"),
             insert: format!(

@@ -93,6 +93,8 @@ fn tables() -> Vec<SchemaChange> {
         on_delete: Action::NoAction,
         on_update: Action::NoAction,
         match_full: false,
+        to_partitions: false,
+        delete_columns: Vec::new(),
         deferrable: true,
         initially_deferred: true,
     });

@@ -429,6 +429,8 @@ fn foreign_keys_come_and_go() {
             on_delete: Action::NoAction,
             on_update: Action::NoAction,
             match_full: false,
+            to_partitions: false,
+            delete_columns: Vec::new(),
             deferrable: false,
             initially_deferred: false,
         },

@@ -108,6 +108,9 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
         let old = Arc::clone(table);
         let table = Arc::make_mut(table);
         table.indexes.retain(is_constraint);
+        table
+            .foreign_keys
+            .retain(|it| !it.to_partitions && it.delete_columns.is_empty());
         let key = key_columns(&old);
         for column in &mut table.columns {
             // A table of SQLite needs a column.

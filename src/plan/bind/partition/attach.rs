@@ -8,6 +8,7 @@ use crate::catalog::change::SchemaChange;
 use crate::catalog::partition::Bound;
 use crate::catalog::schema::{Check, Table};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::alter_type::parents_check;
 use crate::plan::bind::define::{Definer, TABLE_RELATION};
 use crate::plan::bind::table::Draft;
 use crate::plan::function::partition_text::condition_text;
@@ -210,11 +211,25 @@ impl Definer<'_> {
         if concurrently && !matches!(bound, Bound::Hash { .. }) {
             self.keep_bound_as_check(table)?;
         }
+        self.check_unreferenced(parent, table)?;
         self.drop_triggers(table.id, |it| own.inherited.contains_key(&it.id))?;
         self.is_only = false;
         self.edit_partitioning(table.id, |it| {
             (it.parent, it.inherited) = Default::default()
         })
+    }
+
+    /// Requires that no row references one of a partition through the tables above it.
+    fn check_unreferenced(&mut self, parent: &Table, partition: &Table) -> Result<()> {
+        let schema = self.schema.clone();
+        for (child, key) in schema.references_to(parent.id) {
+            let columns = partition.same_columns(&*self.current(key.parent)?, &key.parent_columns);
+            let columns =
+                columns.ok_or_else(|| Error::internal("a partition has other columns"))?;
+            self.checks
+                .push(parents_check(child, key, partition, &columns));
+        }
+        Ok(())
     }
 
     fn keep_bound_as_check(&mut self, table: &Arc<Table>) -> Result<()> {

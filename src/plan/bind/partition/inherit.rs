@@ -14,7 +14,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::constraint::constraint_names;
 use crate::plan::bind::define::Definer;
 use crate::plan::bind::naming::joined;
-use crate::types::id::{ObjectId, TableId};
+use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Definer<'_> {
     /// Lets all partitions below a table follow it, if it has changed.
@@ -100,7 +100,7 @@ impl Definer<'_> {
     }
 
     /// Whether the statement has created an object.
-    fn is_new(&self, id: ObjectId) -> bool {
+    pub(super) fn is_new(&self, id: ObjectId) -> bool {
         id.0 >= self.binding.schema.next_object
     }
 
@@ -186,12 +186,11 @@ impl Definer<'_> {
         table: &Table,
         model: &ForeignKey,
     ) -> Result<ObjectId> {
-        let columns = model
-            .columns
-            .iter()
-            .map(|it| same_column(*it, parent, table));
+        let moved =
+            |all: &[ColumnId]| Vec::from_iter(all.iter().map(|it| same_column(*it, parent, table)));
         let wanted = ForeignKey {
-            columns: columns.collect(),
+            columns: moved(&model.columns),
+            delete_columns: moved(&model.delete_columns),
             ..model.clone()
         };
         let named_like = |own: &ForeignKey| ForeignKey {

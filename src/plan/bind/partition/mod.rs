@@ -59,6 +59,7 @@ impl Definer<'_> {
         }
         for table in self.changed_tables() {
             self.verify_keys(table)?;
+            self.verify_references(table)?;
             self.verify_partition(table)?;
         }
         self.verify_key_expressions()

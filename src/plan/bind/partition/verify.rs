@@ -8,6 +8,7 @@ use super::inherit::objects_of;
 use crate::catalog::partition::KeyPart;
 use crate::catalog::schema::{IndexKey, Table};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::bind::constraint::{is_unique, no_unique_key};
 use crate::plan::bind::define::Definer;
 use crate::plan::expression::ExpressionKind;
 use crate::plan::function::partition_text::part_text;
@@ -18,15 +19,6 @@ impl Definer<'_> {
     /// Fails unless each key of a table can be checked within one partition.
     pub(super) fn verify_keys(&self, id: TableId) -> Result<()> {
         let table = self.current(id)?;
-        if table
-            .foreign_keys
-            .iter()
-            .any(|it| self.schema.is_partitioned(it.parent))
-        {
-            return Err(Error::unsupported(
-                "a foreign key that references a partitioned table",
-            ));
-        }
         let Some(key) = self.schema.partition_key(id) else {
             return Ok(());
         };
@@ -54,6 +46,26 @@ impl Definer<'_> {
                     let (name, column) = (&table.name, part_text(&table, part));
                     return Err(error("unique constraint on partitioned table must include all partitioning columns")
                         .detail(format!("{kind} constraint on table \"{name}\" lacks column \"{column}\" which is part of the partition key.")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a new foreign key of a table references a unique index that a partition lacks.
+    pub(super) fn verify_references(&self, id: TableId) -> Result<()> {
+        let table = self.current(id)?;
+        for key in table
+            .foreign_keys
+            .iter()
+            .filter(|it| it.to_partitions && self.is_new(it.id))
+        {
+            let whole = self.current(key.parent)?;
+            for partition in self.schema.partition_tree(whole.id) {
+                let partition = self.current(partition)?;
+                let own = partition.same_columns(&whole, &key.parent_columns);
+                if !own.is_some_and(|it| is_unique(&partition, &it)) {
+                    return Err(no_unique_key(&whole));
                 }
             }
         }

@@ -1,0 +1,121 @@
+-- Foreign keys that reference partitioned tables, and the columns of ON DELETE SET NULL.
+CREATE TABLE p (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
+CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (0) TO (10);
+CREATE TABLE p2 PARTITION OF p FOR VALUES FROM (10) TO (20) PARTITION BY HASH (id);
+CREATE TABLE p2a PARTITION OF p2 FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+CREATE TABLE p2b (note text, id int NOT NULL);
+ALTER TABLE p2 ATTACH PARTITION p2b FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+INSERT INTO p VALUES (1), (2), (3), (11), (12), (13), (14), (15);
+CREATE TABLE c (id int PRIMARY KEY, p bigint);
+INSERT INTO c VALUES (1, 1), (2, 11), (3, 13), (4, 5), (5, NULL);
+ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p;
+ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p NOT VALID;
+DELETE FROM c WHERE id = 4;
+ALTER TABLE c VALIDATE CONSTRAINT c_p_fkey;
+INSERT INTO c VALUES (6, 12);
+INSERT INTO c VALUES (7, 4);
+INSERT INTO c VALUES (7, 99);
+UPDATE c SET p = 19 WHERE id = 1;
+\d c
+\d p
+\d p2b
+TRUNCATE p;
+TRUNCATE p2b;
+DROP TABLE p1;
+-- PostgreSQL names a constraint for the partition in these errors.
+\set VERBOSITY sqlstate
+DELETE FROM p WHERE id = 11;
+DELETE FROM p1 WHERE id = 1;
+UPDATE p SET id = 9 WHERE id = 13;
+ALTER TABLE p DETACH PARTITION p2;
+ALTER TABLE p DETACH PARTITION p1;
+DROP TABLE p;
+ALTER TABLE p DROP CONSTRAINT p_pkey;
+\set VERBOSITY terse
+DELETE FROM p WHERE id = 3;
+UPDATE p SET note = 'kept';
+DELETE FROM c WHERE p = 1;
+ALTER TABLE p DETACH PARTITION p1;
+INSERT INTO c VALUES (1, 1);
+ALTER TABLE p ATTACH PARTITION p1 FOR VALUES FROM (0) TO (10);
+INSERT INTO c VALUES (1, 1);
+BEGIN;
+CREATE TABLE p3 PARTITION OF p DEFAULT;
+INSERT INTO p VALUES (99);
+INSERT INTO c VALUES (7, 99);
+ALTER TABLE p RENAME id TO key;
+INSERT INTO c VALUES (8, 99);
+COMMIT;
+ALTER TABLE p ALTER note TYPE varchar(9);
+ALTER TABLE c ALTER p TYPE int USING p + 1;
+-- Actions, also for rows that move, from a table that is partitioned too.
+DROP TABLE c;
+CREATE TABLE d (id int, p int REFERENCES p ON UPDATE CASCADE ON DELETE CASCADE) PARTITION BY LIST (id);
+CREATE TABLE d1 PARTITION OF d FOR VALUES IN (1);
+CREATE TABLE d2 (p int, id int);
+INSERT INTO d2 VALUES (7, 2);
+\set VERBOSITY sqlstate
+ALTER TABLE d ATTACH PARTITION d2 DEFAULT;
+\set VERBOSITY terse
+UPDATE d2 SET p = 11;
+ALTER TABLE d ATTACH PARTITION d2 DEFAULT;
+CREATE TABLE e (p int REFERENCES p ON DELETE SET NULL ON UPDATE SET NULL DEFERRABLE INITIALLY DEFERRED);
+COPY d FROM STDIN;
+1	1
+1	12
+3	13
+\.
+BEGIN; INSERT INTO e VALUES (8), (12), (2); INSERT INTO p VALUES (8); COMMIT;
+BEGIN; INSERT INTO e VALUES (7); COMMIT;
+UPDATE p SET key = 17 WHERE key = 1;
+UPDATE p SET key = key - 8 WHERE key IN (11, 12);
+DELETE FROM p WHERE key IN (13, 2);
+SELECT * FROM d ORDER BY id, p;
+SELECT * FROM e ORDER BY p;
+CREATE TABLE middle (p int REFERENCES p2);
+INSERT INTO middle VALUES (14);
+\set VERBOSITY sqlstate
+UPDATE p SET key = 5 WHERE key = 14;
+\set VERBOSITY terse
+DROP TABLE middle;
+SET client_min_messages = warning;
+TRUNCATE p1 CASCADE;
+SELECT count(*) FROM d;
+DROP TABLE p3 CASCADE;
+RESET client_min_messages;
+INSERT INTO d VALUES (1, 1000), (2, 1000);
+SELECT count(*) FROM pg_constraint WHERE contype = 'f';
+-- A table that references itself, by a unique key.
+CREATE TABLE tree (shop text, id int, up int, UNIQUE (id, shop), FOREIGN KEY (shop, up) REFERENCES tree (shop, id) ON DELETE SET NULL (up))
+  PARTITION BY LIST (shop);
+CREATE TABLE tree_a PARTITION OF tree FOR VALUES IN ('a');
+CREATE TABLE tree_b (up int, id int, shop text);
+INSERT INTO tree_b VALUES (NULL, 1, 'b'), (1, 2, 'b');
+ALTER TABLE tree ATTACH PARTITION tree_b FOR VALUES IN ('b');
+INSERT INTO tree VALUES ('a', 2, 1), ('a', 1, NULL), ('a', 3, 2);
+INSERT INTO tree VALUES ('b', 4, 3);
+DELETE FROM tree WHERE id = 1;
+SELECT * FROM tree ORDER BY shop, id;
+\d tree_b
+CREATE TABLE lone (id int) PARTITION BY LIST (id);
+CREATE TABLE lone1 PARTITION OF lone DEFAULT;
+CREATE UNIQUE INDEX ON ONLY lone (id);
+CREATE TABLE refused (id int REFERENCES lone (id));
+CREATE TABLE gone (id int PRIMARY KEY, up int REFERENCES gone) PARTITION BY LIST (id);
+CREATE TABLE gone1 PARTITION OF gone DEFAULT;
+DROP TABLE gone;
+-- The columns of an action.
+CREATE TABLE users (tenant int, id int, PRIMARY KEY (tenant, id));
+CREATE TABLE posts (tenant int NOT NULL, author int, editor int DEFAULT 0,
+  FOREIGN KEY (tenant, author) REFERENCES users ON DELETE SET NULL (author) ON UPDATE CASCADE,
+  FOREIGN KEY (tenant, editor) REFERENCES users ON DELETE SET DEFAULT (editor) DEFERRABLE);
+INSERT INTO users VALUES (1, 0), (1, 1), (1, 2);
+INSERT INTO posts VALUES (1, 1, 2), (1, 2, 1);
+DELETE FROM users WHERE id = 1;
+SELECT * FROM posts ORDER BY author;
+\d posts
+SELECT conname, confdelsetcols FROM pg_constraint WHERE conrelid = 'posts'::regclass ORDER BY 1;
+ALTER TABLE posts ADD FOREIGN KEY (tenant, author) REFERENCES users ON DELETE SET NULL (editor);
+ALTER TABLE posts ADD FOREIGN KEY (tenant, author) REFERENCES users ON DELETE SET NULL (nothing);
+\set VERBOSITY sqlstate
+ALTER TABLE posts ADD FOREIGN KEY (tenant, author) REFERENCES users ON UPDATE SET NULL (author);
