@@ -27,7 +27,11 @@ CREATE EXTENSION citext; CREATE DOMAIN amount AS int; CREATE TABLE bare ();
 CREATE TABLE users (name citext PRIMARY KEY, mail citext UNIQUE, credit amount, tags text[]);
 INSERT INTO users VALUES ('Ann', 'A@b', -1, '{x}');
 ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID;
-CREATE SCHEMA more; CREATE EXTENSION hstore SCHEMA more; ALTER TABLE users ADD h more.hstore";
+CREATE SCHEMA more; CREATE EXTENSION hstore SCHEMA more; ALTER TABLE users ADD h more.hstore;
+CREATE TABLE rooms (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE other_rooms PARTITION OF rooms DEFAULT;
+CREATE EXTENSION btree_gist;
+CREATE TABLE booked (room int REFERENCES rooms, during int4range, EXCLUDE USING gist (room WITH =, during WITH &&));
+INSERT INTO rooms VALUES (1); INSERT INTO booked VALUES (1, '[1,5)')";
 
 /// The maximum time until a file that was removed has ordinary tables.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
@@ -169,6 +173,9 @@ async fn released(place: &Place, wrong: &mut Vec<String>) {
             "",
         ),
         ("SELECT pg_typeof(h) FROM users", "more.hstore"),
+        ("INSERT INTO booked VALUES (1, '[4,6)')", "23P01"),
+        ("INSERT INTO booked VALUES (2, '[4,6)')", "23503"),
+        ("INSERT INTO booked VALUES (1, '[5,6)')", ""),
         ("INSERT INTO users VALUES ('Bo', 'b', -1)", "23514"),
         (
             "SELECT count(*) FROM pg_indexes WHERE tablename = 'users'",

@@ -48,6 +48,9 @@ pub const FORMAT_FOLLOWER_READS: u32 = 7;
 /// that ON DELETE sets.
 pub const FORMAT_FOREIGN_KEYS: u32 = 7;
 
+/// The format from which on tables can have exclusion constraints.
+pub const FORMAT_EXCLUSION: u32 = 7;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = 7;
 

@@ -264,9 +264,34 @@ pub struct IndexOptions {
     /// For each column the collation that it names. May be empty.
     #[serde(default)]
     pub collations: Vec<Option<Collation>>,
+    /// For each column its operator, if this is an exclusion constraint. Only the leader enforces it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operators: Vec<String>,
 }
 
 impl Index {
+    pub fn is_exclusion(&self) -> bool {
+        !self.options.operators.is_empty()
+    }
+
+    /// The operators of an exclusion constraint, each with the type that it compares.
+    pub fn operators<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (&'a str, &'a Type)> {
+        let types = self.columns.iter().map(|it| match &it.key {
+            IndexKey::Column(id) => table.column(*id).map_or(&Type::Unknown, |it| &it.ty),
+            IndexKey::Expression(_, ty) => ty,
+        });
+        self.options.operators.iter().map(String::as_str).zip(types)
+    }
+
+    /// Whether replicas have it. A B-tree finds the rows that an exclusion constraint compares if
+    /// that begins with `=` and has no points, which cannot be sorted.
+    pub fn is_built(&self) -> bool {
+        let operators = &self.options.operators;
+        self.options.method.is_built()
+            || operators.first().is_some_and(|it| it == "=")
+                && operators.iter().all(|it| it != "~=")
+    }
+
     /// Its columns; `None` if it has expressions.
     pub fn plain_columns(&self) -> Option<Vec<ColumnId>> {
         let columns = self.columns.iter().map(|column| match &column.key {
@@ -592,9 +617,11 @@ impl Table {
 
     /// The indexes that do not exist only in the catalogs.
     pub fn built_indexes(&self) -> impl Iterator<Item = &Index> {
-        self.indexes
-            .iter()
-            .filter(|it| it.options.method.is_built())
+        self.indexes.iter().filter(|it| it.is_built())
+    }
+
+    pub fn has_exclusion(&self) -> bool {
+        self.indexes.iter().any(Index::is_exclusion)
     }
 
     /// The columns of the declared primary key, which may be deferrable.

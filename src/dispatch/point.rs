@@ -155,7 +155,7 @@ impl Caller<'_> {
         let mut rules = named.clone();
         // Replicas check the parents of a point write, but not for all keys.
         let mut keys = rules.parents.iter().map(|parent| &parent.key);
-        if keys.any(|key| key.deferrable || !key.holds_on_replicas()) {
+        if keys.any(|key| key.deferrable || !key.holds_on_replicas()) || table.has_exclusion() {
             return Ok(None);
         }
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];

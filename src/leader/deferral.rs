@@ -42,6 +42,12 @@ pub struct UniqueCheck {
     pub key: UniqueKey,
 }
 
+impl UniqueCheck {
+    pub fn is_exclusion(&self) -> bool {
+        self.rules.unique(&self.key).exclusion.is_some()
+    }
+}
+
 impl Deferred {
     /// Returns the id of the constraint.
     pub fn key(&self) -> ObjectId {

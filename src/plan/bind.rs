@@ -29,6 +29,7 @@ mod domain;
 mod drop;
 mod drop_routine;
 mod drop_type;
+mod exclusion;
 mod expression;
 mod extension;
 mod from;

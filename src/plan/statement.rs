@@ -377,6 +377,8 @@ pub enum SchemaCheck {
         /// Whether it is the default partition, which another one takes values from.
         is_default: bool,
     },
+    /// No two rows conflict under the exclusion constraint with this id, if it still exists.
+    Exclusion(TableId, ObjectId),
     /// Each row has a parent row for the foreign key.
     ForeignKey {
         table: TableId,

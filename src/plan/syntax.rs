@@ -556,6 +556,8 @@ pub enum TableConstraintKind {
         columns: Vec<Name>,
         reference: Reference,
     },
+    /// EXCLUDE: its index without a table, and the operator for each column.
+    Exclude(Box<CreateIndex>, Vec<String>, KeyOptions),
 }
 
 /// The options of a primary key or unique constraint.

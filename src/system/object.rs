@@ -140,6 +140,10 @@ pub(crate) fn indexes(table: &Table) -> Vec<ShownIndex<'_>> {
 }
 
 impl ShownIndex<'_> {
+    pub(crate) fn is_exclusion(&self) -> bool {
+        self.definition.is_some_and(Index::is_exclusion)
+    }
+
     /// The oid of its access method.
     pub(crate) fn method(&self) -> u32 {
         self.definition

@@ -38,8 +38,8 @@ impl Evaluator<'_> {
             for mode in modes {
                 self.claim_key(rules.table.id, key.claim, *mode, ReadState::Fresh)
                     .await?;
-                if self.find_unique(rules, &key).await?.is_some() {
-                    return Err(rules.duplicate(&key, &self.context).into());
+                if let Some((found, _)) = self.find_unique(rules, &key).await? {
+                    return Err(rules.conflict(&key, &found, &self.context).into());
                 }
             }
         }
@@ -136,10 +136,13 @@ impl Evaluator<'_> {
                 self.put_off(rules, key).await?;
                 continue;
             }
-            let found = self.find_unique(rules, &key).await?;
+            let found = match rules.unique(&key).exclusion {
+                Some(_) => Box::pin(self.find_excluding(rules, &key, Some(&before))).await?,
+                None => self.find_unique(rules, &key).await?,
+            };
             let other = |(row, _): &(Row, ReadState)| !same_values(&rules.key_of(row), &before);
-            if found.as_ref().is_some_and(other) {
-                return Err(rules.duplicate(&key, &self.context).into());
+            if let Some((found, _)) = found.filter(other) {
+                return Err(rules.conflict(&key, &found, &self.context).into());
             }
         }
         let after = new.map(|new| rules.key_of(new));
@@ -214,13 +217,13 @@ impl Evaluator<'_> {
         let Some((found, _)) = self.find_unique(rules, key).await? else {
             return Ok(());
         };
-        let found = rules.key_of(&found);
+        let its_key = rules.key_of(&found);
         match all
             .iter()
-            .any(|(old, _)| same_values(&rules.key_of(old), &found))
+            .any(|(old, _)| same_values(&rules.key_of(old), &its_key))
         {
             true => Ok(()),
-            false => Err(rules.duplicate(key, &self.context).into()),
+            false => Err(rules.conflict(key, &found, &self.context).into()),
         }
     }
 }

@@ -143,7 +143,7 @@ impl Evaluator<'_> {
         rules: Arc<Rules>,
         rows: Vec<Row>,
     ) -> Result<(), Refused> {
-        let empty = self.was_empty(copying, &rules.table).await? && !rules.has_deferrable();
+        let empty = self.was_empty(copying, &rules.table).await? && !rules.may_share_keys();
         let new = empty
             || self
                 .are_new(&rules, &rows)

@@ -54,7 +54,9 @@ impl Evaluator<'_> {
     async fn put_off_to_end(&mut self, check: UniqueCheck) -> Attempt<()> {
         let (table, claim) = (check.rules.table.id, check.key.claim);
         let (claims, owner) = (&self.transaction.cluster.claims, self.transaction.owner);
-        if !claims.is_contended(owner, claim, Mode::Update) && self.rows_of_key(&check).await? == 0
+        if !check.is_exclusion()
+            && !claims.is_contended(owner, claim, Mode::Update)
+            && self.rows_of_key(&check).await? == 0
         {
             self.claim_key(table, claim, Mode::Update, ReadState::Fresh)
                 .await?;
@@ -72,7 +74,8 @@ impl Evaluator<'_> {
         let own = self
             .transaction
             .written
-            .count_with(table.id, check.key.claim)?;
+            .rows_with(table.id, check.key.claim)?
+            .len();
         let lookup = &check.rules.unique(&check.key).lookup;
         let others = self
             .committed(table, lookup, &check.key.values)
@@ -144,7 +147,7 @@ impl Evaluator<'_> {
                 }
             }
             if !self.holds(&check).await? {
-                return Err(self.broken(&check).into());
+                return Err(Box::pin(self.broken(&check)).await?.into());
             }
         }
         Ok(())
@@ -157,12 +160,21 @@ impl Evaluator<'_> {
                 reference, values, ..
             }) => Ok(self.find_parent(reference, values).await?.is_some()
                 || self.find_children(reference, values).await?.1.is_empty()),
+            Deferred::Unique(check) if check.is_exclusion() => {
+                Ok(Box::pin(self.find_excluding_later(check)).await?.is_none())
+            }
             Deferred::Unique(check) => Ok(self.rows_of_key(check).await? <= 1),
         }
     }
 
-    fn broken(&self, check: &Deferred) -> Error {
-        match check {
+    async fn broken(&mut self, check: &Deferred) -> Attempt<Error> {
+        Ok(match check {
+            Deferred::Unique(check) if check.is_exclusion() => {
+                let found = self.find_excluding_later(check).await?;
+                check
+                    .rules
+                    .conflict(&check.key, &found.ok_or(Interrupted::Stale)?, &self.context)
+            }
             Deferred::Unique(check) => check.rules.duplicate(&check.key, &self.context),
             Deferred::Foreign(check) => {
                 let (reference, values) = (&check.reference, &check.values);
@@ -175,6 +187,6 @@ impl Evaluator<'_> {
                     End::Parent => reference.still_referenced(values, &self.context),
                 }
             }
-        }
+        })
     }
 }

@@ -77,6 +77,7 @@ impl Evaluator<'_> {
                     None => Ok(()),
                 }
             }
+            SchemaCheck::Exclusion(table, id) => self.check_exclusion(*table, *id).await,
             SchemaCheck::ForeignKey { .. } => {
                 self.check_match_full(check).await?;
                 self.check_foreign_key(check).await

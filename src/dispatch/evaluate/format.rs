@@ -3,8 +3,8 @@
 use crate::catalog::Catalog;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::group::{
-    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_FOREIGN_KEYS, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS,
-    FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_PACKED_TYPES,
+    FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
 use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
 use crate::catalog::trigger::SUPPRESS_REDUNDANT;
@@ -13,6 +13,8 @@ use crate::plan::function::{Returns, registry};
 use crate::plan::parse::uses::Uses;
 use crate::types::Type;
 use crate::types::packed::Kind;
+
+const EXCLUSION: (u32, &str) = (FORMAT_EXCLUSION, "exclusion constraints");
 
 pub(super) fn check_format(
     changes: &[SchemaChange],
@@ -56,6 +58,8 @@ fn feature_of(change: &SchemaChange, schema: &Schema) -> Option<(u32, &'static s
             (FORMAT_PROCEDURES, "triggers on views")
         }
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
+        SchemaChange::AddIndex { index, .. } if index.is_exclusion() => EXCLUSION,
+        SchemaChange::CreateTable(table) if table.has_exclusion() => EXCLUSION,
         SchemaChange::AddForeignKey { key, .. } => return feature_of_key(key),
         SchemaChange::CreateTable(table) => {
             return table.foreign_keys.iter().find_map(feature_of_key);

@@ -22,6 +22,9 @@ impl Evaluator<'_> {
         rules: &Arc<Rules>,
         key: &UniqueKey,
     ) -> Attempt<Option<(Row, ReadState)>> {
+        if rules.unique(key).exclusion.is_some() {
+            return Box::pin(self.find_excluding(rules, key, None)).await;
+        }
         let table = &rules.table;
         self.load_converted_tables(&[table.id]).await?;
         let primary = key.is_primary().then_some(&*key.values);

@@ -11,7 +11,7 @@
 //! - `locking` claims the rows of a query; `portions` and `memory` limit the use
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
-//!   foreign keys and `deferred` for postponed checks;
+//!   foreign keys, `exclusion` for EXCLUDE and `deferred` for postponed checks;
 //! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
@@ -30,6 +30,7 @@ pub mod copy;
 mod deferred;
 mod entries;
 mod evaluator;
+mod exclusion;
 mod existing;
 mod fired;
 mod format;

@@ -45,7 +45,7 @@ impl Evaluator<'_> {
         let keys = rules.unique_keys(&row)?;
         let target = self.conflict_target(rules, conflict)?;
         let target = target.as_deref();
-        refuse_deferrable(rules, target)?;
+        check_arbiters(rules, target, conflict)?;
         let arbiters = keys.iter();
         let arbiters = arbiters.filter(|key| is_arbiter(target, rules.unique(key)));
         // This does not wait for transactions that only lock the existing row.
@@ -58,7 +58,11 @@ impl Evaluator<'_> {
             // The statement must not change a row that the transaction's
             // snapshot does not show.
             let read = matches!(read_state, ReadState::Read(_));
-            if read && self.transaction.changed_since_snapshot(key.claim) {
+            let claim = match rules.unique(key).exclusion {
+                Some(_) => ClaimKey::primary(rules.table.id, &rules.key_of(&existing)),
+                None => key.claim,
+            };
+            if read && self.transaction.changed_since_snapshot(claim) {
                 return Err(concurrent_update().into());
             }
             let Some(update) = &conflict.update else {
@@ -91,7 +95,7 @@ impl Evaluator<'_> {
                 None => {}
                 // The row was inserted after the lookup above.
                 Some(_) if is_arbiter(target, unique) => return Err(Interrupted::Stale),
-                Some(_) => return Err(rules.duplicate(&key, &self.context).into()),
+                Some((found, _)) => return Err(rules.conflict(&key, &found, &self.context).into()),
             }
         }
         touched.insert((rules.table.id, encode::encode_key(&rules.key_of(&row))));
@@ -258,9 +262,13 @@ fn is_arbiter(target: Option<&[ObjectId]>, unique: &Unique) -> bool {
     target.is_none_or(|target| target.contains(&unique.object))
 }
 
-fn refuse_deferrable(rules: &Rules, target: Option<&[ObjectId]>) -> Result<()> {
-    let mut uniques = rules.uniques.iter();
-    if !uniques.any(|unique| unique.deferrable && is_arbiter(target, unique)) {
+fn check_arbiters(rules: &Rules, target: Option<&[ObjectId]>, conflict: &OnConflict) -> Result<()> {
+    let mut arbiters = rules.uniques.iter().filter(|it| is_arbiter(target, it));
+    if conflict.update.is_some() && arbiters.clone().any(|it| it.exclusion.is_some()) {
+        let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+    }
+    if !arbiters.any(|it| it.deferrable) {
         return Ok(());
     }
     let message = "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";

@@ -181,7 +181,7 @@ impl Ordinary {
     }
 
     fn index_parts(&self, index: &Index) -> Option<String> {
-        if index.unique && index.predicate.is_some() || !index.options.method.is_built() {
+        if index.unique && index.predicate.is_some() || index.is_exclusion() || !index.is_built() {
             return None;
         }
         let share = KEY_BYTES_MAX.checked_div(index.columns.len())?;

@@ -232,7 +232,7 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
         let (name, of) = (quote(&index.name), table.qualified());
         let qualified = table.namespace.qualify(&index.name);
         let drop = format!("{required}DROP INDEX IF EXISTS {qualified}");
-        if index.constraint && !index.options.deferrable && is_complete {
+        if index.constraint && index.unique && !index.options.deferrable && is_complete {
             let kind = if index.options.primary {
                 "PRIMARY KEY"
             } else {

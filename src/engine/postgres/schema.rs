@@ -123,7 +123,7 @@ pub(super) fn key_name(table: &Table) -> String {
 /// The CREATE INDEX statement. `None` if the index has other keys than plain
 /// columns, or a method that is not built.
 pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
-    if !index.options.method.is_built() {
+    if !index.is_built() {
         return None;
     }
     let mut columns = Vec::new();

@@ -206,7 +206,7 @@ fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
 /// The CREATE INDEX statement. `None` if the index has other keys than plain
 /// columns, or a method that is not built.
 pub(super) fn create_index(table: &Table, index: &Index) -> Option<String> {
-    if !index.options.method.is_built() {
+    if !index.is_built() {
         return None;
     }
     let mut columns = Vec::new();

@@ -159,15 +159,12 @@ impl Written {
         Ok(self.live_with(table, unique).next().cloned())
     }
 
-    /// Returns the number of existing written rows that have a unique key.
-    /// Deferrable keys may have more than one.
-    pub fn count_with(&self, table: TableId, unique: ClaimKey) -> Result<usize> {
-        if let Some(temporary) = self.temporary_with(table) {
-            return Ok(temporary.table(table)?.rows_with(unique, None)?.len());
-        }
-        match &self.bulk {
-            Some(bulk) => Ok(bulk.rows_with(table, unique, None)?.len()),
-            None => Ok(self.live_with(table, unique).count()),
+    /// Returns the existing written rows that have a unique key, which some keys allow for several.
+    pub fn rows_with(&self, table: TableId, unique: ClaimKey) -> Result<Vec<Row>> {
+        match (self.temporary_with(table), &self.bulk) {
+            (Some(temporary), _) => temporary.table(table)?.rows_with(unique, None),
+            (_, Some(bulk)) => bulk.rows_with(table, unique, None),
+            _ => Ok(self.live_with(table, unique).cloned().collect()),
         }
     }
 

@@ -37,6 +37,13 @@ impl Definer<'_> {
                     index,
                 })
             }
+            TableConstraintKind::Exclude(index, operators, options) => {
+                let index = self.exclusion_index(table, (index, operators, options), given)?;
+                let table = table.id;
+                self.later_checks
+                    .push(SchemaCheck::Exclusion(table, index.id));
+                self.change(SchemaChange::AddIndex { table, index })
+            }
             TableConstraintKind::Check(expr) => {
                 let (mut check, condition) = self.check(table, expr, given)?;
                 check.not_valid = constraint.not_valid;

@@ -200,6 +200,9 @@ impl Definer<'_> {
         for index in table.indexes.iter().filter(|index| index.unique) {
             self.check_unique(&table, index)?;
         }
+        let exclusions = table.indexes.iter().filter(|it| it.is_exclusion());
+        self.later_checks
+            .extend(exclusions.map(|it| SchemaCheck::Exclusion(table.id, it.id)));
         if let PrimaryKey::Declared { columns, name, .. } = &table.key
             && columns.contains(&column.id)
         {

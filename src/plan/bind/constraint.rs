@@ -72,6 +72,10 @@ impl Definer<'_> {
                 key.to_partitions |= draft.is_partitioned && key.parent == table.id;
                 draft.edit().foreign_keys.push(key);
             }
+            TableConstraintKind::Exclude(index, operators, options) => {
+                let index = self.exclusion_index(table, (index, operators, options), name)?;
+                draft.edit().indexes.push(index);
+            }
             TableConstraintKind::UsingIndex { .. } => {
                 return Err(Error::unsupported("USING INDEX in CREATE TABLE"));
             }

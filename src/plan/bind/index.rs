@@ -9,6 +9,7 @@ use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::uses_label;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::index_method::IndexMethod;
 use crate::catalog::properties::Collation;
 use crate::catalog::routine::has_calls;
 use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
@@ -35,44 +36,7 @@ impl Definer<'_> {
         {
             return self.already_there(name, create.if_not_exists, TAG);
         }
-        let mut columns = Vec::with_capacity(create.columns.len());
-        let mut keys = Vec::with_capacity(create.columns.len());
-        for item in &create.columns {
-            let (column, key) = self.index_column(item, &table)?;
-            columns.push(column);
-            keys.push(key);
-        }
-        let filter = match &create.filter {
-            Some(filter) => {
-                let condition = self.condition(filter, &table, Clause::Predicate, "WHERE")?;
-                immutable(
-                    &condition,
-                    "functions in index predicate must be marked IMMUTABLE",
-                )?;
-                Some(condition)
-            }
-            None => None,
-        };
-        let include = included(create, &table)?;
-        let mut index = Index {
-            id: self.index_object(&create.parameters),
-            name: String::new(),
-            columns,
-            unique: create.unique,
-            constraint: false,
-            nulls_not_distinct: create.nulls_not_distinct,
-            predicate: filter
-                .as_ref()
-                .zip(create.filter.as_ref())
-                .map(|(filter, expr)| self.index_text(expr, filter, &table)),
-            options: IndexOptions {
-                include,
-                method,
-                classes: self.operator_classes(create, method, &keys)?,
-                collations: collations(create, &keys)?,
-                ..IndexOptions::default()
-            },
-        };
+        let (mut index, keys, filter) = self.unnamed_index(create, &table, method)?;
         let names = key_names(&table, &index);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
         self.explain_method(&index);
@@ -91,6 +55,54 @@ impl Definer<'_> {
             index,
         })?;
         Ok(TAG)
+    }
+
+    /// Binds an index. Also returns its keys and its condition over the table.
+    pub(super) fn unnamed_index(
+        &mut self,
+        create: &CreateIndex,
+        table: &Arc<Table>,
+        method: IndexMethod,
+    ) -> Result<(Index, Vec<Expression>, Option<Expression>)> {
+        let mut columns = Vec::with_capacity(create.columns.len());
+        let mut keys = Vec::with_capacity(create.columns.len());
+        for item in &create.columns {
+            let (column, key) = self.index_column(item, table)?;
+            columns.push(column);
+            keys.push(key);
+        }
+        let filter = match &create.filter {
+            Some(filter) => {
+                let condition = self.condition(filter, table, Clause::Predicate, "WHERE")?;
+                immutable(
+                    &condition,
+                    "functions in index predicate must be marked IMMUTABLE",
+                )?;
+                Some(condition)
+            }
+            None => None,
+        };
+        let include = included(create, table)?;
+        let index = Index {
+            id: self.index_object(&create.parameters),
+            name: String::new(),
+            columns,
+            unique: create.unique,
+            constraint: false,
+            nulls_not_distinct: create.nulls_not_distinct,
+            predicate: filter
+                .as_ref()
+                .zip(create.filter.as_ref())
+                .map(|(filter, expr)| self.index_text(expr, filter, table)),
+            options: IndexOptions {
+                include,
+                method,
+                classes: self.operator_classes(create, method, &keys)?,
+                collations: collations(create, &keys)?,
+                ..IndexOptions::default()
+            },
+        };
+        Ok((index, keys, filter))
     }
 
     /// Returns the id for a new index with these storage parameters.

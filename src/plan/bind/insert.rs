@@ -527,7 +527,7 @@ fn unique_constraint(table: &Table, name: &str) -> Option<ObjectId> {
         return Some(*id);
     }
     let mut indexes = table.indexes.iter();
-    let found = indexes.find(|index| index.name == name && index.unique && index.constraint);
+    let found = indexes.find(|index| index.name == name && index.constraint);
     found.map(|index| index.id)
 }
 

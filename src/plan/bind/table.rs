@@ -487,6 +487,7 @@ impl Definer<'_> {
             let names = super::index::key_names(&draft.table, &index);
             let (names, label) = match (index.options.primary, index.constraint) {
                 (true, _) => (String::new(), "pkey"),
+                _ if index.is_exclusion() => (names, "excl"),
                 (_, true) => (names, "key"),
                 _ => (names, "idx"),
             };

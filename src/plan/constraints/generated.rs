@@ -74,7 +74,10 @@ impl Generated {
 }
 
 fn is_in_key(table: &Table, column: ColumnId) -> bool {
-    let uniques = table.indexes.iter().filter(|it| it.unique);
+    let uniques = table
+        .indexes
+        .iter()
+        .filter(|it| it.unique || it.is_exclusion());
     table.primary_key().is_some_and(|it| it.contains(&column))
         || table
             .foreign_keys

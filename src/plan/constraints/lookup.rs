@@ -11,7 +11,7 @@ use crate::plan::query::{Query, RelationId};
 use crate::types::Type;
 
 /// The relation id of the table in lookup queries.
-pub(super) const LOOKUP: RelationId = RelationId(0);
+pub const LOOKUP: RelationId = RelationId(0);
 
 /// Checks that a stored expression uses the relation id of lookup queries.
 pub(super) fn over_lookup(expression: &Expression, relation: RelationId) -> Result<Expression> {

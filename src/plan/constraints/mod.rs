@@ -4,6 +4,7 @@
 //! that look up keys on a replica. [`violation`] has their errors.
 
 pub(crate) mod entry_size;
+pub mod exclusion;
 pub mod generated;
 pub mod lookup;
 pub mod outdated;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::catalog::routine::has_calls;
-use crate::catalog::schema::{IndexKey, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Table};
 use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
 use crate::plan::context::Context;
@@ -29,6 +30,7 @@ use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
 use crate::types::{Row, Type, Value};
 use entry_size::EntrySizes;
+use exclusion::Exclusion;
 use generated::Generated;
 use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
 pub use reference::Reference;
@@ -59,7 +61,7 @@ pub struct Rules {
     context: Arc<Context>,
 }
 
-/// A unique key: a primary key, unique constraint or unique index.
+/// A unique key: a primary key, unique constraint or unique index, or an exclusion constraint.
 pub struct Unique {
     /// The id used in claims; [`PRIMARY_KEY`] for the primary key.
     pub id: ObjectId,
@@ -73,8 +75,16 @@ pub struct Unique {
     /// transaction.
     pub deferrable: bool,
     pub initially_deferred: bool,
-    /// Returns the committed rows with the key that is given as parameters.
+    /// Returns the committed rows that conflict with the key that is given as parameters.
     pub lookup: Arc<Query>,
+    pub exclusion: Option<Exclusion>,
+}
+
+impl Unique {
+    /// Whether two rows of a transaction may have the same claim key.
+    pub fn may_be_shared(&self) -> bool {
+        self.deferrable || self.exclusion.is_some()
+    }
 }
 
 /// The values of a row in one of its table's unique keys.
@@ -84,6 +94,8 @@ pub struct UniqueKey {
     /// key.
     pub place: usize,
     pub claim: ClaimKey,
+    /// The hash of all values. It is `claim` unless the key is an exclusion constraint.
+    identity: ClaimKey,
     pub values: Vec<Value>,
 }
 
@@ -93,7 +105,7 @@ impl UniqueKey {
     }
 
     fn is(&self, other: &UniqueKey) -> bool {
-        self.place == other.place && self.claim == other.claim
+        self.place == other.place && self.identity == other.identity
     }
 
     /// Whether the same key is in this list.
@@ -324,10 +336,12 @@ impl Rules {
                 if unique.parts.iter().any(is_computed) {
                     self.sizes.check_values(&unique.name, &values)?;
                 }
-                let claim = ClaimKey::of(self.table.id, unique.id, &values);
+                let hash = |values: &[Value]| ClaimKey::of(self.table.id, unique.id, values);
+                let (identity, exclusion) = (hash(&values), unique.exclusion.as_ref());
                 keys.push(UniqueKey {
                     place,
-                    claim,
+                    claim: exclusion.map_or(identity, |it| hash(&it.claimed(&values))),
+                    identity,
                     values,
                 });
             }
@@ -340,15 +354,15 @@ impl Rules {
         &self.uniques[key.place]
     }
 
-    pub fn has_deferrable(&self) -> bool {
-        self.uniques.iter().any(|unique| unique.deferrable)
+    pub fn may_share_keys(&self) -> bool {
+        self.uniques.iter().any(Unique::may_be_shared)
     }
 
     /// Returns the columns with unique keys if every unique key has exactly one
     /// column.
     pub fn single_places(&self) -> Option<Vec<usize>> {
         let place = |unique: &Unique| match &unique.parts[..] {
-            [KeyPart::Column(place)] if unique.predicate.is_none() && !unique.deferrable => {
+            [KeyPart::Column(place)] if unique.predicate.is_none() && !unique.may_be_shared() => {
                 // There are no arrays of arrays, in which the values could be passed.
                 let is_array = matches!(self.table.columns[*place].ty, Type::Array(_));
                 (!unique.nulls_not_distinct && !is_array).then_some(*place)
@@ -361,6 +375,27 @@ impl Rules {
     /// Returns the error for a row whose unique key already exists.
     pub fn duplicate(&self, key: &UniqueKey, context: &Context) -> Error {
         let unique = self.unique(key);
+        violation::duplicate(
+            &self.table,
+            &unique.name,
+            &self.key_text(unique, &key.values, context),
+        )
+    }
+
+    /// Returns the error for a key that conflicts with an existing row.
+    pub fn conflict(&self, key: &UniqueKey, existing: &Row, context: &Context) -> Error {
+        let unique = self.unique(key);
+        if unique.exclusion.is_none() {
+            return self.duplicate(key, context);
+        }
+        let other = self.unique_values(unique, existing).ok().flatten();
+        let keys =
+            [&key.values, &other.unwrap_or_default()].map(|it| self.key_text(unique, it, context));
+        violation::excluded(&self.table, &unique.name, &keys)
+    }
+
+    /// Formats the values of a key for an error.
+    pub fn key_text(&self, unique: &Unique, values: &[Value], context: &Context) -> String {
         let parts = unique.parts.iter().map(|part| match part {
             KeyPart::Column(place) => {
                 let column = &self.table.columns[*place];
@@ -368,10 +403,9 @@ impl Rules {
             }
             KeyPart::Expression(expression, _, text) => (&**text, &expression.ty),
         });
-        let parts = parts.zip(&key.values);
+        let parts = parts.zip(values);
         let parts = parts.map(|((name, ty), value)| (name, ty, value));
-        let text = violation::key_text(parts, context.io());
-        violation::duplicate(&self.table, &unique.name, &text)
+        violation::key_text(parts, context.io())
     }
 }
 
@@ -392,49 +426,72 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
         nulls_not_distinct: false,
         deferrable: false,
         initially_deferred: false,
+        exclusion: None,
     });
-    for index in table.indexes.iter().filter(|index| index.unique) {
-        let mut parts = Vec::with_capacity(index.columns.len());
-        let mut sides = Vec::with_capacity(index.columns.len());
-        for column in &index.columns {
-            match &column.key {
-                IndexKey::Column(id) => {
-                    let place = table
-                        .position(*id)
-                        .ok_or_else(|| Error::internal("index column"))?;
-                    sides.push(Expression::column(
-                        LOOKUP,
-                        place,
-                        table.columns[place].ty.clone(),
-                    ));
-                    parts.push(KeyPart::Column(place));
-                }
-                IndexKey::Expression(text, _) => {
-                    let (expression, relation) = bind::table_expression(text, table, binding)?;
-                    sides.push(over_lookup(&expression, relation)?);
-                    parts.push(KeyPart::Expression(expression, relation, text.clone()));
-                }
-            }
-        }
-        let predicate = match &index.predicate {
-            Some(text) => Some(bind::table_expression(text, table, binding)?),
-            None => None,
-        };
-        let condition = match &predicate {
-            Some((condition, relation)) => Some(over_lookup(condition, *relation)?),
-            None => None,
-        };
-        uniques.push(Unique {
-            id: index.id,
-            object: index.id,
-            name: index.name.clone(),
-            lookup: lookup_by(table, sides, condition, index.nulls_not_distinct)?,
-            parts,
-            predicate,
-            nulls_not_distinct: index.nulls_not_distinct,
-            deferrable: index.options.deferrable,
-            initially_deferred: index.options.initially_deferred,
-        });
+    for index in table
+        .indexes
+        .iter()
+        .filter(|it| it.unique || it.is_exclusion())
+    {
+        uniques.push(unique_of(index, table, binding)?);
     }
     Ok(uniques)
+}
+
+fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result<Unique> {
+    let mut parts = Vec::with_capacity(index.columns.len());
+    let mut sides = Vec::with_capacity(index.columns.len());
+    for column in &index.columns {
+        match &column.key {
+            IndexKey::Column(id) => {
+                let place = table
+                    .position(*id)
+                    .ok_or_else(|| Error::internal("index column"))?;
+                sides.push(Expression::column(
+                    LOOKUP,
+                    place,
+                    table.columns[place].ty.clone(),
+                ));
+                parts.push(KeyPart::Column(place));
+            }
+            IndexKey::Expression(text, _) => {
+                let (expression, relation) = bind::table_expression(text, table, binding)?;
+                sides.push(over_lookup(&expression, relation)?);
+                parts.push(KeyPart::Expression(expression, relation, text.clone()));
+            }
+        }
+    }
+    let predicate = match &index.predicate {
+        Some(text) => Some(bind::table_expression(text, table, binding)?),
+        None => None,
+    };
+    let condition = match &predicate {
+        Some((condition, relation)) => Some(over_lookup(condition, *relation)?),
+        None => None,
+    };
+    let (lookup, exclusion) = if index.is_exclusion() {
+        let exclusion = Exclusion::new(&index.options.operators, sides, condition)?;
+        let conflict = Some(exclusion.conflict.clone());
+        (
+            lookup_by(table, Vec::new(), conflict, false)?,
+            Some(exclusion),
+        )
+    } else {
+        (
+            lookup_by(table, sides, condition, index.nulls_not_distinct)?,
+            None,
+        )
+    };
+    Ok(Unique {
+        id: index.id,
+        object: index.id,
+        name: index.name.clone(),
+        lookup,
+        exclusion,
+        parts,
+        predicate,
+        nulls_not_distinct: index.nulls_not_distinct,
+        deferrable: index.options.deferrable,
+        initially_deferred: index.options.initially_deferred,
+    })
 }

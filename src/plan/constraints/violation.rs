@@ -101,6 +101,26 @@ pub fn duplicate(table: &Table, constraint: &str, key: &str) -> Error {
         .constraint(constraint)
 }
 
+/// The error 23P01 for a new key and an existing one.
+pub fn excluded(table: &Table, constraint: &str, [new, existing]: &[String; 2]) -> Error {
+    let message = format!("conflicting key value violates exclusion constraint \"{constraint}\"");
+    Error::new(SqlState::EXCLUSION_VIOLATION, message)
+        .detail(format!("Key {new} conflicts with existing key {existing}."))
+        .table(&table.name)
+        .schema(table.namespace.name())
+        .constraint(constraint)
+}
+
+/// The error 23P01 for a new exclusion constraint over rows with these keys.
+pub fn not_exclusive(table: &Table, constraint: &str, [one, other]: &[String; 2]) -> Error {
+    let message = format!("could not create exclusion constraint \"{constraint}\"");
+    Error::new(SqlState::EXCLUSION_VIOLATION, message)
+        .detail(format!("Key {one} conflicts with key {other}."))
+        .table(&table.name)
+        .schema(table.namespace.name())
+        .constraint(constraint)
+}
+
 /// The error 23505 for a new unique index over rows with the same key.
 pub fn not_unique(table: &Table, index: &str, key: &str) -> Error {
     let message = format!("could not create unique index \"{index}\"");

@@ -353,18 +353,43 @@ fn index_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 impl Shown<'_> {
+    /// The columns with their classes and orders.
+    fn complete_columns(&self) -> impl Iterator<Item = String> {
+        self.columns.iter().enumerate().map(|(at, (key, order))| {
+            let class = self.classes.get(at).map_or("", String::as_str);
+            format!("{key}{class}{order}")
+        })
+    }
+
+    /// Returns the definition of an exclusion constraint.
+    fn exclusion(&self, index: &Index, context: &Context) -> String {
+        let operators = index.operators(self.table);
+        let parts = self
+            .complete_columns()
+            .zip(operators)
+            .map(|(column, (symbol, ty))| {
+                // The types of extensions have the names of these, and bring their operators.
+                let extension = ty.is_of_extension().then(|| ty.catalog_name());
+                match names::extension_prefix(extension.as_deref(), context).as_str() {
+                    "" => format!("{column} WITH {symbol}"),
+                    prefix => format!("{column} WITH OPERATOR({prefix}{symbol})"),
+                }
+            });
+        let predicate = self.predicate.as_ref().map(|it| format!(" WHERE ({it})"));
+        format!(
+            "EXCLUDE USING {} ({}){}{}{}",
+            self.method.name(),
+            parts.collect::<Vec<_>>().join(", "),
+            including(self.table, self.include),
+            parameter_list(" WITH", &self.parameters),
+            predicate.unwrap_or_default()
+        )
+    }
+
     /// Returns CREATE INDEX. With `bare`, the table is written without its
     /// schema.
     fn definition(&self, bare: bool) -> String {
-        let columns: Vec<String> = self
-            .columns
-            .iter()
-            .enumerate()
-            .map(|(at, (key, order))| {
-                let class = self.classes.get(at).map_or("", String::as_str);
-                format!("{key}{class}{order}")
-            })
-            .collect();
+        let columns: Vec<String> = self.complete_columns().collect();
         let mut out = format!(
             "CREATE {}INDEX {} ON {}{}{} USING {} ({})",
             if self.unique { "UNIQUE " } else { "" },
@@ -445,6 +470,14 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
         .iter()
         .find(|index| is(&index.id) && index.constraint)?;
     let shown = show(table, index, context, is_pretty);
+    let deferral = match (index.options.deferrable, index.options.initially_deferred) {
+        (_, true) => " DEFERRABLE INITIALLY DEFERRED",
+        (true, _) => " DEFERRABLE",
+        _ => "",
+    };
+    if index.is_exclusion() {
+        return Some(shown.exclusion(index, context) + deferral);
+    }
     let columns: Vec<&str> = shown.columns.iter().map(|(key, _)| key.as_str()).collect();
     let nulls = if index.nulls_not_distinct {
         " NULLS NOT DISTINCT"
@@ -456,17 +489,9 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
         false => "UNIQUE",
     };
     Some(format!(
-        "{kind}{nulls} ({}){}{}{}",
+        "{kind}{nulls} ({}){}{deferral}",
         columns.join(", "),
         including(table, &index.options.include),
-        match index.options.deferrable {
-            true => " DEFERRABLE",
-            false => "",
-        },
-        match index.options.initially_deferred {
-            true => " INITIALLY DEFERRED",
-            false => "",
-        },
     ))
 }
 

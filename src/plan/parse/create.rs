@@ -383,7 +383,7 @@ impl Parser<'_> {
                     reference: self.reference()?,
                 }
             }
-            Some("exclude") => return self.unsupported("EXCLUDE"),
+            Some("exclude") => self.exclude_constraint()?,
             _ => return self.unexpected(),
         };
         let not_valid = self.constraint_attributes(&mut kind)?;
@@ -411,6 +411,7 @@ impl Parser<'_> {
                     }
                     TableConstraintKind::Unique { options, .. }
                     | TableConstraintKind::UsingIndex { options, .. }
+                    | TableConstraintKind::Exclude(_, _, options)
                     | TableConstraintKind::PrimaryKey { options, .. } => {
                         options.deferrable = deferrable;
                         options.initially_deferred = deferred;
@@ -442,7 +443,7 @@ impl Parser<'_> {
     }
 
     /// Parses INCLUDE (columns) of an index.
-    fn included_columns(&mut self) -> Result<Vec<Name>> {
+    pub(super) fn included_columns(&mut self) -> Result<Vec<Name>> {
         match self.take_keyword("include") {
             true => self.parenthesized(Self::included_column),
             false => Ok(Vec::new()),

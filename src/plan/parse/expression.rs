@@ -117,7 +117,7 @@ impl Parser<'_> {
     }
 
     /// Consumes an operator: a symbol, or `OPERATOR(pg_catalog.symbol)`.
-    fn operator_symbol(&mut self) -> Result<Option<String>> {
+    pub(super) fn operator_symbol(&mut self) -> Result<Option<String>> {
         if let Token::Operator(symbol) = self.token(0) {
             self.advance();
             return Ok(Some(symbol.clone()));

@@ -1,11 +1,47 @@
-//! The columns and parameters of CREATE INDEX.
+//! The columns and parameters of CREATE INDEX, and EXCLUDE.
 
 use super::Parser;
 use crate::catalog::index_method::Parameters;
 use crate::error::Result;
-use crate::plan::syntax::{Path, SortItem};
+use crate::plan::syntax::{CreateIndex, KeyOptions, Path, SortItem, TableConstraintKind};
 
 impl Parser<'_> {
+    pub(super) fn exclude_constraint(&mut self) -> Result<TableConstraintKind> {
+        self.expect_keyword("exclude")?;
+        let method = self
+            .take_keyword("using")
+            .then(|| self.name())
+            .transpose()?;
+        let parts = self.parenthesized(|parser| {
+            let column = parser.index_column()?;
+            parser.expect_keyword("with")?;
+            match parser.operator_symbol()? {
+                Some(operator) => Ok((column, operator)),
+                None => parser.unexpected(),
+            }
+        })?;
+        let ((columns, classes), operators) = parts.into_iter().unzip();
+        let index = CreateIndex {
+            name: None,
+            table: Vec::new(),
+            only: false,
+            if_not_exists: false,
+            unique: false,
+            nulls_not_distinct: false,
+            method,
+            columns,
+            classes,
+            include: self.included_columns()?,
+            parameters: self.storage_options()?,
+            filter: self.where_clause()?,
+        };
+        Ok(TableConstraintKind::Exclude(
+            Box::new(index),
+            operators,
+            KeyOptions::default(),
+        ))
+    }
+
     /// Parses a column with its operator class.
     pub(super) fn index_column(&mut self) -> Result<(SortItem, Option<(Path, Parameters)>)> {
         let (by, mut class) = (self.expression()?, None);

@@ -21,7 +21,7 @@ pub struct Partitions {
     leaves: BTreeMap<TableId, Arc<Leaf>>,
     /// Whether any of the tables has triggers.
     pub has_triggers: bool,
-    /// Whether any has a foreign key that replicas do not check at once.
+    /// Whether any has a constraint that replicas do not check at once.
     pub has_late_keys: bool,
 }
 
@@ -70,7 +70,7 @@ impl Partitions {
         let has_late_keys = !schema.disabled_triggers.is_empty()
             || leaves
                 .values()
-                .any(|it| it.table.foreign_keys.iter().any(is_late));
+                .any(|it| it.table.foreign_keys.iter().any(is_late) || it.table.has_exclusion());
         let is_watched = |id: &TableId| schema.triggers.contains_key(id);
         let has_triggers = is_watched(&table.id) || leaves.keys().any(is_watched);
         Ok(Some(Arc::new(Partitions {

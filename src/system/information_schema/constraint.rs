@@ -48,7 +48,7 @@ pub(crate) fn table_constraints(view: &CatalogView) -> Rows {
         };
         for index in object::indexes(shown.table)
             .iter()
-            .filter(|index| index.constraint)
+            .filter(|index| index.constraint && index.unique)
         {
             let (kind, nulls) = match index.primary {
                 true => ("PRIMARY KEY", None),
@@ -139,7 +139,7 @@ fn keys<'a>(view: &'a CatalogView, table: &'a Table) -> Vec<Key<'a>> {
     let mut keys = Vec::new();
     for index in object::indexes(table)
         .into_iter()
-        .filter(|index| index.constraint)
+        .filter(|index| index.constraint && index.unique)
     {
         let columns = index.columns.iter().filter_map(|column| match &column.key {
             IndexKey::Column(id) => Some(*id),

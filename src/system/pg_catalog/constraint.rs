@@ -7,6 +7,7 @@ use super::super::value::{letter, list, oid, optional};
 use super::class::numbers;
 use super::operator_class::Equalities;
 use crate::catalog::schema::{Action, ForeignKey};
+use crate::plan::function::{oids, resolve};
 use crate::types::{Row, Type, Value};
 
 const COLUMNS: &[&str] = &[
@@ -33,6 +34,7 @@ const COLUMNS: &[&str] = &[
     "conppeqop",
     "conffeqop",
     "confdelsetcols",
+    "conexclop",
 ];
 
 pub(crate) fn constraints(view: &CatalogView) -> Rows {
@@ -48,6 +50,16 @@ pub(crate) fn constraints(view: &CatalogView) -> Rows {
             row[4] = Value::Bool(index.deferrable);
             row[5] = Value::Bool(index.initially_deferred);
             row[15] = numbers(index.numbers());
+            if let Some(index) = index.definition.filter(|it| it.is_exclusion()) {
+                let operators = index.operators(shown.table).map(|(symbol, ty)| {
+                    let resolved = resolve::operator(symbol, &[ty.clone(), ty.clone()]);
+                    oid(resolved.map_or(0, |it| oids::operator(&it.function)))
+                });
+                row[3] = letter('x');
+                row.push(oid(0));
+                row.resize(COLUMNS.len() - 1, Value::Null);
+                row.push(list(Type::Oid, operators));
+            }
             rows.push(row);
         }
         let keys = shown.table.foreign_keys.iter();

@@ -82,8 +82,8 @@ JOIN pg_namespace n ON n.oid = t.relnamespace
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'f' AND n.nspname <> 'public'
 UNION ALL
 SELECT 'constraint ' || k.conname || ' of table ' || c.relname,
-    'a data cluster has no exclusion constraints',
-    format('Replace it by a unique constraint, or drop it. Run: ALTER TABLE %s DROP CONSTRAINT %I;', c.oid::regclass, k.conname)
+    'a database cannot bring exclusion constraints',
+    format('Drop it, and add it again in the data cluster. Run: ALTER TABLE %s DROP CONSTRAINT %I;', c.oid::regclass, k.conname)
 FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
 WHERE c.relnamespace = 'public'::regnamespace AND k.contype = 'x'
 UNION ALL

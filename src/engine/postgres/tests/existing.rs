@@ -78,7 +78,7 @@ const REFUSED: [(&str, &str); 15] = [
     ),
     (
         "CREATE TABLE t (a int4range, EXCLUDE USING gist (a WITH &&))",
-        "constraint t_a_excl of table t: a data cluster has no exclusion",
+        "constraint t_a_excl of table t: a database cannot bring exclusion",
     ),
     (
         "CREATE TABLE t (a int); ALTER TABLE t ADD CONSTRAINT c CHECK (a > 0) NOT VALID",

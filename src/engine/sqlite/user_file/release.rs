@@ -83,7 +83,7 @@ fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), 
             IndexKey::Expression(..) => None,
         });
         let columns: Option<Vec<String>> = columns.collect();
-        let Some(columns) = columns.filter(|_| !index.unique) else {
+        let Some(columns) = columns.filter(|_| !index.unique && !index.is_exclusion()) else {
             tracing::warn!(index = index.name, table = old.name, "an index is left out");
             continue;
         };

@@ -22,6 +22,10 @@ impl Definer<'_> {
         let Some(key) = self.schema.partition_key(id) else {
             return Ok(());
         };
+        if table.indexes.iter().any(|it| it.is_exclusion()) {
+            let message = "exclusion constraints are not supported on partitioned tables";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         for part in &key.parts {
             self.verify_part(&table, part)?;
         }

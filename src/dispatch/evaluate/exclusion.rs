@@ -1,0 +1,126 @@
+//! Exclusion constraints; see [`crate::plan::constraints::exclusion`].
+
+use std::sync::Arc;
+
+use super::evaluator::{Attempt, Evaluator};
+use super::lookup::same_values;
+use super::queries::PARENT;
+use crate::error::Error;
+use crate::leader::deferral::UniqueCheck;
+use crate::leader::refused::Refused;
+use crate::leader::transaction::ReadState;
+use crate::plan::constraints::lookup::LOOKUP;
+use crate::plan::constraints::{Rules, UniqueKey, violation};
+use crate::plan::evaluation::{from_table, plain};
+use crate::plan::expression::{Expression, ExpressionKind};
+use crate::plan::visit;
+use crate::types::id::{ObjectId, TableId};
+use crate::types::{Row, Type, Value};
+
+impl Evaluator<'_> {
+    /// Returns a row that conflicts with a key, unless it has the primary key `own`.
+    pub(super) async fn find_excluding(
+        &mut self,
+        rules: &Arc<Rules>,
+        key: &UniqueKey,
+        own: Option<&[Value]>,
+    ) -> Attempt<Option<(Row, ReadState)>> {
+        let (table, unique) = (&rules.table, rules.unique(key));
+        let exclusion = unique.exclusion.as_ref();
+        let exclusion = exclusion.ok_or_else(|| Error::internal("no exclusion constraint"))?;
+        let is_other = |row: &Row| own.is_none_or(|it| !same_values(&rules.key_of(row), it));
+        self.load_converted_tables(&[table.id]).await?;
+        for row in self.transaction.written.rows_with(table.id, key.claim)? {
+            if exclusion.conflicts(&key.values, &row, &self.context)? && is_other(&row) {
+                return Ok(Some((row, ReadState::Fresh)));
+            }
+        }
+        let (index, committed) = self.committed(table, &unique.lookup, &key.values).await?;
+        let found = committed.into_iter().find(is_other);
+        Ok(found.map(|row| (row, ReadState::Read(index))))
+    }
+
+    /// Returns a row that conflicts with the one whose check was postponed, if that still has its key.
+    pub(super) async fn find_excluding_later(
+        &mut self,
+        UniqueCheck { rules, key }: &UniqueCheck,
+    ) -> Attempt<Option<Row>> {
+        for row in self
+            .transaction
+            .written
+            .rows_with(rules.table.id, key.claim)?
+        {
+            if key.is_among(&rules.unique_keys(&row)?) {
+                let own = rules.key_of(&row);
+                return Ok(self
+                    .find_excluding(rules, key, Some(&own))
+                    .await?
+                    .map(|it| it.0));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Searches the existing rows for two that conflict, by joining the table with itself.
+    pub(super) async fn check_exclusion(
+        &mut self,
+        table: TableId,
+        id: ObjectId,
+    ) -> Result<(), Refused> {
+        let table = self.table(table).await?;
+        let rules = self.rules(&table)?;
+        let unique = rules.uniques.iter().find(|it| it.object == id);
+        let Some((unique, exclusion)) = unique.and_then(|it| Some((it, it.exclusion.as_ref()?)))
+        else {
+            return Ok(());
+        };
+        let others: Vec<_> = exclusion.parts.iter().map(of_other_row).collect();
+        let mut conflict = exclusion.conflict.clone();
+        visit::each_part_mut(&mut conflict, &mut |part| {
+            if let ExpressionKind::Parameter(at) = part.kind {
+                *part = others[at].clone();
+            }
+        });
+        let differs = rules.key.iter().map(|at| {
+            let own = Expression::column(LOOKUP, *at, table.columns[*at].ty.clone());
+            boolean(ExpressionKind::IsDistinct {
+                right: Box::new(of_other_row(&own)),
+                left: Box::new(own),
+                negated: false,
+            })
+        });
+        let mut terms: Vec<_> = exclusion.condition.iter().map(of_other_row).collect();
+        match conflict.kind {
+            ExpressionKind::And(all) => terms.extend(all),
+            _ => terms.push(conflict),
+        }
+        terms.push(boolean(ExpressionKind::Or(differs.collect())));
+        let from = vec![from_table(&table, LOOKUP), from_table(&table, PARENT)];
+        let shown = exclusion.parts.iter().cloned().chain(others).collect();
+        let select = plain(shown, from, Some(boolean(ExpressionKind::And(terms))));
+        let Some(row) = self.first_now(select).await? else {
+            return Ok(());
+        };
+        let (one, other) = row.split_at(exclusion.parts.len());
+        let keys = [one, other].map(|it| rules.key_text(unique, it, &self.context));
+        Err(violation::not_exclusive(&table, &unique.name, &keys).into())
+    }
+}
+
+/// The same expression for the second row of the join.
+fn of_other_row(expression: &Expression) -> Expression {
+    let mut other = expression.clone();
+    visit::each_part_mut(&mut other, &mut |part| {
+        if let ExpressionKind::Column { relation, .. } = &mut part.kind {
+            *relation = PARENT;
+        }
+    });
+    other
+}
+
+fn boolean(kind: ExpressionKind) -> Expression {
+    Expression {
+        kind,
+        ty: Type::Bool,
+    }
+}
