@@ -35,6 +35,7 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     checks.sharing().await;
     checks.dropped_users().await;
     checks.lost_administration().await;
+    checks.roles_in_transactions().await;
     checks.locks_after_revoke().await;
     checks.names_and_owners().await;
     checks.guests().await;
@@ -345,6 +346,54 @@ impl Checks<'_> {
         self.admin("ALTER USER boss NOSUPERUSER").await;
         self.expect(&boss, "CREATE USER two PASSWORD 'two-two'", "42501")
             .await;
+    }
+
+    async fn roles_in_transactions(&mut self) {
+        self.admin("CREATE USER chief PASSWORD 'chief-one' SUPERUSER")
+            .await;
+        self.admin("GRANT SHARE ON DATABASE company TO chief").await;
+        let chief = self
+            .sandbox
+            .client_as("chief", "chief-one", "company")
+            .await;
+        let (chief, owner) = (
+            chief.expect("the new admin gets in"),
+            self.sandbox.client().await,
+        );
+        self.expect(&chief, "BEGIN; CREATE USER late PASSWORD 'late-one'", "")
+            .await;
+        self.expect_login("late", "late-one", false).await;
+        self.expect(&chief, "COMMIT", "").await;
+        self.expect_login("late", "late-one", true).await;
+        // Another session is faster.
+        self.expect(&chief, "BEGIN; CREATE ROLE first; CREATE ROLE twice", "")
+            .await;
+        self.admin("CREATE ROLE twice").await;
+        self.expect(&chief, "COMMIT", "42710").await;
+        // The rows fail after the role was logged.
+        for (client, sql, state) in [
+            (&chief, "CREATE TABLE raced (n int)", ""),
+            (
+                &chief,
+                "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE raced; CREATE ROLE first",
+                "",
+            ),
+            (&chief, "INSERT INTO raced VALUES (1)", ""),
+            (&owner, "INSERT INTO raced VALUES (2)", ""),
+            (&chief, "COMMIT", "40001"),
+            (&chief, "DROP ROLE first", "42704"),
+            (&chief, "GRANT SELECT ON raced TO twice", ""),
+            (&chief, "DROP TABLE raced; DROP ROLE twice", "25001"),
+            (&chief, "DROP TABLE raced", ""),
+            (&chief, "BEGIN; ALTER USER chief SUPERUSER", ""),
+        ] {
+            self.expect(client, sql, state).await;
+        }
+        // An open transaction does not give back what was taken.
+        self.admin("ALTER USER chief NOSUPERUSER").await;
+        self.expect(&chief, "COMMIT", "40001").await;
+        self.expect(&chief, "CREATE ROLE first", "42501").await;
+        self.admin("DROP ROLE chief, late, twice").await;
     }
 }
 

@@ -34,6 +34,19 @@ pub(crate) async fn is_shown_and_interrupted(group: &Group) -> Vec<String> {
         &values(&admin, hidden).await,
         "<insufficient privilege>",
     );
+    let secret = "DO $$ BEGIN CREATE USER a1 PASSWORD 'secret-one'; CREATE ROLE a2; END $$";
+    wrong.check(
+        "roles through a follower",
+        &answer(&admin, secret).await,
+        "",
+    );
+    let own = "SELECT query FROM pg_stat_activity WHERE query = 'DO'";
+    wrong.check(
+        "a password",
+        &values(&group.admin(0).await, own).await,
+        "DO",
+    );
+    wrong.check("the roles", &answer(&admin, "DROP ROLE a1, a2").await, "");
     let other = values(&admin, "SELECT pg_backend_pid()").await;
     let refused = answer(&watcher, &format!("SELECT pg_terminate_backend({other})")).await;
     wrong.check("another user", &refused, "42501");

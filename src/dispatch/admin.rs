@@ -35,27 +35,27 @@ impl Dispatch {
         verifier: Option<ScramVerifier>,
         request: Option<Relayed>,
     ) -> Result<UserId> {
-        let options = RoleOptions::default();
-        self.create_role((name, email), kind, verifier, options, request)
-            .await
+        let id = UserId(self.runtime.random_uuid());
+        let command =
+            self.role_creation(id, (name, email), kind, verifier, RoleOptions::default())?;
+        self.agree_for(command, request).await.map(|()| id)
     }
 
-    /// The same with attributes and memberships.
-    pub async fn create_role(
+    /// The command for the same, with attributes and memberships.
+    pub fn role_creation(
         &self,
+        id: UserId,
         (name, email): (&str, Option<&str>),
         kind: UserKind,
         verifier: Option<ScramVerifier>,
         options: RoleOptions,
-        request: Option<Relayed>,
-    ) -> Result<UserId> {
+    ) -> Result<Command> {
         check_user_name(name)?;
         if !options.is_default() {
             self.catalog()
                 .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
-        let id = UserId(self.runtime.random_uuid());
-        let command = Command::CreateUser {
+        Ok(Command::CreateUser {
             id,
             service: UserId(self.runtime.random_uuid()),
             name: name.to_owned(),
@@ -63,9 +63,7 @@ impl Dispatch {
             kind,
             verifier,
             options,
-        };
-        self.agree_for(command, request).await?;
-        Ok(id)
+        })
     }
 
     /// Returns the SCRAM verifier of a password, with a random salt.
@@ -75,54 +73,33 @@ impl Dispatch {
         auth::password::verifier(password, &salt)
     }
 
-    /// Changes a user's password or kind. A verifier of `Some(None)` removes
+    /// The command that changes a user's password or kind. A verifier of `Some(None)` removes
     /// the password, so that the user can no longer log in.
-    pub async fn alter_user(
+    pub fn user_change(
         &self,
         id: UserId,
         verifier: Option<Option<ScramVerifier>>,
         kind: Option<UserKind>,
         attributes: Attributes,
-        request: Option<Relayed>,
-    ) -> Result<()> {
+    ) -> Result<Command> {
         if !RoleOptions::default().with(attributes).is_default() {
             self.catalog()
                 .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         }
-        let command = Command::AlterUser {
+        Ok(Command::AlterUser {
             id,
             without_password: verifier == Some(None),
             verifier: verifier.flatten(),
             kind,
             attributes,
-        };
-        self.agree_everywhere(command, request).await
+        })
     }
 
-    /// Grants or revokes roles, or privileges on a data cluster.
-    pub async fn change_roles(&self, change: RoleChange, request: Option<Relayed>) -> Result<()> {
+    /// The command that grants or revokes roles, or privileges on a data cluster.
+    pub fn role_change(&self, change: RoleChange) -> Result<Command> {
         self.catalog()
             .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
-        self.agree_everywhere(Command::Roles(change), request).await
-    }
-
-    /// Renames a user. Fails with 42710 if the name is already in use.
-    pub async fn rename_user(
-        &self,
-        id: UserId,
-        name: &str,
-        request: Option<Relayed>,
-    ) -> Result<()> {
-        check_user_name(name)?;
-        let name = name.to_owned();
-        self.agree_for(Command::RenameUser { id, name }, request)
-            .await
-    }
-
-    /// Drops a user. Fails with 2BP01 if the user owns data clusters.
-    pub async fn drop_user(&self, id: UserId, request: Option<Relayed>) -> Result<()> {
-        self.agree_everywhere(Command::DropUser { id }, request)
-            .await
+        Ok(Command::Roles(change))
     }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with
@@ -216,7 +193,7 @@ impl Dispatch {
 
     /// Changes the rights of users. Returns when all nodes know the change, or may no
     /// longer answer reads.
-    async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
+    pub async fn agree_everywhere(&self, command: Command, request: Option<Relayed>) -> Result<()> {
         self.agree_for(command, request).await?;
         self.spread_catalog().await;
         Ok(())
@@ -253,7 +230,7 @@ impl Dispatch {
         self.agree_for(command, None).await
     }
 
-    async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
+    pub async fn agree_for(&self, command: Command, request: Option<Relayed>) -> Result<()> {
         self.log.propose_for(command, request).await?.answer.check()
     }
 }
@@ -267,7 +244,7 @@ const RESERVED_USERS: [&str; 5] = [
     "session_user",
 ];
 
-fn check_user_name(name: &str) -> Result<()> {
+pub fn check_user_name(name: &str) -> Result<()> {
     if RESERVED_USERS.contains(&name) {
         let message = format!("role name \"{name}\" is reserved");
         return Err(Error::new(SqlState::RESERVED_NAME, message));

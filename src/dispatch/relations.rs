@@ -85,7 +85,7 @@ impl Dispatch {
             context: call.context.clone(),
         };
         Ok(CatalogView {
-            catalog: self.catalog(),
+            catalog: call.context.catalog.clone(),
             cluster: definition,
             schema: call.schema.clone(),
             system: self.system.schema().clone(),

@@ -59,7 +59,7 @@ use crate::types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
 use crate::types::piece::Pieces;
 use crate::types::receipt::Relayed;
 
-pub use apply::{LoggedReceipt, Opening, Signals, State};
+pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use presence::Isolation;

@@ -87,6 +87,20 @@ impl std::fmt::Debug for NewPassword {
 }
 
 impl AdminStatement {
+    /// Whether it can be part of a transaction.
+    pub fn is_transactional(&self) -> bool {
+        use AdminStatement as A;
+        matches!(
+            self,
+            A::CreateUser { .. }
+                | A::AlterUser { .. }
+                | A::RenameUser { .. }
+                | A::DropUsers { .. }
+                | A::Grant { .. }
+                | A::GrantRoles { .. }
+        )
+    }
+
     /// The command tag.
     pub fn tag(&self) -> &'static str {
         use AdminStatement as A;

@@ -13,7 +13,7 @@ use crate::error::{Error, SqlState};
 use crate::leader::statistics::Event;
 use crate::plan::Plan;
 use crate::plan::monitor::Interrupt;
-use crate::plan::statement::Statement;
+use crate::plan::statement::{SessionStatement, Statement};
 use crate::runtime::Instant;
 use crate::system::work::{Activity, Client};
 use crate::types::id::NodeId;
@@ -172,6 +172,14 @@ fn without_secrets(plan: &Plan) -> Option<&str> {
     match &plan.statement {
         Statement::Admin(statement) => Some(statement.tag()),
         Statement::Call(_) => Some("CALL"),
+        Statement::Session(SessionStatement::Do(_)) if has_password(&plan.text) => Some("DO"),
         _ => None,
     }
+}
+
+fn has_password(text: &str) -> bool {
+    const WORD: &[u8] = b"password";
+    text.as_bytes()
+        .windows(WORD.len())
+        .any(|it| it.eq_ignore_ascii_case(WORD))
 }

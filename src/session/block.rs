@@ -8,12 +8,14 @@ use super::deferred::DeferredCalls;
 use super::parsed::ParsedSettings;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
+use crate::catalog::Catalog;
 use crate::catalog::schema::Schema;
 use crate::dispatch::evaluate::DeferredMark;
 use crate::error::Error;
 use crate::leader::deferral::Deferral;
 use crate::leader::sequence::OwnSequences;
 use crate::leader::transaction::OpenTransaction;
+use crate::log::command::Command;
 use crate::plan::statement::{Isolation, TransactionModes};
 use crate::types::id::ObjectId;
 use crate::types::receipt::WriteResult;
@@ -41,6 +43,16 @@ pub(super) struct Block {
     /// longer commit, even if the user gets access again.
     pub(super) revoked: Option<Error>,
     pub(super) recorded: Recorded,
+    /// `None` unless the transaction has changed roles.
+    pub(super) draft: Option<Draft>,
+}
+
+/// The catalog as a transaction sees it; see [`super::role_changes`].
+pub(super) struct Draft {
+    /// The logged catalog, and the last of the commands that were applied to it.
+    pub(super) base: Arc<Catalog>,
+    pub(super) last: Arc<Command>,
+    pub(super) catalog: Arc<Catalog>,
 }
 
 /// What a transaction collects for its receipt, or takes from that of an earlier attempt.

@@ -20,6 +20,7 @@ use crate::leader::claim::Owner;
 use crate::leader::cluster::DataCluster;
 use crate::leader::logged_locks;
 use crate::limits::Kept;
+use crate::log::command::Command;
 use crate::plan::effects::{AdvisoryLock, Effects};
 use crate::plan::monitor::{Interrupt, Monitor};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
@@ -102,6 +103,8 @@ pub(super) enum LockStep {
 /// What is to be done at the end of the transaction.
 pub(super) enum Pending {
     Unlock(AdvisoryLock),
+    /// Only if it commits; see [`super::role_changes`].
+    Roles(Arc<Command>),
     /// Only if it commits. Until then the memory counts as the session's.
     Commit {
         action: Action,
@@ -224,7 +227,7 @@ impl SessionEffects {
         let kept = savepoint.min(state.pending.len());
         let locks = state.pending.drain(kept..).filter_map(|it| match it {
             Pending::Unlock(lock) => Some(lock),
-            Pending::Commit { .. } => None,
+            Pending::Commit { .. } | Pending::Roles(_) => None,
         });
         let locks: Vec<_> = locks.collect();
         if !locks.is_empty() {

@@ -38,6 +38,7 @@ mod repeat;
 mod reply;
 mod restricted;
 mod role;
+mod role_changes;
 mod routines;
 mod running;
 mod script;
@@ -329,7 +330,7 @@ impl Session {
             database_oid: self.cluster.id.oid(),
             schema: self.hiding.visible(schema),
             system: self.dispatch.system().schema().clone(),
-            catalog: self.dispatch.catalog(),
+            catalog: self.catalog(),
             random: Mutex::new(RandomState(self.dispatch.runtime().random_u64())),
             sequences: Some(Arc::new(SessionSequences {
                 counters: self.cluster.counters.clone(),

@@ -59,7 +59,7 @@ impl Session {
         }
         let action = |pending: &Pending| match pending {
             Pending::Commit { action, .. } => Some(action.clone()),
-            Pending::Unlock(_) => None,
+            Pending::Unlock(_) | Pending::Roles(_) => None,
         };
         let actions: Vec<Action> = self
             .effects

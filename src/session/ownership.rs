@@ -6,8 +6,10 @@ use super::Session;
 use crate::catalog::privilege::Privileges;
 use crate::catalog::role::{Granted, RoleChange};
 use crate::catalog::{Catalog, Cluster};
+use crate::dispatch::admin::check_user_name;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::ambiguous;
+use crate::log::command::Command;
 use crate::plan::bind::{self, Binding};
 use crate::plan::parse::Parsed;
 use crate::plan::statement::{SchemaStatement, Statement};
@@ -48,7 +50,7 @@ impl Session {
         users: &[String],
         is_revoke: bool,
     ) -> Result<()> {
-        let catalog = self.dispatch.catalog();
+        let catalog = self.catalog();
         let cluster = self.existing(&catalog, database)?;
         let has_connect = privileges.is_none_or(|it| it.contains(Privileges::CONNECT));
         if is_revoke
@@ -74,12 +76,21 @@ impl Session {
                 grantees: users,
                 is_revoke,
             };
-            return self.dispatch.change_roles(change, self.relayed).await;
+            return self.change_roles(self.dispatch.role_change(change)?).await;
         }
         let mut access = cluster.access.clone();
         for user in users.into_iter().filter(|_| has_connect) {
             access.retain(|other| *other != user);
             access.extend((!is_revoke).then_some(user));
+        }
+        if self.in_block() {
+            return match access == cluster.access {
+                true => Ok(()),
+                false => Err(Error::new(
+                    SqlState::ACTIVE_SQL_TRANSACTION,
+                    "the sharing of a database cannot change inside a transaction block",
+                )),
+            };
         }
         self.dispatch
             .set_access(cluster.id, access, self.relayed)
@@ -123,7 +134,9 @@ impl Session {
                 "session user cannot be renamed",
             ));
         }
-        self.dispatch.rename_user(user, to, self.relayed).await
+        check_user_name(to)?;
+        let (id, name) = (user, to.to_owned());
+        self.change_roles(Command::RenameUser { id, name }).await
     }
 
     /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
@@ -198,7 +211,8 @@ impl Session {
                     grantees: users.clone(),
                     is_revoke: true,
                 };
-                self.dispatch.change_roles(change, None).await?;
+                let command = self.dispatch.role_change(change)?;
+                self.dispatch.agree_everywhere(command, None).await?;
             }
             let mut access = cluster.access.clone();
             access.retain(|user| !users.contains(user));

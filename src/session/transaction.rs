@@ -202,6 +202,22 @@ impl Session {
             self.end_rolled_back();
             return Err(error);
         }
+        if self.block.draft.is_none() {
+            return self.commit_transaction().await;
+        }
+        Box::pin(self.commit_with_roles()).await
+    }
+
+    async fn commit_with_roles(&mut self) -> Result<()> {
+        let logged = self.log_role_changes().await;
+        let logged = logged.inspect_err(|_| self.end_rolled_back())?;
+        match self.commit_transaction().await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.undo_role_changes(&logged, error).await),
+        }
+    }
+
+    async fn commit_transaction(&mut self) -> Result<()> {
         let mut block = std::mem::take(&mut self.block);
         self.close_cursors();
         self.restore_settings(block.outside.take(), true);
@@ -287,6 +303,9 @@ impl Session {
         self.variables = savepoint.variables.clone();
         self.settings_changed();
         self.block.failed = false;
+        if self.block.draft.is_some() {
+            self.check_access()?;
+        }
         Ok(done("ROLLBACK"))
     }
 

@@ -70,6 +70,7 @@ impl Session {
         catalog.expect_format(FORMAT_TWO_PHASE, "prepared transactions")?;
         let refused = match self.effects.state.lock().pending.first() {
             Some(Pending::Commit { .. }) => "has executed LISTEN, UNLISTEN, or NOTIFY",
+            Some(Pending::Roles(_)) => "has changed roles",
             Some(Pending::Unlock(_)) => "has advisory locks",
             None if self.temporary.is_used() => "has operated on temporary objects",
             None if self.cursors.values().any(|it| it.hold && !it.held) => {

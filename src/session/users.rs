@@ -6,11 +6,14 @@ use super::Session;
 use super::variables::AUTHORIZATION;
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
 use crate::catalog::actor::Roles;
+use crate::catalog::privilege::Role;
 use crate::catalog::role::{Attributes, Granted, RoleChange, RoleOptions};
+use crate::catalog::schema::Schema;
 use crate::catalog::{ScramVerifier, User, UserKind};
 use crate::dispatch::Dispatch;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::no_access;
+use crate::log::command::Command;
 use crate::plan::admin::{NewPassword, UserOptions};
 use crate::types::id::UserId;
 
@@ -22,8 +25,13 @@ impl Session {
         if let Some(error) = &self.block.revoked {
             return Err(error.clone());
         }
+        self.refresh_draft()?;
         let changed = self.cluster.log.with_state(|state| {
-            let catalog = &state.catalog;
+            let catalog = self
+                .block
+                .draft
+                .as_ref()
+                .map_or(&state.catalog, |it| &it.catalog);
             let Some(user) = catalog.users.get(&self.user.id) else {
                 let message = format!("role \"{}\" does not exist", self.user.name);
                 return Err(Error::new(
@@ -101,10 +109,11 @@ impl Session {
             .member_of
             .extend(roles.into_iter().map(|it| (it, false)));
         let kind = kind(given.admin == Some(true));
-        self.dispatch
-            .create_role((name, None), kind, verifier, options, self.relayed)
-            .await
-            .map(drop)
+        let id = UserId(self.dispatch.runtime().random_uuid());
+        let command = self
+            .dispatch
+            .role_creation(id, (name, None), kind, verifier, options)?;
+        self.change_roles(command).await
     }
 
     /// ALTER ROLE. Users other than admins can only change their own password.
@@ -121,9 +130,10 @@ impl Session {
             None => None,
         };
         let kind = given.admin.map(kind);
-        self.dispatch
-            .alter_user(id, verifier, kind, given.attributes, self.relayed)
-            .await
+        let command = self
+            .dispatch
+            .user_change(id, verifier, kind, given.attributes)?;
+        self.change_roles(command).await
     }
 
     /// Drops one user after the other.
@@ -144,12 +154,36 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
-        // The request counts as done with its last step.
-        for (at, id) in ids.iter().enumerate() {
+        for (at, &id) in ids.iter().enumerate() {
+            if self.in_block() {
+                self.drop_user_at_commit(id).await?;
+                continue;
+            }
+            // The request counts as done with its last step.
             let request = self.relayed.filter(|_| at + 1 == ids.len());
-            self.dispatch.drop_user(*id, request).await?;
+            self.dispatch
+                .agree_everywhere(Command::DropUser { id }, request)
+                .await?;
         }
         Ok(())
+    }
+
+    /// The user is dropped before the transaction's other changes are logged, so neither the schema
+    /// before them nor the one after them may name it.
+    async fn drop_user_at_commit(&mut self, id: UserId) -> Result<()> {
+        let names_it = |schema: &Schema| schema.named_roles().any(|it| it == Role::User(id));
+        if names_it(&*self.schema()?) {
+            let catalog = self.catalog();
+            let name = catalog.users.get(&id).map_or("", |it| &it.name);
+            let message =
+                format!("role \"{name}\" cannot be dropped because some objects depend on it");
+            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        if names_it(&self.definition()?.schema) {
+            let message = "DROP ROLE cannot run in the transaction that removes the role's objects or privileges";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).hint("Commit first."));
+        }
+        self.change_roles(Command::DropUser { id }).await
     }
 
     pub(super) async fn grant_roles(
@@ -160,7 +194,7 @@ impl Session {
         is_revoke: bool,
     ) -> Result<()> {
         let (roles, grantees) = (self.roles(roles)?, self.roles(members)?);
-        let catalog = self.dispatch.catalog();
+        let catalog = self.catalog();
         let found =
             |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
         for role in found(&roles) {
@@ -187,7 +221,7 @@ impl Session {
             grantees,
             is_revoke,
         };
-        self.dispatch.change_roles(change, self.relayed).await
+        self.change_roles(self.dispatch.role_change(change)?).await
     }
 
     /// Creates the SCRAM verifier of a password. Returns `None` if the user is
@@ -255,7 +289,7 @@ impl Session {
     }
 
     pub(super) fn user_id(&self, name: &str) -> Result<UserId> {
-        let catalog = self.dispatch.catalog();
+        let catalog = self.catalog();
         catalog.user_named(name).map(|user| user.id).ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_OBJECT,

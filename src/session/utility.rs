@@ -315,8 +315,8 @@ impl Session {
 
     pub(super) async fn admin(&mut self, statement: &AdminStatement) -> Result<Reply> {
         use AdminStatement as A;
-        if self.in_block() {
-            let message = "the statement cannot run inside a transaction block";
+        if self.in_block() && !statement.is_transactional() {
+            let message = format!("{} cannot run inside a transaction block", statement.tag());
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         let dispatch = self.dispatch.clone();
@@ -351,7 +351,9 @@ impl Session {
             A::ReassignOwned { users, owner } => self.reassign_owned(users, owner).await,
             A::DropOwned { users, cascade } => self.drop_owned(users, *cascade).await,
         };
-        self.end_part_of_request();
+        if !self.in_block() {
+            self.end_part_of_request();
+        }
         changed.map(|()| done(statement.tag()))
     }
 

@@ -85,6 +85,21 @@ pub(super) struct Machine {
     floor: Index,
 }
 
+/// Returns the catalog as it would be after commands about roles, or the error of the log.
+pub fn preview<'a>(
+    catalog: Arc<Catalog>,
+    commands: impl IntoIterator<Item = &'a Command>,
+) -> Result<Arc<Catalog>> {
+    let mut machine = Machine {
+        catalog,
+        ..Machine::default()
+    };
+    for command in commands {
+        machine.directory(Index(0), command)?;
+    }
+    Ok(machine.catalog)
+}
+
 impl Machine {
     /// Applies an entry. A command of `None` stands for an entry of Raft itself.
     /// `opening` is the entry with which the proposer's sequencer started.
