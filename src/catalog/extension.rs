@@ -34,6 +34,9 @@ pub const OWN_EXTENSION: u32 = 9000;
 /// The name of the extension that counts statements, and of its relation in the schema `pyql`.
 pub const STATEMENTS: &str = "pg_stat_statements";
 
+/// The name of an extension and of its only function, which triggers call.
+pub const MODDATETIME: &str = "moddatetime";
+
 pub const AVAILABLE: &[Available] = &[
     offer(
         "btree_gin",
@@ -54,6 +57,11 @@ pub const AVAILABLE: &[Available] = &[
         "hstore",
         "1.8",
         "data type for storing sets of (key, value) pairs",
+    ),
+    offer(
+        MODDATETIME,
+        "1.0",
+        "functions for tracking last modification time",
     ),
     offer(
         STATEMENTS,

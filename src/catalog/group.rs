@@ -51,6 +51,9 @@ pub const FORMAT_FOREIGN_KEYS: u32 = 7;
 /// The format from which on tables can have exclusion constraints.
 pub const FORMAT_EXCLUSION: u32 = 7;
 
+/// The format from which on there is the extension `moddatetime`.
+pub const FORMAT_MODDATETIME: u32 = 7;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = 7;
 

@@ -5,13 +5,17 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::extension::MODDATETIME;
 use crate::types::id::{ColumnId, ObjectId};
 
 pub const UPDATE_VECTOR: ObjectId = ObjectId(3752);
 pub const SUPPRESS_REDUNDANT: ObjectId = ObjectId(1291);
+/// The function of the extension [`MODDATETIME`].
+pub const SET_TIME: ObjectId = ObjectId(8999);
 
 /// The oids and names of the built-in functions that a trigger can call.
-pub const BUILT_IN: [(ObjectId, &str); 2] = [
+pub const BUILT_IN: [(ObjectId, &str); 3] = [
+    (SET_TIME, MODDATETIME),
     (UPDATE_VECTOR, "tsvector_update_trigger"),
     (SUPPRESS_REDUNDANT, "suppress_redundant_updates_trigger"),
 ];
@@ -90,6 +94,11 @@ impl Trigger {
             .iter()
             .find(|it| it.0 == self.routine)
             .map(|it| it.1)
+    }
+
+    /// The extension to which its function belongs.
+    pub fn extension(&self) -> Option<&'static str> {
+        (self.routine == SET_TIME).then_some(MODDATETIME)
     }
 
     /// Whether its function does anything for an UPDATE that sets the columns that pass a test.

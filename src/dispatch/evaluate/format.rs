@@ -2,9 +2,10 @@
 
 use crate::catalog::Catalog;
 use crate::catalog::change::SchemaChange;
+use crate::catalog::extension::MODDATETIME;
 use crate::catalog::group::{
-    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_PACKED_TYPES,
-    FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_MODDATETIME,
+    FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
 use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
 use crate::catalog::trigger::SUPPRESS_REDUNDANT;
@@ -58,6 +59,9 @@ fn feature_of(change: &SchemaChange, schema: &Schema) -> Option<(u32, &'static s
             (FORMAT_PROCEDURES, "triggers on views")
         }
         SchemaChange::PutPartitioning { .. } => (FORMAT_PARTITIONS, "partitioned tables"),
+        SchemaChange::Extension { name, .. } if name == MODDATETIME => {
+            (FORMAT_MODDATETIME, "this extension")
+        }
         SchemaChange::AddIndex { index, .. } if index.is_exclusion() => EXCLUSION,
         SchemaChange::CreateTable(table) if table.has_exclusion() => EXCLUSION,
         SchemaChange::AddForeignKey { key, .. } => return feature_of_key(key),

@@ -10,18 +10,19 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Evaluator};
 use super::fired::Due;
 use super::scope::Relations;
-use crate::catalog::trigger::{Event, SUPPRESS_REDUNDANT};
+use crate::catalog::trigger::{Event, SET_TIME, SUPPRESS_REDUNDANT};
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode};
 use crate::leader::transaction::ReadState;
 use crate::plan::bind::{NEW, OLD};
 use crate::plan::constraints::Rules;
 use crate::plan::constraints::triggers::Armed;
+use crate::plan::context::Context;
 use crate::plan::evaluate::holds;
 use crate::plan::function::search::trigger::update_vector;
 use crate::plan::invocation::{Firing, Invocation};
 use crate::types::encode::row_hash;
-use crate::types::{Array, Row, Value, row_bytes};
+use crate::types::{Array, Row, Type, Value, cast, row_bytes};
 
 /// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
 #[derive(Clone, Copy)]
@@ -263,6 +264,7 @@ impl Evaluator<'_> {
         };
         let Some(routine) = armed.routine.clone() else {
             return match armed.trigger.routine {
+                SET_TIME => with_time(&firing, &self.context),
                 SUPPRESS_REDUNDANT => unless_redundant(firing),
                 _ => self.context.limits.run(|| update_vector(&firing)),
             };
@@ -301,6 +303,46 @@ fn unless_redundant(firing: Firing) -> Result<Value> {
     }
     let [old, new] = [&firing.old, &firing.new].map(|it| row_hash(std::slice::from_ref(it)));
     Ok(if old == new { Value::Null } else { firing.new })
+}
+
+/// `moddatetime(column)`: returns the new row with the time of the transaction in that column.
+fn with_time(firing: &Firing, context: &Context) -> Result<Value> {
+    let Firing {
+        trigger,
+        table,
+        event,
+        new,
+        ..
+    } = firing;
+    let (Value::Record(fields), [name], true, Event::Update) =
+        (new, &trigger.arguments[..], trigger.is_before, event)
+    else {
+        let message = "moddatetime must be fired BEFORE UPDATE for each row, with one argument";
+        return Err(Error::new(SqlState::TRIGGER_PROTOCOL_VIOLATED, message));
+    };
+    let refused = |message| Err(Error::new(SqlState(*b"09000"), message));
+    let mut columns = table.visible().map(|it| it.1).enumerate();
+    let Some((place, column)) = columns.find(|it| it.1.name == *name) else {
+        return refused(format!("\"{}\" has no attribute \"{name}\"", table.name));
+    };
+    if !matches!(column.ty, Type::Timestamp(_) | Type::Timestamptz(_)) {
+        return refused(format!(
+            "attribute \"{name}\" of \"{}\" must be type TIMESTAMP or TIMESTAMPTZ",
+            table.name
+        ));
+    }
+    let (now, mut fields) = (
+        Value::Timestamptz(context.transaction_time),
+        fields.to_vec(),
+    );
+    fields[place] = cast::cast(
+        &now,
+        &Type::Timestamptz(None),
+        &column.ty,
+        false,
+        context.io(),
+    )?;
+    Ok(Value::Record(fields.into()))
 }
 
 fn for_rows<'r>(

@@ -9,8 +9,9 @@ use super::canonical::Analysed;
 use super::define::Definer;
 use super::drop::has_dependents;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::extension::{Available, Extension};
+use crate::catalog::extension::{Available, Extension, MODDATETIME};
 use crate::catalog::schema::Namespace;
+use crate::catalog::trigger::SET_TIME;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::resolve::{self, Resolved};
 use crate::plan::function::{Function, names};
@@ -160,7 +161,12 @@ impl Definer<'_> {
         if let Some(user) = self.extension_type(name) {
             self.remove_types(&[user.ty()], &what, cascade)?;
         }
-        let dropped = self.drop_callers(Called::Extension(name))?;
+        let mut dropped = self.drop_callers(Called::Extension(name))?;
+        if name == MODDATETIME {
+            for table in Vec::from_iter(self.schema.triggers.keys().copied()) {
+                dropped.extend(self.drop_triggers(table, |it| it.routine == SET_TIME)?);
+            }
+        }
         match dropped.as_slice() {
             [] => {}
             _ if !cascade => {

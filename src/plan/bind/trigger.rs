@@ -9,9 +9,10 @@ use super::trigger_condition::{NEW, OLD, canonical, names_column, trigger_condit
 use super::trigger_kind::check_kind;
 use super::{Binding, dotted};
 use crate::catalog::change::SchemaChange;
+use crate::catalog::extension::MODDATETIME;
 use crate::catalog::routine::TRIGGER;
 use crate::catalog::schema::{Column, Table};
-use crate::catalog::trigger::{BUILT_IN, Event, Trigger};
+use crate::catalog::trigger::{BUILT_IN, Event, SET_TIME, Trigger};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::syntax::{
     CreateTrigger, Name, Path, RoutineKind, Signature, TriggerAction, Triggers,
@@ -58,7 +59,15 @@ impl Definer<'_> {
     fn trigger_routine(&self, path: &Path) -> Result<ObjectId> {
         let name = dotted(path);
         let plain = name.strip_prefix("pg_catalog.").unwrap_or(&name);
-        if let Some((id, _)) = BUILT_IN.iter().find(|it| it.1 == plain) {
+        if let Some((last, qualifiers)) = path.split_last()
+            && last.text == MODDATETIME
+        {
+            if self.binder(None, Clause::Where, |it| {
+                Ok(it.finds(qualifiers, Some(MODDATETIME)))
+            })? {
+                return Ok(SET_TIME);
+            }
+        } else if let Some((id, _)) = BUILT_IN.iter().find(|it| it.1 == plain) {
             return Ok(*id);
         } else if plain == "tsvector_update_trigger_column" {
             return Err(Error::unsupported(format!("the function {name}()")));

@@ -228,7 +228,8 @@ pub fn action(trigger: &Trigger, context: &Context) -> String {
         .map(|it| format!("'{}'", it.replace('\'', "''")))
         .collect();
     format!(
-        "EXECUTE FUNCTION {}({})",
+        "EXECUTE FUNCTION {}{}({})",
+        names::extension_prefix(trigger.extension(), context),
         name.as_deref()
             .or(trigger.built_in_name())
             .unwrap_or_default(),
