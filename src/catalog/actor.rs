@@ -148,6 +148,11 @@ impl Actor {
         }
     }
 
+    /// Whether it has the privileges of the data cluster's owner.
+    pub fn is_database_owner(&self) -> bool {
+        self.is_superuser || self.held.contains(&Role::DatabaseOwner)
+    }
+
     /// The system itself, which may do everything.
     pub fn system() -> Arc<Actor> {
         static SYSTEM: LazyLock<Arc<Actor>> = LazyLock::new(|| {

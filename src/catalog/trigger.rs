@@ -81,8 +81,14 @@ pub enum Event {
 }
 
 impl Trigger {
+    /// Whether it fires in any session.
     pub fn is_enabled(&self) -> bool {
-        matches!(self.enabled, 'O' | 'A')
+        self.enabled != 'D'
+    }
+
+    /// Whether it fires in a session whose `session_replication_role` is `replica`, or is not.
+    pub fn is_enabled_for(&self, is_replica: bool) -> bool {
+        self.enabled == 'A' || self.enabled == if is_replica { 'R' } else { 'O' }
     }
 
     pub fn calls_built_in(&self) -> bool {

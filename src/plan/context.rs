@@ -67,6 +67,8 @@ pub struct Calling {
     pub routines: Option<Arc<dyn Routines>>,
     /// `None` unless the work can be repeated for routines that need the session.
     pub replay: Option<Arc<Replay>>,
+    /// Whether `session_replication_role` is `replica`, which selects other triggers.
+    pub is_replica: bool,
     /// The number of triggers whose routines are running.
     pub trigger_depth: u32,
     /// In a script, when its current step began. The statement's time is that of the client's.

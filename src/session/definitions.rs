@@ -285,6 +285,12 @@ static DEFINITIONS: &[Definition] = &[
         "Accepted, without effect.",
     ),
     definition(
+        "session_replication_role",
+        "origin",
+        Kind::Words(&["origin", "replica", "local"]),
+        "With replica, ordinary triggers do not fire and foreign keys are checked at COMMIT.",
+    ),
+    definition(
         "synchronous_commit",
         "on",
         Kind::Words(&["local", "remote_write", "remote_apply", "on", "off"]),

@@ -107,7 +107,7 @@ use plans::Plans;
 pub use repeat::Recalled;
 use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
-use variables::SessionVariables;
+use variables::{REPLICATION_ROLE, SessionVariables};
 
 /// A client's session. It runs one statement at a time.
 pub struct Session {
@@ -228,6 +228,10 @@ impl Session {
         let name = Arc::from(dispatch.catalog().name_for(&found, &user));
         let session = Session::over(dispatch, cluster, user, name, variables);
         session.check_role("role", Some(session.variables.role()))?;
+        session.check_role(
+            REPLICATION_ROLE,
+            session.parsed.is_replica.then_some("replica"),
+        )?;
         Ok(session)
     }
 
@@ -346,6 +350,7 @@ impl Session {
             calling: Calling {
                 routines: Some(self.programs.clone()),
                 replay: None,
+                is_replica: self.parsed.is_replica,
                 trigger_depth: self.trigger_depth,
                 step_time: self.statement_time.map(|_| self.now()),
             },

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::variables::SessionVariables;
+use super::variables::{REPLICATION_ROLE, SessionVariables};
 use crate::leader::chosen::Chosen;
 use crate::plan::statement::Isolation;
 
@@ -20,6 +20,8 @@ pub(super) struct ParsedSettings {
     pub(super) isolation: Isolation,
     /// Whether new transactions are read-only.
     pub(super) read_only: bool,
+    /// Whether `session_replication_role` is `replica`.
+    pub(super) is_replica: bool,
 }
 
 /// The consistency level of reads.
@@ -51,6 +53,9 @@ impl ParsedSettings {
             replica: Chosen::named(variables.replica()),
             isolation: variables.isolation("default_transaction_isolation"),
             read_only: variables.flag("default_transaction_read_only"),
+            is_replica: variables
+                .get(REPLICATION_ROLE)
+                .is_ok_and(|it| it == "replica"),
         }
     }
 }

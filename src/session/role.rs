@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::variables::{AUTHORIZATION, ROLE};
+use super::variables::{AUTHORIZATION, REPLICATION_ROLE, ROLE};
 use crate::catalog::actor::{Actor, Roles};
 use crate::catalog::privilege::Role;
 use crate::catalog::schema::Table;
@@ -63,6 +63,9 @@ impl Session {
                 taking(own, name).map(drop)
             }
             (AUTHORIZATION, _) => self.authorized(roles, value).map(drop),
+            (REPLICATION_ROLE, Some(_)) if !self.actor.is_database_owner() => Err(refused(
+                format!("permission denied to set parameter \"{setting}\""),
+            )),
             _ => Ok(()),
         }
     }

@@ -29,6 +29,7 @@ const VALUES_MAX: usize = 1000;
 /// The settings that choose the session's role. The session checks them; see [`super::role`].
 pub(super) const ROLE: &str = "role";
 pub(super) const AUTHORIZATION: &str = "session_authorization";
+pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
 
 /// Shared until they change, since most sessions would have four equal copies.
 type Values = Arc<BTreeMap<String, String>>;

@@ -15,7 +15,9 @@ use crate::types::id::ObjectId;
 
 impl Evaluator<'_> {
     pub(super) fn remember(&mut self, reference: Arc<Reference>, values: Vec<Value>, end: End) {
-        let deferred = self.transaction.deferral.is_deferred(&reference.key);
+        // Replicas rely on every row having its parent, so the check cannot be left out.
+        let deferred = self.context.calling.is_replica
+            || self.transaction.deferral.is_deferred(&reference.key);
         let check = Deferred::Foreign(ForeignCheck {
             reference,
             values,

@@ -123,6 +123,7 @@ impl Evaluator<'_> {
             };
             let gained = new.map(|new| reference.parent_values(new));
             let action = match new {
+                _ if self.context.calling.is_replica => Action::NoAction,
                 None => reference.key.on_delete,
                 Some(_) => reference.key.on_update,
             };

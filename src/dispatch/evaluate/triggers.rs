@@ -210,13 +210,19 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// `None` if the trigger has a condition that is not true.
+    /// `None` if the trigger is not for this session, or has a condition that is not true.
     async fn due(
         &mut self,
         armed: &Arc<Armed>,
         event: Event,
         (old, new): (Option<&Row>, Option<&Row>),
     ) -> Result<Option<Due>> {
+        if !armed
+            .trigger
+            .is_enabled_for(self.context.calling.is_replica)
+        {
+            return Ok(None);
+        }
         if let Some(condition) = &armed.condition {
             let relations =
                 [(OLD, old), (NEW, new)].map(|(id, row)| (id, row.map_or(&[][..], Vec::as_slice)));
