@@ -82,7 +82,7 @@ end
 def connection = ActiveRecord::Base.connection
 
 # Without comments, and without the extension that each data cluster has.
-def dump = ActiveRecord::SchemaDumper.dump(connection, StringIO.new).string.gsub(/^#.*|^  enable_extension "pyql"\n/, "").lstrip
+def dump = ActiveRecord::SchemaDumper.dump(connection, StringIO.new).string.gsub(/^#.*/, "").lstrip
 
 def migrations
   CreateShop.migrate(:up)

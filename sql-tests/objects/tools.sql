@@ -7,6 +7,7 @@
 -- Grafana: the version, and the tables and columns for the query builder.
 SELECT current_setting('server_version_num')::int / 10000;
 SELECT extversion FROM pg_extension WHERE extname = 'timescaledb';
+SELECT extname FROM pg_extension ORDER BY 1;
 SELECT CASE WHEN quote_ident(table_schema) IN (
     SELECT CASE WHEN trim(path[n]) = '"$user"' THEN user ELSE trim(path[n]) END
     FROM generate_series(array_lower(string_to_array(current_setting('search_path'), ','), 1),

@@ -7,7 +7,7 @@ use super::super::value::{oid, optional};
 use super::catalog_oid::{
     EXTENSION, FUNCTION, LANGUAGE, OPERATOR, OPERATOR_CLASS, OPERATOR_FAMILY,
 };
-use crate::catalog::extension::{AVAILABLE, Available};
+use crate::catalog::extension::{AVAILABLE, Available, OWN_EXTENSION};
 use crate::catalog::index_method::OperatorClass;
 use crate::catalog::routine::Language;
 use crate::plan::function::{oids, registry};
@@ -22,7 +22,19 @@ pub(crate) fn extensions(view: &CatalogView) -> Rows {
         "extrelocatable",
         "extversion",
     ];
-    let rows = view.schema.all_extensions().map(|(available, extension)| {
+    // Only pg_dump needs the own extension, and it has an empty search path. Other programs would
+    // write it into schemas that PostgreSQL cannot load.
+    let is_dump = view
+        .context
+        .settings
+        .search_path
+        .iter()
+        .all(String::is_empty);
+    let shown = view
+        .schema
+        .all_extensions()
+        .filter(|it| is_dump || it.1.id.0 != OWN_EXTENSION);
+    let rows = shown.map(|(available, extension)| {
         let is_created = available.permanent().is_none();
         vec![
             oid(extension.id.0),
