@@ -34,6 +34,7 @@ pub mod reach;
 pub mod reads;
 pub mod replay;
 pub mod script;
+pub mod settling;
 pub mod statement;
 pub mod syntax;
 pub mod visit;

@@ -324,6 +324,13 @@ pub fn depends_on_outside(query: &Query) -> bool {
     !names.used.is_subset(&names.own) || !names.used_commons.is_subset(&names.own_commons)
 }
 
+/// The common tables of outer queries that a query refers to.
+pub fn outer_commons(query: &Query) -> BTreeSet<CommonTableId> {
+    let mut names = Names::default();
+    names.query(query);
+    &names.used_commons - &names.own_commons
+}
+
 /// The relations and common tables that are defined and used in a query.
 #[derive(Default)]
 struct Names {

@@ -4,7 +4,9 @@
 //! subquery that locks rows is run first. Its result then replaces it as
 //! constants, so that the outer query uses exactly the locked rows.
 //!
-//! Not handled: a correlated subquery that locks rows.
+//! A LATERAL subquery is run once for each combination of the outer values that it uses.
+//!
+//! Not handled: other correlated subqueries that lock rows.
 
 use std::sync::Arc;
 
@@ -15,9 +17,12 @@ use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::{Claim, ReadState};
 use crate::plan::evaluate::evaluate;
-use crate::plan::evaluation::{self, LockedKey, of_select, plain};
+use crate::plan::evaluation::{self, LockedKey};
 use crate::plan::expression::Expression;
-use crate::plan::query::{Body, LockStrength, LockWait, OutputColumn, Query, RowLock};
+use crate::plan::query::{
+    Body, CommonTable, From, JoinKind, LockStrength, LockWait, Query, RowLock,
+};
+use crate::plan::settling::{Lateral, constant_rows, has_locks, self_contained};
 use crate::plan::visit;
 use crate::types::id::{Index, TableId};
 use crate::types::{Row, Type, Value};
@@ -48,65 +53,111 @@ impl Evaluator<'_> {
             return Ok(query);
         }
         let mut query = Query::clone(&query);
-        self.run_locking_subqueries(&mut query).await?;
+        self.settle_below(&mut query, &mut Vec::new()).await?;
         Ok(Arc::new(query))
     }
 
-    async fn run_locking_subqueries(&mut self, query: &mut Query) -> Result<(), Refused> {
+    /// Does that in place. `commons` are the common tables of the queries around this one.
+    async fn settle_below(
+        &mut self,
+        query: &mut Query,
+        commons: &mut Vec<CommonTable>,
+    ) -> Result<(), Refused> {
+        let outer = commons.len();
+        for mut common in std::mem::take(&mut query.with) {
+            self.settle(&mut common.query, commons).await?;
+            commons.push(common);
+        }
+        if let Body::Select(select) = &mut query.body {
+            for at in 0..select.from.len() {
+                let (before, rest) = select.from.split_at_mut(at);
+                let around = (&*before, select.filter.as_ref());
+                self.settle_item(&mut rest[0], around, commons).await?;
+            }
+        }
         let mut below = Vec::new();
         visit::subqueries_mut(query, &mut |inner| {
             below.push(std::mem::replace(inner, Query::nothing()));
         });
-        let mut settled = Vec::with_capacity(below.len());
-        for mut inner in below {
-            Box::pin(self.run_locking_subqueries(&mut inner)).await?;
-            if !inner.locks.is_empty() {
-                inner = Box::pin(self.run_locking_subquery(inner)).await?;
-            }
-            settled.push(inner);
+        for inner in &mut below {
+            self.settle(inner, commons).await?;
         }
-        let mut settled = settled.into_iter();
+        let mut settled = below.into_iter();
         visit::subqueries_mut(query, &mut |inner| {
             if let Some(done) = settled.next() {
                 *inner = done;
             }
         });
+        query.with = commons.split_off(outer);
         Ok(())
     }
 
-    /// Runs a locking subquery. Returns a query that has the resulting rows as
-    /// constants.
-    async fn run_locking_subquery(&mut self, query: Query) -> Result<Query, Refused> {
-        if visit::depends_on_outside(&query) {
-            let what = "a subquery that locks rows and depends on the query around it";
-            return Err(Error::unsupported(what).into());
+    /// Settles a subquery, and replaces it by its rows as constants if it locks them.
+    async fn settle(
+        &mut self,
+        query: &mut Query,
+        commons: &mut Vec<CommonTable>,
+    ) -> Result<(), Refused> {
+        if has_locks(query) {
+            Box::pin(self.settle_below(query, commons)).await?;
         }
-        let rows = self.lock_rows(&query).await?;
-        if rows.len() * query.columns.len() > SETTLED_VALUES_MAX {
-            let what = format!("locking more than {SETTLED_VALUES_MAX} values in a subquery");
-            return Err(Error::unsupported(what).into());
+        if !query.locks.is_empty() {
+            let rows = self.rows_apart(query.clone(), commons).await?;
+            *query = constant_rows(rows, query.columns.clone());
         }
-        let columns = query.columns;
-        let constant = |(value, column): (Value, &OutputColumn)| {
-            Expression::constant(value, column.ty.clone())
-        };
-        let mut settled = match rows.is_empty() {
-            true => {
-                let nulls = columns.iter().map(|column| constant((Value::Null, column)));
-                let never = Expression::constant(Value::Bool(false), Type::Bool);
-                of_select(plain(nulls.collect(), Vec::new(), Some(never)))
+        Ok(())
+    }
+
+    /// Settles the subqueries of a FROM item from left to right, since each may use those before it.
+    async fn settle_item(
+        &mut self,
+        item: &mut From,
+        (before, filter): (&[From], Option<&Expression>),
+        commons: &mut Vec<CommonTable>,
+    ) -> Result<(), Refused> {
+        let (left, last) = match item {
+            From::Join {
+                kind: JoinKind::Cross | JoinKind::Inner | JoinKind::Left,
+                left,
+                right,
+                ..
+            } => {
+                Box::pin(self.settle_item(left, (before, filter), commons)).await?;
+                (Some(&**left), &mut **right)
             }
-            false => {
-                let rows = rows.into_iter();
-                let rows = rows.map(|row| row.into_iter().zip(&columns).map(constant).collect());
-                Query {
-                    body: Body::Values(rows.collect()),
-                    ..Query::nothing()
-                }
-            }
+            other => (None, other),
         };
-        settled.columns = columns;
-        Ok(settled)
+        let From::Subquery { query, .. } = last else {
+            return Ok(());
+        };
+        if !has_locks(query) {
+            return Ok(());
+        }
+        let before = before.iter().chain(left).cloned().collect();
+        let Some(lateral) = Lateral::of(query, before, filter) else {
+            return self.settle(query, commons).await;
+        };
+        let mut all = Vec::new();
+        for key in self.rows_apart(lateral.keys(), commons).await? {
+            let rows = self.rows_apart(lateral.for_key(query, &key), commons);
+            let rows = rows.await?.into_iter();
+            all.extend(rows.map(|row| [row, key.clone()].concat()));
+            check_size(&all)?;
+        }
+        **query = lateral.lookup(query, all)?;
+        Ok(())
+    }
+
+    /// Runs a subquery by itself.
+    async fn rows_apart(
+        &mut self,
+        query: Query,
+        commons: &[CommonTable],
+    ) -> Result<Vec<Row>, Refused> {
+        let query = Arc::new(self_contained(query, commons)?);
+        let rows = Box::pin(self.rows_locked(query)).await?;
+        check_size(&rows)?;
+        Ok(rows)
     }
 
     /// Runs a query with FOR UPDATE or another locking clause, and claims the
@@ -234,6 +285,15 @@ impl Evaluator<'_> {
             offset: offset.unwrap_or(0),
             limit,
         })
+    }
+}
+
+fn check_size(rows: &[Row]) -> Result<()> {
+    match rows.len() * rows.first().map_or(0, Vec::len) > SETTLED_VALUES_MAX {
+        true => Err(Error::unsupported(format!(
+            "locking more than {SETTLED_VALUES_MAX} values in a subquery"
+        ))),
+        false => Ok(()),
     }
 }
 
