@@ -8,6 +8,12 @@ use super::trigger::{Event, Trigger};
 use crate::types::id::{ObjectId, TableId};
 
 impl Schema {
+    /// The name of the function that a stored text calls by this one.
+    pub fn function_name<'a>(&'a self, stored: &'a str) -> &'a str {
+        let routine = super::routine::stored_id(stored).and_then(|id| self.routines.get(&id));
+        routine.map_or(stored, |it| &it.name)
+    }
+
     pub fn routine_with(&self, oid: i64) -> Option<&Arc<Routine>> {
         self.routines.get(&ObjectId(u32::try_from(oid).ok()?))
     }

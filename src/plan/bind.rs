@@ -91,6 +91,7 @@ mod utility;
 mod variable;
 mod variadic;
 mod view;
+mod volatility;
 mod window;
 
 use std::collections::{BTreeMap, HashMap};
@@ -221,6 +222,8 @@ struct Binder<'a> {
     as_written: bool,
     /// The number of routines around this text whose calls are replaced by their bodies.
     inlined: usize,
+    /// Whether replicas compute the expressions of an index, which then cannot call routines.
+    is_computed_key: bool,
     checked: checked::Checked,
 }
 
@@ -260,6 +263,7 @@ impl<'a> Binder<'a> {
             set_rows: Vec::new(),
             as_written: false,
             inlined: 0,
+            is_computed_key: true,
             checked: checked::Checked::new(&binding.context.actor),
         }
     }

@@ -181,14 +181,17 @@ impl ShownIndex<'_> {
     }
 
     /// The name and type of each column, as in `pg_attribute`.
-    pub(crate) fn attributes(&self, table: &Table) -> Vec<(String, Type)> {
+    pub(crate) fn attributes(&self, table: &Table, schema: &Schema) -> Vec<(String, Type)> {
         let stored = |id: &ColumnId| match table.column(*id) {
             Some(column) => (column.name.clone(), column.declared().clone()),
             None => ("?".to_owned(), Type::Unknown),
         };
         let attributes = self.columns.iter().map(|column| match &column.key {
             IndexKey::Column(id) => stored(id),
-            IndexKey::Expression(text, ty) => (expression_name(text), ty.clone()),
+            IndexKey::Expression(text, ty) => (
+                schema.function_name(&expression_name(text)).to_owned(),
+                ty.clone(),
+            ),
         });
         let attributes = attributes.chain(self.include.iter().map(stored));
         let mut named: Vec<(String, Type)> = Vec::new();

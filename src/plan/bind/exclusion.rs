@@ -30,11 +30,16 @@ impl Definer<'_> {
                 format!("access method \"{name}\" does not support exclusion constraints");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let (mut index, keys, _) = self.unnamed_index(create, table, method)?;
+        let (mut index, keys, _) = self.unnamed_index(create, table, method, true)?;
         for ((operator, key), class) in operators.iter().zip(&keys).zip(index.classes(table)) {
             check_operator(operator, &key.ty, class)?;
         }
-        index.name = self.index_name(given, table, &key_names(table, &index), "excl")?;
+        index.name = self.index_name(
+            given,
+            table,
+            &key_names(table, &index, &self.schema),
+            "excl",
+        )?;
         index.constraint = true;
         index.options.operators = operators.to_vec();
         index.options.deferrable = options.deferrable;

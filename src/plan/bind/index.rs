@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use super::Binder;
 use super::define::{Definer, TABLE_RELATION};
 use super::naming::joined;
 use super::output::{UNNAMED, name_of};
 use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::uses_label;
+use super::volatility::{is_declared_immutable, is_same_everywhere};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::index_method::IndexMethod;
 use crate::catalog::properties::Collation;
 use crate::catalog::routine::has_calls;
-use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Table};
+use crate::catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Schema, Table};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::evaluate;
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::parse;
 use crate::plan::statement::SchemaCheck;
@@ -36,8 +37,9 @@ impl Definer<'_> {
         {
             return self.already_there(name, create.if_not_exists, TAG);
         }
-        let (mut index, keys, filter) = self.unnamed_index(create, &table, method)?;
-        let names = key_names(&table, &index);
+        let (mut index, keys, filter) =
+            self.unnamed_index(create, &table, method, create.unique)?;
+        let names = key_names(&table, &index, &self.schema);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
         self.explain_method(&index);
         if index.unique {
@@ -63,25 +65,22 @@ impl Definer<'_> {
         create: &CreateIndex,
         table: &Arc<Table>,
         method: IndexMethod,
+        is_computed: bool,
     ) -> Result<(Index, Vec<Expression>, Option<Expression>)> {
         let mut columns = Vec::with_capacity(create.columns.len());
         let mut keys = Vec::with_capacity(create.columns.len());
         for item in &create.columns {
-            let (column, key) = self.index_column(item, table)?;
+            let (column, key) = self.index_column(item, table, is_computed)?;
             columns.push(column);
             keys.push(key);
         }
-        let filter = match &create.filter {
-            Some(filter) => {
-                let condition = self.condition(filter, table, Clause::Predicate, "WHERE")?;
-                immutable(
-                    &condition,
-                    "functions in index predicate must be marked IMMUTABLE",
-                )?;
-                Some(condition)
-            }
-            None => None,
-        };
+        let filter = create.filter.as_ref().map(|filter| {
+            let place = (Clause::Predicate, "predicate");
+            self.index_expression(table, place, is_computed, |binder| {
+                binder.condition(filter, "WHERE")
+            })
+        });
+        let filter = filter.transpose()?;
         let include = included(create, table)?;
         let index = Index {
             id: self.index_object(&create.parameters),
@@ -113,22 +112,57 @@ impl Definer<'_> {
         id
     }
 
-    /// Replicas compute this text and run no routines, so it has their bodies instead.
+    /// Binds a key or the predicate, which must be immutable. If replicas compute it, it has the
+    /// bodies of routines instead of their calls.
+    fn index_expression(
+        &self,
+        table: &Arc<Table>,
+        (clause, what): (Clause, &str),
+        is_computed: bool,
+        bind: impl Fn(&mut Binder<'_>) -> Result<Expression>,
+    ) -> Result<Expression> {
+        let bound = |is_computed| {
+            self.binder(Some(table), clause, |binder| {
+                binder.is_computed_key = is_computed;
+                bind(binder)
+            })
+        };
+        let check = |it: Expression, is_immutable: &dyn Fn(&Expression) -> bool| {
+            let mut varies = |part: &Expression| {
+                matches!(part.kind, ExpressionKind::Parameter(_)) || uses_label(part)
+            };
+            if is_immutable(&it) && !visit::any(&it, &mut varies) {
+                return Ok(it);
+            }
+            let message = format!("functions in index {what} must be marked IMMUTABLE");
+            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
+        };
+        let written = check(bound(false)?, &|it| is_declared_immutable(it, &self.schema))?;
+        match is_computed {
+            true => check(bound(true)?, &is_same_everywhere),
+            false => Ok(written),
+        }
+    }
+
+    /// The text as it was written, unless it has calls that were replaced.
     fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> String {
         let text = self.text_of(expr, bound, Some(table));
-        if has_calls(&text) {
+        if has_calls(&text) && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
             self.deparse(bound, Some(table))
         } else {
             text
         }
     }
 
+    /// Replicas compute the keys of unique indexes and of partitions, and no others.
     pub(super) fn index_column(
         &self,
         item: &SortItem,
         table: &Arc<Table>,
+        is_computed: bool,
     ) -> Result<(IndexColumn, Expression)> {
-        let bound = self.binder(Some(table), Clause::Index, |binder| {
+        let place = (Clause::Index, "expression");
+        let bound = self.index_expression(table, place, is_computed, |binder| {
             if let Node::Column(path) = &item.by.node
                 && let [name] = path.as_slice()
                 && table.column_named(&name.text).is_none()
@@ -146,10 +180,6 @@ impl Definer<'_> {
         let key = match bound.kind {
             ExpressionKind::Column { column, .. } => IndexKey::Column(table.columns[column].id),
             _ => {
-                immutable(
-                    &bound,
-                    "functions in index expression must be marked IMMUTABLE",
-                )?;
                 let key = match &item.by.node {
                     Node::Collate { operand, .. } => operand,
                     _ => &item.by,
@@ -240,7 +270,7 @@ fn included(create: &CreateIndex, table: &Table) -> Result<Vec<ColumnId>> {
 }
 
 /// Returns the column names from which the name of an index is generated.
-pub(super) fn key_names(table: &Table, index: &Index) -> String {
+pub(super) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String {
     let name = |id: &ColumnId| table.column(*id).map_or("", |column| column.name.as_str());
     let included = index.options.include.iter().map(name);
     let mut names: Vec<String> = Vec::new();
@@ -249,9 +279,10 @@ pub(super) fn key_names(table: &Table, index: &Index) -> String {
             IndexKey::Column(id) => name(id).to_owned(),
             IndexKey::Expression(text, _) => {
                 let own = parse::parse_expression(text).map(|it| name_of(&it));
-                own.ok()
-                    .filter(|it| it != UNNAMED)
-                    .unwrap_or_else(|| "expr".to_owned())
+                own.ok().filter(|it| it != UNNAMED).map_or_else(
+                    || "expr".to_owned(),
+                    |it| schema.function_name(&it).to_owned(),
+                )
             }
         };
         let numbered = (1..=names.len()).map(|number| format!("{own}{number}"));
@@ -262,17 +293,4 @@ pub(super) fn key_names(table: &Table, index: &Index) -> String {
         names.extend(free);
     }
     joined(names.iter().map(String::as_str).chain(included))
-}
-
-/// Fails unless an expression is immutable, since stored index keys must not
-/// change.
-fn immutable(expression: &Expression, message: &str) -> Result<()> {
-    if visit::any(expression, &mut |part| {
-        matches!(part.kind, ExpressionKind::Parameter(_))
-    }) || !evaluate::is_immutable(expression)
-        || visit::any(expression, &mut uses_label)
-    {
-        return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
-    }
-    Ok(())
 }

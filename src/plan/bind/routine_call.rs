@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::call::argument_places;
 use super::scope::Clause;
+use super::volatility::is_same_everywhere;
 use super::{Binder, dotted};
 use crate::catalog::actor::denied;
 use crate::catalog::privilege::{Kind, Privileges};
@@ -48,8 +49,7 @@ impl<'a> Binder<'a> {
     /// The name of a function in FROM and of its column.
     pub(super) fn routine_label(&self, call: &Call) -> String {
         let name = call.name.last().map_or("", |it| &it.text);
-        let routine = stored_id(name).and_then(|id| self.binding.schema.routines.get(&id));
-        routine.map_or(name, |it| &it.name).to_owned()
+        self.binding.schema.function_name(name).to_owned()
     }
 
     /// The name of the only OUT parameter of the routine that an expression calls.
@@ -259,20 +259,24 @@ impl<'a> Binder<'a> {
             .last()
             .map(|it| it.clause)
             .filter(|_| !self.stored);
-        let is_key = matches!(clause, Some(Clause::Index | Clause::Predicate));
+        let is_in_index = matches!(clause, Some(Clause::Index | Clause::Predicate));
+        let is_key = is_in_index && self.is_computed_key;
         self.check_call(routine)?;
-        let is_kept =
-            self.stored || self.as_written || self.notes.is_some() || clause == Some(Clause::From);
+        let is_kept = self.stored
+            || self.as_written
+            || self.notes.is_some()
+            || is_in_index
+            || clause == Some(Clause::From);
         if reach == Reach::default()
             && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
             && let Some(inlined) = self.inlined(routine, &arguments, &ty)
-            && (!is_key || crate::plan::evaluate::is_immutable(&inlined))
+            && (!is_key || is_same_everywhere(&inlined))
         {
             return Ok(inlined);
         }
         if is_key && routine.is_immutable() {
             return self.unsupported(
-                "an index on a function that is more than one immutable expression in SQL",
+                "a unique index on a function that is more than one immutable expression in SQL",
                 place,
             );
         }

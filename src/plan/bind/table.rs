@@ -484,7 +484,7 @@ impl Definer<'_> {
             self.draft_constraint(&mut draft, &constraint)?;
         }
         for mut index in std::mem::take(&mut draft.copied) {
-            let names = super::index::key_names(&draft.table, &index);
+            let names = super::index::key_names(&draft.table, &index, &self.schema);
             let (names, label) = match (index.options.primary, index.constraint) {
                 (true, _) => (String::new(), "pkey"),
                 _ if index.is_exclusion() => (names, "excl"),

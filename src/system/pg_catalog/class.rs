@@ -267,7 +267,11 @@ pub(crate) fn attributes(view: &CatalogView) -> Rows {
             rows.push(row);
         }
         for index in object::indexes(shown.table) {
-            for (place, (name, ty)) in index.attributes(shown.table).iter().enumerate() {
+            for (place, (name, ty)) in index
+                .attributes(shown.table, &view.schema)
+                .iter()
+                .enumerate()
+            {
                 let stored = key_type(index.class(shown.table, place), ty);
                 let mut row = attribute(index.id.0, name, &stored, place as u16 + 1);
                 row[13] = oid(key_collation(view, shown.table, &index, place, ty));
@@ -447,7 +451,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for index in object::indexes(shown.table) {
-            let types = index.attributes(shown.table);
+            let types = index.attributes(shown.table, &view.schema);
             let option = |column: &crate::catalog::schema::IndexColumn| {
                 i64::from(column.descending) | (i64::from(column.nulls_first) << 1)
             };

@@ -42,8 +42,8 @@ impl Definer<'_> {
         }
         let (columns, label) = match (is_primary, index.constraint) {
             (true, _) => (String::new(), "pkey"),
-            (_, true) => (key_names(table, &index), "key"),
-            _ => (key_names(table, &index), "idx"),
+            (_, true) => (key_names(table, &index, &self.schema), "key"),
+            _ => (key_names(table, &index, &self.schema), "idx"),
         };
         index.name = self.names().new_relation(&table.name, &columns, label);
         let parameters = self.relation_properties(model.id.0).parameters.clone();

@@ -71,10 +71,10 @@ impl Definer<'_> {
         }
         let of_key = |text: &str| {
             let text = text.replace("index expression", "partition key expression");
-            text.replace("an index on", "a partition key with")
+            text.replace("a unique index on", "a partition key with")
         };
         let (column, value) = self
-            .index_column(item, table)
+            .index_column(item, table, true)
             .map_err(|it| it.map_texts(of_key))?;
         let mut used = Vec::new();
         visit::columns(&value, &mut |_, at| used.push(&table.columns[at]));
