@@ -29,3 +29,30 @@ SELECT pg_get_indexdef('post_tidy_idx'::regclass);
 DROP FUNCTION neat;
 DROP FUNCTION neat CASCADE;
 DROP TABLE post;
+-- Functions with queries in checks and generated columns.
+CREATE TABLE topic (name text PRIMARY KEY);
+INSERT INTO topic VALUES ('a'), ('bb'), ('toolong');
+CREATE FUNCTION are_known(text[]) RETURNS bool LANGUAGE sql STABLE AS $$ SELECT $1 <@ ARRAY(SELECT name FROM public.topic) $$;
+CREATE TABLE note (id int PRIMARY KEY, tags text[] CONSTRAINT known CHECK (are_known(tags)), most int GENERATED ALWAYS AS (longest(tags)) STORED);
+INSERT INTO note VALUES (1, '{a}'), (2, '{a,bb}'), (3, NULL) RETURNING *;
+INSERT INTO note VALUES (4, '{c}');
+UPDATE note SET tags = '{c}' WHERE id = 1;
+UPDATE note SET tags = '{toolong}' WHERE id = 1 RETURNING *;
+INSERT INTO note VALUES (3, '{a}') ON CONFLICT (id) DO UPDATE SET tags = '{bb}' RETURNING *;
+MERGE INTO note USING (VALUES (2)) AS s (id) ON note.id = s.id WHEN MATCHED THEN UPDATE SET tags = '{c}';
+COPY note (id, tags) FROM STDIN;
+5	{bb}
+\.
+ALTER TABLE note ADD CONSTRAINT short CHECK (longest(tags) < 5);
+ALTER TABLE note ADD CONSTRAINT short CHECK (longest(tags) < 9);
+ALTER TABLE note ADD twice int GENERATED ALWAYS AS (2 * longest(tags)) STORED;
+SELECT * FROM note ORDER BY id;
+ALTER TABLE note DROP CONSTRAINT known;
+CREATE TABLE seat (id int PRIMARY KEY) PARTITION BY RANGE (id);
+CREATE TABLE seat_all PARTITION OF seat DEFAULT;
+CREATE FUNCTION seats() RETURNS bigint LANGUAGE sql STABLE AS $$ SELECT count(*) FROM public.seat $$;
+ALTER TABLE seat_all ADD CONSTRAINT few CHECK (seats() < 2);
+INSERT INTO seat VALUES (1), (2), (3);
+INSERT INTO seat VALUES (4);
+UPDATE seat SET id = 9 WHERE id = 1;
+DROP TABLE seat;

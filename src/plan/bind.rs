@@ -333,8 +333,12 @@ impl<'a> Binder<'a> {
             true => reads::Calls::default(),
             false => reads::calls(&statement),
         };
+        let checks_in_session = reach::checks_in_session(&statement, schema);
         Ok(Plan {
-            needs_session: calls.needs_session || reach::fires_in_session(&statement, schema),
+            needs_session: calls.needs_session
+                || checks_in_session
+                || reach::fires_in_session(&statement, schema),
+            checks_in_session,
             calls_writer: calls.has_writer,
             statement,
             parameters,

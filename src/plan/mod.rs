@@ -80,6 +80,8 @@ pub struct Plan {
     pub needs_session: bool,
     /// Whether one of those in its own expressions may change something.
     pub calls_writer: bool,
+    /// Whether checks or generated columns call such routines.
+    pub checks_in_session: bool,
     /// The version of the schema that the statement was planned with.
     pub schema_version: SchemaVersion,
     /// The `search_path` with which names were resolved.
@@ -140,6 +142,7 @@ impl Plan {
             uses_cursor: false,
             needs_session: false,
             calls_writer: false,
+            checks_in_session: false,
             schema_version: SchemaVersion::default(),
             search_path: Vec::new(),
             actor: None,
@@ -223,7 +226,7 @@ impl Plan {
     pub fn needs_frozen_rows(&self) -> bool {
         let writes = self.calls_writer
             || !matches!(self.statement, Statement::Query(_) | Statement::Schema(_));
-        writes && reads::calls(&self.statement).has_stable
+        self.checks_in_session || writes && reads::calls(&self.statement).has_stable
     }
 
     /// Returns the tables whose rows the statement reads.

@@ -48,6 +48,15 @@ impl Reach {
         reach
     }
 
+    /// The same for what its checks and generated columns call.
+    pub fn of_constraints(table: TableId, schema: &Schema) -> Reach {
+        let texts = schema.table(table).into_iter().flat_map(|table| {
+            let generated = table.columns.iter().flat_map(|it| &it.generated);
+            generated.chain(table.checks.iter().map(|it| &it.expression))
+        });
+        Reach::of_all(texts.flat_map(|it| called_in(it)).collect(), schema)
+    }
+
     fn of_all(mut due: Vec<ObjectId>, schema: &Schema) -> Reach {
         let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
         while let Some(id) = due.pop() {
@@ -122,15 +131,27 @@ impl Reach {
 
 /// Whether a statement may fire a trigger that needs the session.
 pub fn fires_in_session(statement: &Statement, schema: &Schema) -> bool {
+    !schema.triggers.is_empty() && reaches_session(statement, schema, Reach::of_triggers)
+}
+
+/// The same for checks and generated columns.
+pub fn checks_in_session(statement: &Statement, schema: &Schema) -> bool {
+    !schema.routines.is_empty() && reaches_session(statement, schema, Reach::of_constraints)
+}
+
+/// Whether something of a table to which the statement may write needs the session.
+fn reaches_session(
+    statement: &Statement,
+    schema: &Schema,
+    reach: fn(TableId, &Schema) -> Reach,
+) -> bool {
     let (mut due, mut seen) = (Vec::new(), BTreeSet::new());
-    if !schema.triggers.is_empty() {
-        written_tables(statement, &mut due);
-    }
+    written_tables(statement, &mut due);
     while let Some((table, has_actions)) = due.pop() {
         if !seen.insert((table, has_actions)) {
             continue;
         }
-        if Reach::of_triggers(table, schema).needs_session {
+        if reach(table, schema).needs_session {
             return true;
         }
         due.extend(

@@ -11,7 +11,9 @@ use super::evaluate::walk;
 use super::expression::{Expression, ExpressionKind};
 use super::function::Volatility;
 use super::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy};
-use super::statement::{CopyDirection, Insert, InsertColumn, InsertSource, Returning, Statement};
+use super::statement::{
+    CopyDirection, Insert, InsertColumn, InsertSource, Returning, SchemaCheck, Statement,
+};
 use super::visit;
 use crate::types::id::TableId;
 
@@ -78,6 +80,11 @@ impl Reads {
             Statement::Schema(schema) => {
                 schema.fill.iter().for_each(|query| self.query(query));
                 self.expressions(schema.column_fills.iter().map(|fill| &fill.value));
+                for check in schema.checks.iter().chain(&schema.later_checks) {
+                    if let SchemaCheck::Holds { condition, .. } = check {
+                        self.expression(condition);
+                    }
+                }
             }
             Statement::Copy(copy) => match &copy.direction {
                 CopyDirection::In { defaults, .. } => {

@@ -11,6 +11,7 @@ use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::Refused;
 use crate::leader::transaction::Closer;
+use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::evaluate::{evaluate_all, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -41,6 +42,28 @@ impl Evaluator<'_> {
                 return done;
             }
         }
+    }
+
+    /// Checks the constraints that concern a row alone.
+    pub(super) async fn check_rules(&mut self, rules: &Rules, row: &Row) -> Result<()> {
+        match rules.needs_session {
+            true => Box::pin(self.computed(|context, _| rules.check(row, context))).await,
+            false => rules.check(row, &self.context),
+        }
+    }
+
+    /// Computes the generated columns of a row.
+    pub(super) async fn generate(&mut self, rules: &Rules, row: &mut Row) -> Result<()> {
+        if !rules.needs_session {
+            return rules.generated.fill(row, &self.context);
+        }
+        let given = &*row;
+        let filled = self.computed(|context, _| {
+            let mut row = given.clone();
+            rules.generated.fill(&mut row, context).map(|()| row)
+        });
+        *row = Box::pin(filled).await?;
+        Ok(())
     }
 
     /// Whether the rows of a query must be read by [`Evaluator::read_all`].

@@ -117,12 +117,12 @@ impl Evaluator<'_> {
                 continue;
             }
             if let Some(new) = &mut new {
-                rules.generated.fill(new, &self.context)?;
+                self.generate(rules, new).await?;
                 rules.check_bounds(new, &self.context)?;
                 let (checks, target) = (change.checks, (change.relation, &**change.table));
                 self.check_row((checks, CheckedRow::New), target, new)
                     .await?;
-                rules.check(new, &self.context)?;
+                self.check_rules(rules, new).await?;
                 self.check_row((checks, CheckedRow::OfView), target, new)
                     .await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&old));

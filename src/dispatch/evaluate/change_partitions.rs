@@ -130,7 +130,7 @@ impl Evaluator<'_> {
         }
         let stays = match &mut new {
             Some(new) => {
-                rules.generated.fill(new, &self.context)?;
+                self.generate(rules, new).await?;
                 rules.fence.encloses(new, &self.context)?
             }
             None => true,
@@ -144,7 +144,7 @@ impl Evaluator<'_> {
                 .await?;
         }
         match &new {
-            Some(new) if stays => rules.check(new, &self.context)?,
+            Some(new) if stays => self.check_rules(rules, new).await?,
             Some(_)
                 if is_stepwise && !self.before_change(rules, (&old, None), &[], read).await? =>
             {

@@ -22,7 +22,7 @@ const CASCADE_DEPTH_MAX: usize = 100;
 impl Evaluator<'_> {
     /// Inserts a row. Fails if the row violates a constraint.
     pub(super) async fn insert_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<Row> {
-        rules.check(&row, &self.context)?;
+        self.check_rules(rules, &row).await?;
         for key in rules.unique_keys(&row)? {
             if rules.unique(&key).deferrable {
                 self.put_off(rules, key).await?;
@@ -49,7 +49,7 @@ impl Evaluator<'_> {
     /// Adds a row whose unique keys are claimed and known not to be on any
     /// replica.
     pub(super) async fn add_row(&mut self, rules: &Arc<Rules>, row: Row) -> Attempt<()> {
-        rules.check(&row, &self.context)?;
+        self.check_rules(rules, &row).await?;
         self.claim_parents(rules, None, &row).await?;
         match self.transaction.written.add(rules, row)? {
             None => Ok(()),

@@ -110,7 +110,11 @@ impl Evaluator<'_> {
         }
         let rules = self.rules_of_copy(copying)?;
         let has_triggers = rules.partitions.as_ref().is_some_and(|it| it.has_triggers);
-        if has_triggers || !rules.triggers.is_empty() || copying.calls_session() {
+        if has_triggers
+            || !rules.triggers.is_empty()
+            || rules.needs_session
+            || copying.calls_session()
+        {
             let taken = Box::pin(self.take_each(copying, &rules, sent)).await;
             return taken.map_err(Interrupted::into_refused);
         }
@@ -122,7 +126,7 @@ impl Evaluator<'_> {
                 continue;
             };
             let (Target { rules, .. }, mut row) = self.route(&rules, row).await?;
-            rules.generated.fill(&mut row, &self.context)?;
+            self.generate(&rules, &mut row).await?;
             bytes += row_bytes(&row);
             let (_, rows) = tables.entry(rules.table.id).or_insert((rules, Vec::new()));
             rows.push(row);

@@ -254,8 +254,6 @@ impl Evaluator<'_> {
     pub(super) async fn rows_now(&mut self, query: Query) -> Result<Vec<Row>, Refused> {
         let mut question = self.question_now(Arc::new(query), Arc::from([]));
         question.overlay = self.transaction.written.overlay()?;
-        Ok(read::read_all(&self.transaction.cluster, &question)
-            .await?
-            .1)
+        Ok(self.read_all(question).await?.1)
     }
 }

@@ -198,13 +198,14 @@ impl Evaluator<'_> {
                 continue;
             }
             if let Some(new) = &mut new {
-                rules.generated.fill(new, &self.context)?;
-                let mut lineage = self.schema.object_lineage(rules.table.id, reference.key.id);
-                if lineage.nth(1).is_some() && !rules.fence.encloses(new, &self.context)? {
+                self.generate(&rules, new).await?;
+                let (table, key) = (rules.table.id, reference.key.id);
+                let is_inherited = self.schema.object_lineage(table, key).nth(1).is_some();
+                if is_inherited && !rules.fence.encloses(new, &self.context)? {
                     let what = "an action of a foreign key that moves a row to another partition";
                     return Err(Error::unsupported(what).into());
                 }
-                rules.check(new, &self.context)?;
+                self.check_rules(&rules, new).await?;
                 growth += row_bytes(new).saturating_sub(row_bytes(&child));
                 self.context.limits.check_gathered(growth)?;
             }

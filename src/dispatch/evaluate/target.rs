@@ -104,7 +104,7 @@ impl Evaluator<'_> {
             let message = "moving row to another partition during a BEFORE FOR EACH ROW trigger is not supported";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        rules.generated.fill(row, &self.context)?;
+        self.generate(rules, row).await?;
         Ok(true)
     }
 

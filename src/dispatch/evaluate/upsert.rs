@@ -41,7 +41,7 @@ impl Evaluator<'_> {
         touched: &mut HashSet<(TableId, Vec<u8>)>,
     ) -> Attempt<Option<(Row, bool)>> {
         let rules = &into.rules;
-        rules.check(&row, &self.context)?;
+        self.check_rules(rules, &row).await?;
         let keys = rules.unique_keys(&row)?;
         let target = self.conflict_target(rules, conflict)?;
         let target = target.as_deref();
@@ -178,7 +178,7 @@ impl Evaluator<'_> {
             return Ok(None);
         }
         touched.insert(key);
-        rules.generated.fill(&mut new, &self.context)?;
+        self.generate(rules, &mut new).await?;
         if !rules.fence.encloses(&new, &self.context)? {
             let error = Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
@@ -191,7 +191,7 @@ impl Evaluator<'_> {
         let whole = into.widen(Cow::Borrowed(&new));
         self.check_row((checks, CheckedRow::Upserted), target, &whole)
             .await?;
-        rules.check(&new, &self.context)?;
+        self.check_rules(rules, &new).await?;
         let changes = [(existing, Some(new.clone()))];
         self.write_changes(rules, &changes, &set, read_state)
             .await?;

@@ -113,6 +113,10 @@ impl Definer<'_> {
                 "a cast to a domain in the check of a domain",
             ));
         }
+        if visit::any(&condition, &mut Expression::is_session_call) {
+            let what = "a function that runs statements in the check of a domain";
+            return Err(Error::unsupported(what));
+        }
         domain.checks.push(DomainCheck {
             id: self.object(),
             name,

@@ -246,7 +246,7 @@ impl<'a> Binder<'a> {
         actor.may(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)
     }
 
-    fn called(
+    pub(super) fn called(
         &mut self,
         routine: &Routine,
         mut arguments: Vec<Expression>,
@@ -277,12 +277,6 @@ impl<'a> Binder<'a> {
         if is_key && routine.is_immutable() {
             return self.unsupported(
                 "a unique index on a function that is more than one immutable expression in SQL",
-                place,
-            );
-        }
-        if reach.needs_session && matches!(clause, Some(Clause::Check | Clause::Generated)) {
-            return self.unsupported(
-                "a function that runs statements in a check or a generated column",
                 place,
             );
         }

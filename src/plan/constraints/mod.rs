@@ -26,6 +26,7 @@ use crate::plan::expression::{Expression, Guard};
 use crate::plan::partition::tree::{Fence, Leaf, Partitions};
 use crate::plan::pin::is_quick;
 use crate::plan::query::{Query, RelationId};
+use crate::plan::reach::Reach;
 use crate::types::claim::{ClaimKey, PRIMARY_KEY};
 use crate::types::id::ObjectId;
 use crate::types::{Row, Type, Value};
@@ -48,6 +49,8 @@ pub struct Rules {
     /// Whether the CHECK constraints are cheap enough for replicas to evaluate
     /// while all other writes wait.
     pub has_quick_checks: bool,
+    /// Whether checks or generated columns call routines that need the session.
+    pub needs_session: bool,
     pub generated: Generated,
     pub parents: Vec<Arc<Reference>>,
     pub children: Vec<Arc<Reference>>,
@@ -193,6 +196,7 @@ impl Rules {
         });
         let checks = checks.collect::<Result<Vec<_>>>()?;
         Ok(Rules {
+            needs_session: Reach::of_constraints(table.id, schema).needs_session,
             has_quick_checks: checks.iter().all(|check| check.is_quick),
             table: table.clone(),
             key: table.key_positions(),
