@@ -56,3 +56,14 @@ INSERT INTO seat VALUES (1), (2), (3);
 INSERT INTO seat VALUES (4);
 UPDATE seat SET id = 9 WHERE id = 1;
 DROP TABLE seat;
+-- Aggregates with a query in the final function, and in the old syntax.
+CREATE FUNCTION middle(anyarray) RETURNS anyelement LANGUAGE sql IMMUTABLE AS
+$$ SELECT v FROM unnest($1) AS v ORDER BY 1 OFFSET cardinality($1) / 2 LIMIT 1 $$;
+CREATE AGGREGATE median(int) (SFUNC = array_append, STYPE = int[], FINALFUNC = middle, INITCOND = '{}');
+SELECT n % 3, median(n) FROM generate_series(1, 20) AS n GROUP BY 1 HAVING median(n) > 10 ORDER BY 1;
+SELECT median(n) OVER (ORDER BY n) FROM generate_series(1, 4) AS n;
+CREATE VIEW typical AS SELECT median(most) FROM note;
+TABLE typical;
+CREATE FUNCTION former(anyelement, anyelement) RETURNS anyelement LANGUAGE sql STRICT AS $$ SELECT $1 $$;
+CREATE AGGREGATE earliest (SFUNC = former, BASETYPE = anyelement, STYPE = anyelement);
+SELECT earliest(name ORDER BY name DESC) FROM topic;

@@ -9,6 +9,7 @@ use crate::catalog::actor::denied;
 use crate::catalog::routine::{
     Aggregate, Callee, Language, Mode, Options, PSEUDO_TYPES, Routine, pseudo_type_name,
 };
+use crate::catalog::schema::Schema;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve::{self, Resolved};
@@ -214,7 +215,6 @@ impl Binder<'_> {
             if !self.may_call(routine) {
                 return Err(denied(schema, routine.id.0));
             }
-            expect_alone(routine, self)?;
             let result = parameter(routine.result, schema)
                 .ok_or_else(|| invalid("cannot determine result data type"))?;
             return Ok(Found {
@@ -276,11 +276,8 @@ impl Binder<'_> {
                 "aggregates cannot use named arguments",
             ));
         }
-        // They may have been replaced since.
-        let mut callees = routine
-            .callees()
-            .filter_map(|id| self.binding.schema.routines.get(&id));
-        callees.try_for_each(|it| expect_alone(it, self))?;
+        // It may have been replaced since.
+        expect_alone_step(routine, self.binding.schema)?;
         let built_in = |name| {
             registry::named(name)
                 .next()
@@ -301,31 +298,53 @@ impl Binder<'_> {
             .and_then(|it| it.initial.as_ref());
         let initial = initial.map_or(Ok(Value::Null), |it| text::input(it, &state, self.io()))?;
         let oid = Expression::constant(Value::Int(routine.id.0.into()), Type::Oid);
-        let mut arguments = vec![oid, rows, Expression::constant(initial, state)];
-        arguments.extend(
-            inputs
-                .into_iter()
-                .map(|ty| Expression::constant(Value::Null, ty)),
-        );
-        let function = built_in("pyql_aggregate")?;
-        Ok(Expression {
-            kind: ExpressionKind::Call {
-                function,
-                arguments,
-            },
-            ty: result,
-        })
+        let mut arguments = vec![oid, rows, Expression::constant(initial, state.clone())];
+        let nulls = inputs.into_iter();
+        let nulls: Vec<_> = nulls
+            .map(|ty| Expression::constant(Value::Null, ty))
+            .collect();
+        arguments.extend(nulls.iter().cloned());
+        let computed = |name, ty| {
+            built_in(name).map(|function| Expression {
+                kind: ExpressionKind::Call {
+                    function,
+                    arguments,
+                },
+                ty,
+            })
+        };
+        let aggregate = routine.aggregate.as_ref();
+        let finish = aggregate.and_then(|it| in_session(it.finish.as_ref()?, self.binding.schema));
+        let Some(finish) = finish else {
+            return computed("pyql_aggregate", result);
+        };
+        let mut last = vec![computed("pyql_aggregate_state", state)?];
+        if aggregate.is_some_and(|it| it.has_extra) {
+            last.extend(nulls);
+        }
+        self.called(finish, last, result, place)
     }
 }
 
-/// Fails if a routine cannot run inside a query.
-fn expect_alone(routine: &Routine, binder: &Binder<'_>) -> Result<()> {
-    match Reach::of(routine, binder.binding.schema).needs_session {
-        true => Err(Error::unsupported(format!(
+/// The routine, if it cannot run inside a query.
+fn in_session<'s>(callee: &Callee, schema: &'s Schema) -> Option<&'s Routine> {
+    let Callee::Routine(id) = callee else {
+        return None;
+    };
+    let routine = schema.routines.get(id)?;
+    Reach::of(routine, schema)
+        .needs_session
+        .then_some(&**routine)
+}
+
+fn expect_alone_step(routine: &Routine, schema: &Schema) -> Result<()> {
+    let aggregate = routine.aggregate.as_ref();
+    match aggregate.and_then(|it| in_session(&it.step, schema)) {
+        Some(step) => Err(Error::unsupported(format!(
             "an aggregate with the function {}, which runs statements,",
-            routine.name
+            step.name
         ))),
-        false => Ok(()),
+        None => Ok(()),
     }
 }
 

@@ -22,10 +22,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Box::new(Gathered::default())
     })
     .lenient(),
-    scalar("pyql_aggregate", "oid any variadic any -> text", fold)
+    scalar("pyql_aggregate", FOLD, |call, a| fold(call, a, true))
+        .lenient()
+        .stable(),
+    // The caller passes its result to a final function that needs the session.
+    scalar("pyql_aggregate_state", FOLD, |call, a| fold(call, a, false))
         .lenient()
         .stable(),
 ]];
+
+const FOLD: &str = "oid any variadic any -> text";
 
 /// The work that one row counts as, besides that of the functions.
 const ROW_UNITS: usize = 64;
@@ -56,7 +62,7 @@ enum Part<'a> {
     BuiltIn(FunctionRef),
 }
 
-fn fold(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn fold(call: &Call<'_>, arguments: &[Value], finishes: bool) -> Result<Value> {
     let types: Vec<Type> = (2..arguments.len())
         .map(|at| call.argument_type(at).clone())
         .collect();
@@ -91,7 +97,7 @@ fn fold(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             )?,
         };
     }
-    let Some(finish) = &aggregate.finish else {
+    let Some(finish) = aggregate.finish.as_ref().filter(|_| finishes) else {
         return Ok(state);
     };
     let types = if aggregate.has_extra {

@@ -1,28 +1,32 @@
 //! CREATE AGGREGATE.
 //!
-//! Not handled: ordered-set aggregates, moving states, SORTOP, and the old syntax with BASETYPE.
+//! Not handled: ordered-set aggregates, moving states and SORTOP.
 
 use super::Parser;
 use super::lexer::Token;
 use super::routine::statement;
+use crate::catalog::routine::Mode;
 use crate::error::Result;
-use crate::plan::syntax::{CreateAggregate, RoutineStatement, Statement};
+use crate::plan::syntax::{CreateAggregate, ParameterDefinition, RoutineStatement, Statement};
 
 impl Parser<'_> {
     /// Parses the statement after CREATE [OR REPLACE] AGGREGATE.
     pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<Statement> {
         let path = self.routine_path()?;
-        for ahead in 0..self.tokens.len().saturating_sub(self.at) {
-            match self.word(ahead) {
-                Some("order") => return self.unsupported("an ordered-set aggregate"),
-                Some("basetype") => return self.unsupported("CREATE AGGREGATE with BASETYPE"),
-                _ => {}
-            }
+        let mut ahead = 0..self.tokens.len().saturating_sub(self.at);
+        if ahead.any(|it| self.word(it) == Some("order")) {
+            return self.unsupported("an ordered-set aggregate");
         }
+        // In the old syntax, BASETYPE takes the place of the parameters.
+        let is_old = matches!(self.token(2), Token::Operator(it) if it == "=");
         let mut create = CreateAggregate {
             path,
             or_replace,
-            parameters: self.parameter_definitions()?,
+            parameters: if is_old {
+                Vec::new()
+            } else {
+                self.parameter_definitions()?
+            },
             ..CreateAggregate::default()
         };
         self.parenthesized(|parser| parser.aggregate_option(&mut create))?;
@@ -39,6 +43,14 @@ impl Parser<'_> {
                 return self.unsupported("an aggregate with a state of type internal");
             }
             ("stype", true) => create.state = Some(self.written_type()?),
+            ("basetype", true) if create.parameters.is_empty() => {
+                create.parameters.push(ParameterDefinition {
+                    mode: Mode::In,
+                    name: String::new(),
+                    ty: self.written_type()?,
+                    default: None,
+                });
+            }
             ("initcond", true) => create.initial = Some(self.initial_state()?),
             ("finalfunc_extra", has_value) => {
                 create.has_extra =
