@@ -278,6 +278,7 @@ pub struct Report {
     pub schema: Option<String>,
     pub column: Option<String>,
     pub constraint: Option<String>,
+    pub data_type: Option<String>,
     /// What the server was doing, e.g. `COPY t, line 3, column a: "x"`.
     pub context: Option<String>,
     /// The notices of a statement that could not be planned.
@@ -298,6 +299,7 @@ impl Error {
             schema: None,
             column: None,
             constraint: None,
+            data_type: None,
             context: None,
             notices: Vec::new(),
         }))
@@ -389,6 +391,11 @@ impl Error {
 
     pub fn constraint(mut self, name: impl Into<String>) -> Error {
         self.0.constraint = Some(name.into());
+        self
+    }
+
+    pub fn data_type(mut self, name: impl Into<String>) -> Error {
+        self.0.data_type = Some(name.into());
         self
     }
 

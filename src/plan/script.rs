@@ -42,10 +42,11 @@ pub struct Declaration {
 /// The type of a variable.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Declared {
-    /// That of the only column of a query, which is not run.
-    Column(Query),
+    /// That of the only column of a query, which is not run. Of several queries, the first counts
+    /// that can be planned.
+    Column(Vec<Query>),
     /// The columns of such a query.
-    Row(Query),
+    Row(Vec<Query>),
     /// The columns of whatever row is assigned.
     Record,
     /// It is another name of a variable.
@@ -103,6 +104,8 @@ pub enum Step {
         target: Target,
         /// The subscripts, if an element of the target is assigned.
         subscripts: Vec<Query>,
+        /// The field of that element, if only this is assigned.
+        field: Option<String>,
         value: Query,
     },
     /// IF, or CASE. That fails if there is no `otherwise`.
@@ -168,7 +171,8 @@ pub enum Loop {
         bounds: [Query; 3],
     },
     Rows(Vec<Target>, Source),
-    Elements(Vec<Target>, Query),
+    /// Over the elements of an array, or its slices with so many dimensions.
+    Elements(Vec<Target>, Query, usize),
     /// Over the rows of a bound cursor, for which it declares a record.
     Cursor {
         record: String,
@@ -286,7 +290,7 @@ impl Step {
                 .chain(branches.iter().map(|it| &it.0))
                 .collect(),
             Step::Loop {
-                kind: Loop::While(query) | Loop::Elements(_, query),
+                kind: Loop::While(query) | Loop::Elements(_, query, _),
                 ..
             } => vec![query],
             Step::Loop {

@@ -376,6 +376,18 @@ static OF_DUMPS: &[Definition] = &[
 
 static OF_EXTENSIONS: &[Definition] = &[
     definition(
+        "plpgsql.check_asserts",
+        "on",
+        Kind::Bool,
+        "Whether ASSERT is checked.",
+    ),
+    definition(
+        "plpgsql.variable_conflict",
+        "error",
+        Kind::Fixed,
+        "A name of both a variable and a column is an error.",
+    ),
+    definition(
         "pg_trgm.similarity_threshold",
         "0.3",
         real(Unit::Nothing, 0.0, 1.0),

@@ -193,6 +193,10 @@ fn fixed(definition: &Definition, value: &str) -> Result<String> {
                 );
             }
         }
+    } else if definition.name != "client_encoding" && !matches!(definition.default, "on" | "off") {
+        if value.eq_ignore_ascii_case(definition.default) {
+            return Ok(definition.default.to_owned());
+        }
     } else if definition.name != "client_encoding" {
         let lower = value.to_ascii_lowercase();
         let given = boolean(definition.name, &lower)?;

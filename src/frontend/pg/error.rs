@@ -57,6 +57,7 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
         table,
         column,
         constraint,
+        data_type,
         context,
         notices: _,
     } = error.report();
@@ -82,6 +83,7 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
             (b's', &schema),
             (b't', table),
             (b'c', column),
+            (b'd', data_type),
             (b'n', constraint),
         ];
         for (code, value) in optional {

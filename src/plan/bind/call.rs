@@ -75,12 +75,9 @@ impl Binder<'_> {
         }
         self.only_plain(call, &name, place)?;
         if name == "pg_typeof"
-            && let Some(domain) = self.domain_of(&arguments[0])
+            && let Some(oid) = self.declared_oid(&call.arguments[0], &arguments[0])
         {
-            return Ok(Expression::constant(
-                Value::Int(domain.oid().into()),
-                Type::Regtype,
-            ));
+            return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));
         }
         self.call_at(resolved, arguments, &argument_places(call))
     }

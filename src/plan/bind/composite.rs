@@ -119,6 +119,19 @@ impl Binder<'_> {
         Ok(all)
     }
 
+    /// The oid of a value's domain, or of the row type of the table whose whole row it is.
+    pub(super) fn declared_oid(&self, written: &Expr, value: &Expression) -> Option<u32> {
+        let Some(path) = self.whole_row(written).ok().flatten() else {
+            return self.domain_of(value).map(|it| it.oid());
+        };
+        self.qualified_item(path, path)
+            .ok()?
+            .1
+            .table
+            .as_ref()?
+            .row_type_oid()
+    }
+
     /// Returns the path if it names a visible relation and no column.
     fn whole_row<'e>(&self, operand: &'e Expr) -> Result<Option<&'e Path>> {
         let Node::Column(path) = &operand.node else {

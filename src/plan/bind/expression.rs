@@ -95,6 +95,12 @@ impl Binder<'_> {
                     let columns = self.star(path, item.place)?;
                     bound.extend(columns.into_iter().map(|column| column.expression));
                 }
+                Node::Field {
+                    operand,
+                    field: None,
+                } if !self.as_written && self.notes.is_none() => {
+                    bound.extend(self.all_fields(operand)?.into_iter().map(|it| it.1));
+                }
                 _ => bound.push(self.expression(item)?),
             }
         }

@@ -47,7 +47,8 @@ impl Binder<'_> {
             .source
             .as_ref()
             .and_then(|it| plain_values(it))
-            .map(|it| self.expanded_rows(it));
+            .map(|it| self.expanded_rows(it))
+            .transpose()?;
         let first = rows.as_deref().and_then(<[_]>::first);
         let targets = match &insert.columns {
             Some(names) => self.inserted_columns(&table, names, insert)?,

@@ -46,8 +46,9 @@ impl Binder<'_> {
         match &query.body {
             QueryBody::Select(select) => self.select(select, query, resolve_unknowns),
             QueryBody::Values(rows) => {
+                let rows = self.expanded_rows(rows)?;
                 self.scopes.push(Scope::default());
-                let bound = self.values(&self.expanded_rows(rows), query, resolve_unknowns);
+                let bound = self.values(&rows, query, resolve_unknowns);
                 self.scopes.pop();
                 bound
             }

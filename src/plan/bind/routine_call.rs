@@ -140,6 +140,10 @@ impl<'a> Binder<'a> {
             return Ok(None);
         };
         let mut fits: Vec<_> = routines.iter().filter_map(|it| Fit::of(it, call)).collect();
+        // A routine hides a variadic one that would take the same arguments.
+        let plain = fits.iter().filter(|it| !it.is_spread);
+        let plain: Vec<_> = plain.map(|it| it.parameters(self.binding.schema)).collect();
+        fits.retain(|it| !it.is_spread || !plain.contains(&it.parameters(self.binding.schema)));
         let built_in: Vec<_> = registry::named(&name.text)
             .filter(|it| self.finds_function(qualifiers, it))
             .collect();

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::scope::ItemColumn;
+use super::scope::{ItemColumn, Scope};
 use super::{Binder, Binding, dotted, plan};
 use crate::error::{Result, SqlState};
 use crate::plan::Plan;
@@ -107,31 +107,55 @@ impl Binder<'_> {
         fields.collect()
     }
 
-    /// The rows of VALUES, with the fields of a variable in the place of its `record.*`.
-    pub(super) fn expanded_rows<'r>(&self, rows: &'r [Vec<Expr>]) -> Cow<'r, [Vec<Expr>]> {
-        if self.visible_variables().is_empty() {
-            return Cow::Borrowed(rows);
+    /// The rows of VALUES, with the fields in the place of `variable.*` and `(record).*`.
+    pub(super) fn expanded_rows<'r>(
+        &mut self,
+        rows: &'r [Vec<Expr>],
+    ) -> Result<Cow<'r, [Vec<Expr>]>> {
+        let is_star =
+            |it: &Expr| matches!(it.node, Node::Star(_) | Node::Field { field: None, .. });
+        if self.notes.is_some() || !rows.iter().flatten().any(is_star) {
+            return Ok(Cow::Borrowed(rows));
         }
-        let expanded = |item: &Expr| {
-            let Node::Star(path) = &item.node else {
-                return None;
-            };
-            let field = |column: ItemColumn| {
-                let name = Name {
-                    text: column.name,
-                    place: item.place,
-                };
-                Expr {
-                    node: Node::Column([&path[..], &[name]].concat()),
-                    place: item.place,
+        let mut expanded = Vec::with_capacity(rows.len());
+        for row in rows {
+            let items = row.iter().map(|it| self.expanded_item(it));
+            expanded.push(items.collect::<Result<Vec<_>>>()?.concat());
+        }
+        Ok(Cow::Owned(expanded))
+    }
+
+    fn expanded_item(&mut self, item: &Expr) -> Result<Vec<Expr>> {
+        let place = item.place;
+        let nodes: Vec<Node> = match &item.node {
+            Node::Star(path) => match self.variable_fields(path) {
+                Some(fields) => {
+                    let names = fields.into_iter().map(|it| Name {
+                        text: it.name,
+                        place,
+                    });
+                    names
+                        .map(|it| Node::Column([path.clone(), vec![it]].concat()))
+                        .collect()
                 }
-            };
-            Some(self.variable_fields(path)?.into_iter().map(field).collect())
+                None => vec![item.node.clone()],
+            },
+            Node::Field {
+                operand,
+                field: None,
+            } => {
+                self.scopes.push(Scope::default());
+                let fields = self.all_fields(operand);
+                self.scopes.pop();
+                let field = |(text, _)| Node::Field {
+                    operand: operand.clone(),
+                    field: Some(Name { text, place }),
+                };
+                fields?.into_iter().map(field).collect()
+            }
+            other => vec![other.clone()],
         };
-        let items = |item: &Expr| expanded(item).unwrap_or_else(|| vec![item.clone()]);
-        rows.iter()
-            .map(|row| row.iter().flat_map(items).collect())
-            .collect()
+        Ok(nodes.into_iter().map(|node| Expr { node, place }).collect())
     }
 
     /// The call that returns the rows of the transition table with this name, and its alias.

@@ -33,7 +33,8 @@ impl Guard {
             match (part, value) {
                 (GuardPart::NotNull, Value::Null) => {
                     let message = format!("domain {} does not allow null values", domain());
-                    return Err(Error::new(SqlState::NOT_NULL_VIOLATION, message));
+                    return Err(Error::new(SqlState::NOT_NULL_VIOLATION, message)
+                        .data_type(self.declared.catalog_name()));
                 }
                 (GuardPart::Check(name, condition), _) => {
                     let scope = RowScope {
@@ -46,7 +47,9 @@ impl Guard {
                             "value for domain {} violates check constraint \"{name}\"",
                             domain()
                         );
-                        return Err(Error::new(SqlState::CHECK_VIOLATION, message).constraint(name));
+                        return Err(Error::new(SqlState::CHECK_VIOLATION, message)
+                            .constraint(name)
+                            .data_type(self.declared.catalog_name()));
                     }
                 }
                 (GuardPart::Elements(guard), Value::Array(array)) => {

@@ -1,8 +1,11 @@
 //! Declares variables, and assigns values to them.
 
+use std::sync::Arc;
+
 use super::variables::{Place, Typed, Variable, field_at, fields};
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::Plan;
 use crate::plan::bind::{Binding, row_type};
 use crate::plan::coerce::{Strength, can_coerce, coerce};
 use crate::plan::evaluate::cast::prints_names;
@@ -10,7 +13,7 @@ use crate::plan::evaluate::evaluate;
 use crate::plan::expression::Expression;
 use crate::plan::script::{Declaration, Declared, Query, Target};
 use crate::types::packed::Kind;
-use crate::types::{Type, Value, text};
+use crate::types::{Type, Value, array, text};
 
 impl Script<'_> {
     pub(super) async fn declare(
@@ -34,8 +37,8 @@ impl Script<'_> {
                     .add(Variable::alias(&declaration.name, place).under(label));
                 return Ok(());
             }
-            Declared::Row(query) => {
-                let (plan, _) = self.plan(query)?;
+            Declared::Row(queries) => {
+                let plan = self.plan_first(queries)?;
                 (
                     Type::Row(
                         plan.columns
@@ -46,8 +49,8 @@ impl Script<'_> {
                     None,
                 )
             }
-            Declared::Column(query) => {
-                let (plan, _) = self.plan(query)?;
+            Declared::Column(queries) => {
+                let plan = self.plan_first(queries)?;
                 let column = plan
                     .columns
                     .first()
@@ -73,17 +76,29 @@ impl Script<'_> {
         self.set((self.variables.count() - 1, None), initial)
     }
 
+    /// The plan of the first query that has one, or else the error of the first.
+    fn plan_first(&mut self, queries: &[Query]) -> Result<Arc<Plan>> {
+        let mut failure = None;
+        for query in queries {
+            match self.plan(query) {
+                Ok((plan, _)) => return Ok(plan),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| Error::internal("a type without a query")))
+    }
+
     pub(super) async fn assign(
         &mut self,
         target: &Target,
-        subscripts: &[Query],
+        (subscripts, field): (&[Query], Option<&str>),
         value: &str,
     ) -> Result<()> {
         let place = self.variables.find(target)?;
         let mut value = self.value(value).await?;
         if !subscripts.is_empty() {
             value = self
-                .with_part(self.variables.get(place), subscripts, value)
+                .with_part(self.variables.get(place), (subscripts, field), value)
                 .await?;
         }
         self.set(place, value)
@@ -93,7 +108,7 @@ impl Script<'_> {
     async fn with_part(
         &mut self,
         whole: Typed,
-        subscripts: &[Query],
+        (subscripts, field): (&[Query], Option<&str>),
         value: Typed,
     ) -> Result<Typed> {
         let ty = whole.1.clone();
@@ -106,7 +121,7 @@ impl Script<'_> {
                 )));
             }
         };
-        let mut arguments = vec![whole, (self.converted(value, &part)?, part)];
+        let mut arguments = vec![whole];
         for subscript in subscripts {
             arguments.push(match ty {
                 Type::Jsonb => match self.value(subscript).await? {
@@ -121,10 +136,39 @@ impl Script<'_> {
                 }
             });
         }
+        let value = match field {
+            Some(field) => self.with_field(&arguments, &part, field, value)?,
+            None => self.converted(value, &part)?,
+        };
+        arguments.insert(1, (value, part));
         let numbers: Vec<_> = (1..=arguments.len()).map(|it| format!("${it}")).collect();
         let sql = format!("SELECT {function}({})", numbers.join(", "));
         let found = self.run_with(&sql, &arguments, 1).await?;
         Ok((found.rows.concat().pop().unwrap_or(Value::Null), ty))
+    }
+
+    /// Returns an element with a new value for a field. `path` has the array and the subscripts.
+    fn with_field(&self, path: &[Typed], ty: &Type, name: &str, value: Typed) -> Result<Value> {
+        let Some(at) = fields(ty).iter().position(|it| it.0 == name) else {
+            let message = format!("column \"{name}\" not found in data type {ty}");
+            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+        };
+        let subscripts = path.iter().filter_map(|it| match it.0 {
+            Value::Int(index) => Some(index),
+            _ => None,
+        });
+        let old = match path.first() {
+            Some((Value::Array(all), _)) => array::element(all, &subscripts.collect::<Vec<_>>()),
+            _ => None,
+        };
+        self.row_with(old.unwrap_or(&Value::Null), ty, at, value)
+    }
+
+    /// Returns a row with a new value for one field.
+    fn row_with(&self, old: &Value, ty: &Type, field: usize, value: Typed) -> Result<Value> {
+        let mut row: Vec<_> = (0..fields(ty).len()).map(|it| field_at(old, it)).collect();
+        row[field] = self.converted(value, &fields(ty)[field].1)?;
+        Ok(Value::Record(row.into()))
     }
 
     pub(super) fn store(&mut self, target: &Target, value: Typed) -> Result<()> {
@@ -169,13 +213,7 @@ impl Script<'_> {
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
             }
             None => self.converted((value, from), &ty)?,
-            Some(field) => {
-                let mut row: Vec<_> = (0..fields(&ty).len())
-                    .map(|it| field_at(&variable.value, it))
-                    .collect();
-                row[field] = self.converted((value, from), &fields(&ty)[field].1)?;
-                Value::Record(row.into())
-            }
+            Some(field) => self.row_with(&variable.value, &ty, field, (value, from))?,
         };
         if variable.not_null && value.is_null() {
             return Err(null(&format!(

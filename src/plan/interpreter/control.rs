@@ -6,7 +6,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
 use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Step, Target};
 use crate::plan::statement::FetchCount;
-use crate::types::{Type, Value, row_bytes};
+use crate::types::{Array, Type, Value, row_bytes};
 
 /// The statements of a loop.
 #[derive(Clone, Copy)]
@@ -84,8 +84,8 @@ impl Script<'_> {
                 let closed = self.host.close(&name, true);
                 ran.and_then(|jump| closed.map(|()| jump))?
             }
-            Loop::Elements(targets, array) => {
-                let (elements, ty) = self.elements(array).await?;
+            Loop::Elements(targets, array, dimensions) => {
+                let (elements, ty) = self.elements(array, *dimensions).await?;
                 self.over_values(targets, (elements, ty), targets.len() > 1, body)
                     .await?
             }
@@ -183,9 +183,10 @@ impl Script<'_> {
         Ok(jump)
     }
 
-    async fn elements(&mut self, array: &str) -> Result<(Vec<Value>, Type)> {
+    async fn elements(&mut self, array: &str, dimensions: usize) -> Result<(Vec<Value>, Type)> {
         match self.value(array).await? {
             (Value::Null, _) => Err(null("FOREACH expression must not be null")),
+            (Value::Array(array), ty) if dimensions > 0 => Ok((slices(&array, dimensions)?, ty)),
             (Value::Array(array), ty) => {
                 Ok((array.values.to_vec(), ty.element().by_itself().clone()))
             }
@@ -195,6 +196,26 @@ impl Script<'_> {
             )),
         }
     }
+}
+
+/// Splits an array into those that have only its last dimensions.
+fn slices(array: &Array, dimensions: usize) -> Result<Vec<Value>> {
+    let all = array.dimensions.len();
+    let Some(first) = all.checked_sub(dimensions) else {
+        let message = format!("slice dimension ({dimensions}) is out of the valid range 0..{all}");
+        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    };
+    let dimensions = &array.dimensions[first..];
+    let length: usize = dimensions.iter().map(|it| it.0 as usize).product();
+    let slice = |values: &[Value]| {
+        let slice = Array {
+            element: array.element.clone(),
+            dimensions: dimensions.to_vec(),
+            values: values.to_vec(),
+        };
+        Value::Array(slice.into())
+    };
+    Ok(array.values.chunks(length.max(1)).map(slice).collect())
 }
 
 impl Body<'_> {

@@ -227,8 +227,12 @@ impl<'a> Script<'a> {
             Step::Assign {
                 target,
                 subscripts,
+                field,
                 value,
-            } => self.assign(target, subscripts, value).await?,
+            } => {
+                self.assign(target, (subscripts, field.as_deref()), value)
+                    .await?
+            }
             Step::Raise(raise) => self.raise(raise).await?,
             Step::RaiseAgain => return Err(self.handled("RAISE without parameters")?.clone()),
             Step::Assert { condition, message } => {

@@ -56,7 +56,8 @@ impl Script<'_> {
     }
 
     pub(super) async fn assert(&mut self, condition: &str, message: Option<&str>) -> Result<()> {
-        if self.holds(condition).await? {
+        let setting = self.context.variables.get("plpgsql.check_asserts");
+        if setting.is_some_and(|it| it == "off") || self.holds(condition).await? {
             return Ok(());
         }
         let message = match message {
@@ -119,6 +120,7 @@ fn field_of(error: &Error, item: &str) -> Option<String> {
         "pg_exception_hint" => report.hint.clone(),
         "column_name" => report.column.clone(),
         "constraint_name" => report.constraint.clone(),
+        "pg_datatype_name" => report.data_type.clone(),
         "table_name" => report.table.clone(),
         _ => report
             .schema
@@ -133,6 +135,7 @@ fn with_field(error: Error, (name, value): (&str, String)) -> Error {
         "hint" => error.hint(value),
         "column" => error.column(value),
         "constraint" => error.constraint(value),
+        "datatype" => error.data_type(value),
         "table" => error.table(value),
         _ => error.schema(&value),
     }

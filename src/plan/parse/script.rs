@@ -1,6 +1,4 @@
 //! DO, the bodies of routines, and the blocks of PL/pgSQL with their declarations.
-//!
-//! Not handled: collations of variables and FOREACH … SLICE.
 
 mod control;
 mod cursor;
@@ -151,7 +149,7 @@ impl<'a> Parser<'a> {
             _ => self.declared_type()?,
         };
         if self.is_keyword("collate") {
-            return self.unsupported("the collation of a variable");
+            return self.unsupported("COLLATE after %TYPE");
         }
         let not_null = self.take_keywords(&["not", "null"]);
         let has_default =
@@ -191,21 +189,27 @@ impl<'a> Parser<'a> {
         if !self.take_operator("%") {
             self.at = first;
             self.type_name()?;
-            return Ok(Declared::Column(format!(
-                "SELECT NULL::{}",
-                &self.text[start..self.end()]
-            )));
+            if self.take_keyword("collate") {
+                self.script_target()?;
+            }
+            let ty = &self.text[start..self.end()];
+            return Ok(Declared::Column(vec![format!("SELECT NULL::{ty}")]));
         }
+        // The second query is for composite types, and for tables that the user may not read.
         if self.take_keyword("rowtype") {
-            return Ok(Declared::Row(format!("SELECT * FROM {path}")));
+            return Ok(Declared::Row(vec![
+                format!("SELECT * FROM {path}"),
+                format!("SELECT (NULL::{path}).*"),
+            ]));
         }
         self.expect_keyword("type")?;
-        Ok(Declared::Column(
-            match self.text[start..last].trim_end().strip_suffix('.') {
-                Some(table) => format!("SELECT {path} FROM {table}"),
-                None => format!("SELECT {path}"),
-            },
-        ))
+        let Some(table) = self.text[start..last].trim_end().strip_suffix('.') else {
+            return Ok(Declared::Column(vec![format!("SELECT {path}")]));
+        };
+        Ok(Declared::Column(vec![
+            format!("SELECT {path} FROM {table}"),
+            format!("SELECT (NULL::{table}).{}", &path[last - start..]),
+        ]))
     }
 
     fn handler(&mut self) -> Result<Handler> {

@@ -60,11 +60,12 @@ impl Parser<'_> {
             Some("for") => self.for_head()?,
             Some(_) => {
                 let targets = self.list(Self::script_target)?;
-                if self.is_keyword("slice") {
-                    return self.unsupported("FOREACH with SLICE");
-                }
+                let dimensions = match self.take_keyword("slice") {
+                    true => usize::try_from(self.signed_integer()?).unwrap_or(usize::MAX),
+                    false => 0,
+                };
                 self.expect_keywords(&["in", "array"])?;
-                Loop::Elements(targets, self.query_until(&["loop"])?)
+                Loop::Elements(targets, self.query_until(&["loop"])?, dimensions)
             }
         };
         self.expect_keyword("loop")?;

@@ -13,6 +13,7 @@ const OPTIONS: &[&str] = &[
     "errcode",
     "column",
     "constraint",
+    "datatype",
     "table",
     "schema",
 ];
@@ -26,6 +27,7 @@ const ERROR_ITEMS: &[&str] = &[
     "pg_exception_context",
     "column_name",
     "constraint_name",
+    "pg_datatype_name",
     "table_name",
     "schema_name",
 ];

@@ -78,15 +78,20 @@ impl Parser<'_> {
         let (target, mut subscripts) = (self.script_target()?, Vec::new());
         while self.take_mark("[") {
             subscripts.push(self.query_until(&["]", ":"])?);
-            if self.is_mark(":") || self.mark_ahead(1, ".") {
-                return self.unsupported("an assignment to a slice, or to a field of an element");
+            if self.is_mark(":") {
+                return self.unsupported("an assignment to a slice");
             }
             self.expect_mark("]")?;
+        }
+        let field = self.take_mark(".").then(|| self.label()).transpose()?;
+        if self.is_mark(".") || self.is_mark("[") {
+            return self.unsupported("an assignment to a part of a field of an element");
         }
         self.expect_assignment()?;
         Ok(Step::Assign {
             target,
             subscripts,
+            field: field.map(|it| it.text),
             value: self.query_until(&[])?,
         })
     }
