@@ -19,3 +19,18 @@ WITH open AS (SELECT * FROM queue), next AS (
     ) AS j
 ), taken AS (UPDATE job SET state = 'taken' WHERE id IN (SELECT id FROM next) RETURNING id)
 SELECT * FROM taken ORDER BY id;
+-- Duplicates and batches are deleted by ctid.
+CREATE TABLE event (name text, n int);
+INSERT INTO event SELECT n % 3, n FROM generate_series(1, 15) AS n;
+DELETE FROM event WHERE ctid IN (SELECT ctid FROM event ORDER BY n DESC LIMIT 2);
+DELETE FROM event WHERE ctid = ANY (ARRAY(SELECT ctid FROM event ORDER BY n DESC LIMIT 1 FOR UPDATE SKIP LOCKED));
+WITH batch AS (SELECT ctid FROM event ORDER BY n DESC LIMIT 1),
+    gone AS (DELETE FROM event USING batch WHERE event.ctid = batch.ctid RETURNING n) SELECT * FROM gone;
+DELETE FROM event AS a USING event AS b WHERE a.name = '0' AND a.name = b.name AND a.ctid < b.ctid;
+DELETE FROM event WHERE ctid NOT IN (SELECT min(ctid) FROM event GROUP BY name);
+SELECT * FROM event ORDER BY n;
+CREATE TABLE member (a text, b int, seen bool, PRIMARY KEY (a, b));
+INSERT INTO member VALUES ('x', 1), ('x', 2), ('y', 1);
+UPDATE member SET seen = true WHERE ctid IN (SELECT ctid FROM member ORDER BY b DESC LIMIT 1);
+DELETE FROM member WHERE ctid NOT IN (SELECT max(ctid) FROM member GROUP BY a);
+SELECT * FROM member ORDER BY a;

@@ -189,6 +189,8 @@ struct Binder<'a> {
     concerns_followers: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
+    /// Whether the statement may use `ctid`, because it changes or deletes rows.
+    identifies_rows: bool,
     /// Whether the statement has WHERE CURRENT OF.
     uses_cursor: bool,
     /// One scope for each query around the current position, outermost first.
@@ -248,6 +250,7 @@ impl<'a> Binder<'a> {
             system: false,
             concerns_followers: false,
             locking: false,
+            identifies_rows: false,
             uses_cursor: false,
             scopes: Vec::new(),
             commons: Vec::new(),
@@ -273,8 +276,10 @@ impl<'a> Binder<'a> {
         if !self.compound
             && let Some((with, main)) = compound::writing_with(statement)
         {
+            self.identifies_rows = true;
             return self.compound(with, &main);
         }
+        self.identifies_rows |= matches!(statement, Statement::Update(_) | Statement::Delete(_));
         match statement {
             Statement::Query(query) => {
                 let mut query = self.query(query, true)?;

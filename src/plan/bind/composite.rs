@@ -16,7 +16,8 @@
 use std::sync::Arc;
 
 use super::Binder;
-use super::scope::{Item, ItemColumn};
+use super::scope::{Clause, Item, ItemColumn};
+use crate::catalog::privilege::{Kind, Privileges};
 use crate::catalog::schema::{Namespace, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::{Expression, ExpressionKind};
@@ -390,8 +391,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns a system column of a stored table. Only `tableoid` is supported, `xmax` of an
-    /// inserted row, and `xmin` of a catalog. They are null where an outer join found no row.
+    /// Returns a system column of a stored table. Only `tableoid` is supported, `ctid` in a write,
+    /// `xmax` of an inserted row, and `xmin` of a catalog. They are null where an outer join found no row.
     pub(super) fn system_column(&self, item: &Item, name: &Name) -> Result<Option<ItemColumn>> {
         let (Some(table), Some(relation)) = (&item.table, item.relation) else {
             return Ok(None);
@@ -406,6 +407,9 @@ impl Binder<'_> {
                 domain: None,
                 hidden: false,
             }));
+        }
+        if name.text == "ctid" && self.identifies_rows {
+            return self.row_identity(item, table, relation, name).map(Some);
         }
         let (value, ty) = match name.text.as_str() {
             "tableoid" => (i64::from(table.id.0), Type::Oid),
@@ -437,6 +441,67 @@ impl Binder<'_> {
             domain: None,
             hidden: false,
         }))
+    }
+
+    /// Returns `ctid`. Rows have no address here, so their key takes its place.
+    fn row_identity(
+        &self,
+        item: &Item,
+        table: &Table,
+        relation: RelationId,
+        name: &Name,
+    ) -> Result<ItemColumn> {
+        let is_returned = self.scopes.iter().any(|it| it.clause == Clause::Returning);
+        let places = table.key_positions();
+        let key = places
+            .iter()
+            .map(|at| Some(item.columns.get(*at)?.expression.clone()));
+        let key = key.collect::<Option<Vec<_>>>().unwrap_or_default();
+        let there = presence_in(table, relation);
+        let Some(there) =
+            there.filter(|_| !key.is_empty() && !is_returned && !table.includes_partitions())
+        else {
+            return self.unsupported("the system column ctid at this place", name.place);
+        };
+        let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
+        actor.expect(schema, table.id.0, Kind::Table, Privileges::SELECT)?;
+        let expression = match &key[..] {
+            [only] if only.ty.is_integer() => only.clone(),
+            // Unlike records and uuids, texts have `min` and `max`.
+            _ => {
+                let fields = key.iter().map(|it| (String::new(), it.ty.clone()));
+                let row = Expression {
+                    ty: row_type(fields.collect())?,
+                    kind: ExpressionKind::Record(key),
+                };
+                let kind = ExpressionKind::Cast {
+                    operand: Box::new(row),
+                    explicit: true,
+                };
+                let kind = ExpressionKind::Case {
+                    operand: None,
+                    branches: vec![(
+                        there,
+                        Expression {
+                            kind,
+                            ty: Type::Text,
+                        },
+                    )],
+                    otherwise: None,
+                };
+                Expression {
+                    kind,
+                    ty: Type::Text,
+                }
+            }
+        };
+        Ok(ItemColumn {
+            name: name.text.clone(),
+            expression,
+            origin: None,
+            domain: None,
+            hidden: false,
+        })
     }
 
     /// Finds the system column with an unqualified name.
