@@ -374,6 +374,40 @@ static OF_DUMPS: &[Definition] = &[
     ),
 ];
 
+/// Settings that monitoring reads, and that clients set to keep secrets out of the log.
+static OF_MONITORING: &[Definition] = &[
+    definition(
+        "autovacuum",
+        "off",
+        Kind::ReadOnly,
+        "Nothing needs a vacuum.",
+    ),
+    definition(
+        "block_size",
+        "8192",
+        Kind::ReadOnly,
+        "The size of a block, as a unit.",
+    ),
+    definition(
+        "log_min_duration_statement",
+        "-1",
+        Kind::Fixed,
+        "Slow statements are not logged.",
+    ),
+    definition(
+        "log_statement",
+        "none",
+        Kind::Fixed,
+        "Statements are not logged.",
+    ),
+    definition(
+        "track_io_timing",
+        "off",
+        Kind::Fixed,
+        "Reads of blocks are not timed.",
+    ),
+];
+
 static OF_EXTENSIONS: &[Definition] = &[
     definition(
         "plpgsql.check_asserts",
@@ -413,6 +447,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Definition> {
         .iter()
         .chain(TUNING)
         .chain(OF_DUMPS)
+        .chain(OF_MONITORING)
         .chain(OF_EXTENSIONS)
 }
 

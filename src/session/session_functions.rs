@@ -2,7 +2,7 @@
 //! and pg_sleep() must not block a thread of an engine.
 //!
 //! Inside other expressions, or in a query with FROM, set_config() is one of the
-//! [`super::effects`], and pg_sleep() is refused.
+//! [`super::effects`], and pg_sleep() is refused unless it is all that FROM has.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::refused::cancelled;
 use crate::plan::evaluate::{Total, evaluate, is_evaluable};
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::query::{Body, Query};
+use crate::plan::query::{Body, From, Query};
+use crate::plan::visit;
 use crate::types::Value;
 
 /// The maximum duration of pg_sleep().
@@ -40,6 +41,33 @@ fn own_targets(query: &Query) -> Option<&[Expression]> {
     let known = targets.len() == query.columns.len() && targets.iter().all(is_evaluable);
     let own = targets.iter().any(|target| own_call(target).is_some());
     (own && bare && whole && known).then_some(targets)
+}
+
+/// Returns the same for a SELECT from nothing but a call that sleeps, which then comes first.
+fn after_sleep(query: &Query) -> Option<Vec<Expression>> {
+    let Body::Select(select) = &query.body else {
+        return None;
+    };
+    let [From::Function { call, columns, .. }] = &select.from[..] else {
+        return None;
+    };
+    own_call(call).filter(|it| matches!(it.0, Own::Sleep) && columns.len() == 1)?;
+    let mut select = select.clone();
+    for target in &mut select.projection {
+        visit::each_part_mut(target, &mut |part| {
+            if let ExpressionKind::Column { .. } = part.kind {
+                part.kind = ExpressionKind::Constant(Value::text(""));
+            }
+        });
+    }
+    select.from.clear();
+    select.projection.insert(0, call.clone());
+    let whole = Query {
+        body: Body::Select(select),
+        columns: [columns.clone(), query.columns.clone()].concat(),
+        ..query.clone()
+    };
+    own_targets(&whole).map(<[_]>::to_vec)
 }
 
 /// Returns the function and its arguments if the expression calls one of these
@@ -70,7 +98,8 @@ impl Session {
         query: &Query,
         parameters: &[Value],
     ) -> Result<Option<Reply>> {
-        let Some(targets) = own_targets(query) else {
+        let sleeping = after_sleep(query);
+        let Some(targets) = sleeping.as_deref().or_else(|| own_targets(query)) else {
             return Ok(None);
         };
         let schema = self.schema()?;
@@ -90,6 +119,7 @@ impl Session {
                 Own::Sleep => self.sleep(&values).await?,
             });
         }
+        row.drain(..usize::from(sleeping.is_some()));
         Ok(Some(Reply::Rows {
             rows: RowStream::Ready(vec![row]),
             tag: Tag::Counted("SELECT"),

@@ -13,9 +13,9 @@ use crate::plan::monitor::{Counters, Interrupt, Monitor, Stored};
 use crate::types::id::{ObjectId, TableId};
 use crate::types::packed::Kind;
 use crate::types::packed::network::Network;
-use crate::types::{Type, Value};
+use crate::types::{Numeric, Type, Value, binary};
 
-pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, CONNECTION, SIZES];
+pub(super) const TABLES: &[&[Definition]] = &[SESSIONS, CONNECTION, SIZES, LOG];
 
 const SESSIONS: &[Definition] = &[
     scalar("pg_cancel_backend", "int4 -> bool", |call, a| {
@@ -102,7 +102,57 @@ const SIZES: &[Definition] = &[
     scalar("pg_database_size", "name -> int8", database_size).volatile(),
     scalar("pg_tablespace_size", "oid -> int8", tablespace_size).volatile(),
     scalar("pg_tablespace_size", "name -> int8", tablespace_size).volatile(),
+    scalar("pg_column_size", "any -> int4", column_size).stable(),
 ];
+
+/// Functions about PostgreSQL's log and transaction ids. Its positions are texts here.
+const LOG: &[Definition] = &[
+    // Monitoring calls it for the rows of the views of replication, which have none.
+    scalar("pg_current_wal_lsn", "-> text", |_, _| {
+        Err(Error::unsupported("the function pg_current_wal_lsn()"))
+    })
+    .volatile(),
+    // They are NULL on a server that is not a standby.
+    scalar("pg_last_wal_receive_lsn", "-> text", |_, _| Ok(Value::Null)).stable(),
+    scalar("pg_last_wal_replay_lsn", "-> text", |_, _| Ok(Value::Null)).stable(),
+    scalar("pg_last_xact_replay_timestamp", "-> timestamptz", |_, _| {
+        Ok(Value::Null)
+    })
+    .stable(),
+    scalar("pg_lsn", "text -> text", |_, a| {
+        position(&a[0]).map(|_| a[0].clone())
+    }),
+    scalar("pg_wal_lsn_diff", "text text -> numeric", |_, a| {
+        let difference = position(&a[0])?.wrapping_sub(position(&a[1])?);
+        Ok(Value::Numeric(Numeric::from_i64(difference as i64)))
+    }),
+    // Nothing wraps around, so nothing ages.
+    scalar("age", "int8 -> int4", |_, _| Ok(Value::Int(0))).stable(),
+    scalar("mxid_age", "int8 -> int4", |_, _| Ok(Value::Int(0))).stable(),
+];
+
+/// Reads a position such as `16/B374D848`.
+fn position(value: &Value) -> Result<u64> {
+    let text = text(value)?;
+    let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+    let halves = text.split_once('/');
+    let position = halves.and_then(|(high, low)| Some(half(high)? << 32 | half(low)?));
+    position.ok_or_else(|| {
+        let message = format!("invalid input syntax for type pg_lsn: \"{text}\"");
+        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
+    })
+}
+
+/// The size of a value in binary format, with its length unless the type has a fixed one.
+fn column_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ty = call.argument_type(0);
+    if ty.length() > 0 {
+        return Ok(Value::Int(ty.length().into()));
+    }
+    let mut bytes = Vec::new();
+    binary::send_sized(&arguments[0], ty, &mut bytes);
+    Ok(Value::Int(bytes.len() as i64))
+}
 
 #[derive(Clone, Copy)]
 enum Part {

@@ -138,6 +138,10 @@ const TYPES: &[Definition] = &[
         to_reg(call, a, &Type::Regoperator)
     })
     .stable(),
+    scalar("to_regrole", "text -> regrole", |call, a| {
+        to_reg(call, a, &Type::Regrole)
+    })
+    .stable(),
     scalar("to_regnamespace", "text -> regnamespace", |call, a| {
         to_reg(call, a, &Type::Regnamespace)
     })

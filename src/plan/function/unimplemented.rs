@@ -19,7 +19,6 @@ const NAMES: &[&str] = &[
     "jsonb_to_tsvector",
     "lo_*",
     "normalize",
-    "pg_column_size",
     "pg_current_snapshot",
     "pg_current_wal*",
     "pg_export_snapshot",

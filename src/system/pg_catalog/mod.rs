@@ -92,6 +92,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_stat_all_tables", statistics::all_tables),
     ("pg_stat_user_indexes", listing::user_indexes),
     ("pg_stat_user_tables", statistics::user_tables),
+    ("pg_stat_wal", statistics::log),
     ("pg_statio_all_indexes", listing::user_indexes),
     ("pg_statio_all_sequences", statistics::sequences),
     ("pg_statio_user_indexes", listing::user_indexes),

@@ -78,8 +78,19 @@ pub(crate) fn archiver(_: &CatalogView) -> Rows {
     Rows::new(&["archived_count", "failed_count"], vec![vec![ZERO; 2]])
 }
 
-/// There is always one row. Each engine writes its own pages.
-pub(crate) fn background_writer(_: &CatalogView) -> Rows {
+/// There is no such process, since each engine writes its own pages.
+pub(crate) fn background_writer(view: &CatalogView) -> Rows {
+    let counts = view.live.database(view.cluster.id).unwrap_or_default();
+    let times = vec![Value::Float(0.0); 2];
+    let since = vec![Value::Timestamptz(counts.reset_at)];
+    Rows::new(
+        &[],
+        vec![[vec![ZERO; 2], times, vec![ZERO; 6], since].concat()],
+    )
+}
+
+/// There is always one row.
+pub(crate) fn log(_: &CatalogView) -> Rows {
     Rows::new(&["stats_reset"], vec![vec![Value::Null]])
 }
 
