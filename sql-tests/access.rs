@@ -303,8 +303,8 @@ impl Checks<'_> {
             ("ALTER USER admin RENAME TO other", "0A000"),
             ("ALTER USER ada RENAME TO demo", "42710"),
             ("ALTER DATABASE store RENAME TO shop", "42P04"),
-            ("ALTER DATABASE store SET work_mem = '1MB'", "0A000"),
-            ("ALTER USER ada SET work_mem = '1MB'", "0A000"),
+            ("ALTER DATABASE store CONNECTION LIMIT 5", "0A000"),
+            ("ALTER USER ada CONNECTION LIMIT 5", "0A000"),
         ] {
             self.expect(&admin, sql, state).await;
         }

@@ -34,6 +34,9 @@ pub const FORMAT_CLAUSES: u32 = 5;
 /// The format from which on nodes convert text for the clients whose reads they answer.
 pub const FORMAT_ENCODINGS: u32 = 5;
 
+/// The format from which on users and data clusters can have settings.
+pub const FORMAT_DEFAULTS: u32 = 7;
+
 /// The format from which on there are roles, privileges and policies.
 pub const FORMAT_RIGHTS: u32 = 5;
 

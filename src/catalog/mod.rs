@@ -9,6 +9,7 @@ mod apply;
 pub mod arrival;
 mod certificate;
 pub mod change;
+pub mod defaults;
 pub mod extension;
 pub mod group;
 pub mod index_method;
@@ -69,6 +70,8 @@ pub struct Catalog {
     /// The last recovery from the loss of a majority.
     #[serde(default)]
     pub epoch: Option<group::Epoch>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub defaults: Arc<Vec<defaults::Defaults>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::Dispatch;
 use crate::auth;
-use crate::catalog::group::FORMAT_RIGHTS;
+use crate::catalog::defaults::{DefaultChange, Sessions};
+use crate::catalog::group::{FORMAT_DEFAULTS, FORMAT_RIGHTS};
 use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{Place, ScramVerifier, UserKind};
 use crate::error::{Error, Result, SqlState};
@@ -100,6 +101,20 @@ impl Dispatch {
         self.catalog()
             .expect_format(FORMAT_RIGHTS, "roles and privileges")?;
         Ok(Command::Roles(change))
+    }
+
+    /// Changes the settings with which sessions start.
+    pub async fn change_defaults(
+        &self,
+        of: Sessions,
+        change: DefaultChange,
+        request: Option<Relayed>,
+    ) -> Result<()> {
+        self.catalog()
+            .expect_format(FORMAT_DEFAULTS, "settings of roles and databases")?;
+        self.agree_everywhere(Command::Defaults(of, change), request)
+            .await
+    }
     }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with

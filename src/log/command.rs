@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::change::{SchemaChange, SchemaStep};
+use crate::catalog::defaults::{DefaultChange, Sessions};
 use crate::catalog::group::Version;
 use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{
@@ -118,6 +119,7 @@ pub enum Command {
         attributes: Attributes,
     },
     Roles(RoleChange),
+    Defaults(Sessions, DefaultChange),
     DropUser {
         id: UserId,
     },
@@ -183,6 +185,7 @@ impl Command {
                 | Command::Schema(_)
                 | Command::CreateUser { .. }
                 | Command::AlterUser { .. }
+                | Command::Defaults(..)
                 | Command::CreateCluster { .. }
         )
     }

@@ -48,6 +48,15 @@ pub enum AdminStatement {
         name: String,
         to: String,
     },
+    /// ALTER DATABASE or ALTER ROLE with SET or RESET.
+    Defaults {
+        database: Option<String>,
+        /// `None` in ALTER DATABASE; `all` stands for all roles.
+        role: Option<String>,
+        /// `None` stands for all settings.
+        name: Option<String>,
+        value: NewDefault,
+    },
     SetDatabaseOwner {
         name: String,
         owner: String,
@@ -70,6 +79,14 @@ pub struct UserOptions {
     pub attributes: Attributes,
     /// The roles of IN ROLE.
     pub member_of: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum NewDefault {
+    Reset,
+    FromCurrent,
+    /// One value, or the items of a list.
+    Values(Vec<String>),
 }
 
 /// The value after PASSWORD.
@@ -108,6 +125,8 @@ impl AdminStatement {
             A::CreateDatabase { .. } => "CREATE DATABASE",
             A::DropDatabase { .. } => "DROP DATABASE",
             A::RenameDatabase { .. } | A::SetDatabaseOwner { .. } => "ALTER DATABASE",
+            A::Defaults { role: None, .. } => "ALTER DATABASE",
+            A::Defaults { .. } => "ALTER ROLE",
             A::CreateUser { .. } => "CREATE ROLE",
             A::AlterUser { .. } | A::RenameUser { .. } => "ALTER ROLE",
             A::DropUsers { .. } => "DROP ROLE",

@@ -14,6 +14,7 @@ mod constraint;
 mod copy;
 mod counting;
 mod cursor;
+mod defaults;
 mod deferred;
 mod definition;
 mod definitions;
@@ -217,11 +218,25 @@ impl Session {
         database: &str,
         startup: &[(String, String)],
     ) -> Result<Session> {
+        Session::open_with(dispatch, user, database, startup, false)
+    }
+
+    /// The same, with `has_defaults` also with the settings of ALTER DATABASE and ALTER ROLE.
+    pub fn open_with(
+        dispatch: Arc<Dispatch>,
+        user: Arc<User>,
+        database: &str,
+        startup: &[(String, String)],
+        has_defaults: bool,
+    ) -> Result<Session> {
         let cluster = dispatch.cluster_named(database, &user)?;
         let found = cluster.definition()?;
         let mut variables = SessionVariables::default();
         variables.start_limits(dispatch.limits());
         variables.know_user(&user);
+        if has_defaults {
+            variables.start_defaults(dispatch.catalog().defaults_for(cluster.id, user.id));
+        }
         for (name, value) in startup {
             variables.start(name, value)?;
         }

@@ -35,7 +35,11 @@ impl Session {
         }
     }
 
-    fn existing<'a>(&self, catalog: &'a Catalog, name: &str) -> Result<&'a Arc<Cluster>> {
+    pub(super) fn existing<'a>(
+        &self,
+        catalog: &'a Catalog,
+        name: &str,
+    ) -> Result<&'a Arc<Cluster>> {
         self.administered(catalog, name)?.ok_or_else(|| {
             let message = format!("database \"{name}\" does not exist");
             Error::new(SqlState::INVALID_CATALOG_NAME, message)

@@ -345,6 +345,15 @@ impl Session {
                 is_option,
                 revoke,
             } => self.grant_roles(roles, members, *is_option, *revoke).await,
+            A::Defaults {
+                database,
+                role,
+                name,
+                value,
+            } => {
+                let of = self.sessions_named(database.as_deref(), role.as_deref())?;
+                self.change_default(of, name.as_deref(), value).await
+            }
             A::RenameUser { name, to } => self.rename_user(name, to).await,
             A::RenameDatabase { name, to } => self.rename_database(name, to).await,
             A::SetDatabaseOwner { name, owner } => self.set_database_owner(name, owner).await,

@@ -63,6 +63,15 @@ impl SessionVariables {
         Ok(())
     }
 
+    /// Sets the values of the role and the database. One that is no longer valid keeps nobody out.
+    pub(super) fn start_defaults<'a>(&mut self, all: impl Iterator<Item = &'a (String, String)>) {
+        for (name, value) in all {
+            let _ = self.set(name, Some(value));
+        }
+        self.from_session.clear();
+        self.initial = self.values.clone();
+    }
+
     /// Sets a value without checking it. RESET restores this value.
     pub fn fix(&mut self, name: &str, value: &str) {
         for values in [&mut self.values, &mut self.initial] {
@@ -108,8 +117,9 @@ impl SessionVariables {
                     "Custom parameter names must be two or more simple identifiers separated by dots.",
                 ));
             }
-            let value = checked_length(value.unwrap_or_default())?;
             let name = name.to_ascii_lowercase();
+            let initial = self.initial.get(&name).map(String::as_str);
+            let value = checked_length(value.or(initial).unwrap_or_default())?;
             if self.values.len() >= VALUES_MAX && !self.values.contains_key(&name) {
                 let message = format!("a session has at most {VALUES_MAX} settings");
                 return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));

@@ -25,7 +25,8 @@ const MAX_KEPT: usize = 4;
 
 /// Relations of pg_catalog that can change while the schema and the users stay
 /// the same, beside those that begin with `pg_stat_`.
-const VOLATILE: [&str; 8] = [
+const VOLATILE: [&str; 9] = [
+    "pg_db_role_setting",
     "pg_cursors",
     "pg_prepared_statements",
     "pg_database",

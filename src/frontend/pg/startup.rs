@@ -313,11 +313,12 @@ async fn establish(
     let user = authenticate(server, &catalog, wire, &parameters.user, scram).await?;
     let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
     wire.put(&Authentication::Ok)?;
-    let mut session = Session::open(
+    let mut session = Session::open_with(
         dispatch.clone(),
         user,
         &parameters.database,
         &parameters.settings,
+        true,
     )?;
     let limits = &server.limits;
     session.set_server_value("max_connections", &limits.sessions.to_string());

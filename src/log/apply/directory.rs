@@ -43,6 +43,9 @@ impl Machine {
             Command::CreateUser { .. } => self.create_user(command)?,
             Command::AlterUser { .. } => self.alter_user(command)?,
             Command::Roles(change) => self.change_roles(change)?,
+            Command::Defaults(of, change) => {
+                Arc::make_mut(&mut self.catalog).change_defaults(*of, change)?;
+            }
             Command::DropUser { id } => self.drop_user(*id)?,
             Command::CreateCluster { .. } => self.create_cluster(index, command)?,
             Command::DropCluster { id } => {
@@ -68,6 +71,7 @@ impl Machine {
         }
         if !matches!(command, Command::Replica { .. }) {
             self.admit_guests();
+            Arc::make_mut(&mut self.catalog).forget_defaults();
         }
         Ok(Answer::default())
     }

@@ -218,7 +218,12 @@ impl Parser<'_> {
                 let owner = self.label()?.text;
                 AdminStatement::SetDatabaseOwner { name, owner }
             }
-            None => return self.unsupported("ALTER DATABASE other than RENAME and OWNER"),
+            None if matches!(self.word(0), Some("set" | "reset"))
+                && self.word(1) != Some("tablespace") =>
+            {
+                return self.alter_defaults(Some(name), None);
+            }
+            None => return self.unsupported("this form of ALTER DATABASE"),
         };
         Ok(Statement::Admin(statement))
     }

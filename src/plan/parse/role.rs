@@ -1,8 +1,10 @@
 //! CREATE and ALTER ROLE, which USER is another word for.
 
 use super::Parser;
+use super::lexer::Token;
 use crate::error::Result;
-use crate::plan::admin::{AdminStatement, NewPassword, UserOptions};
+use crate::plan::admin::{AdminStatement, NewDefault, NewPassword, UserOptions};
+use crate::plan::statement::{SessionStatement, SettingValue};
 use crate::plan::syntax::Statement;
 
 impl Parser<'_> {
@@ -28,13 +30,57 @@ impl Parser<'_> {
             let to = self.name()?.text;
             return Ok(Statement::Admin(AdminStatement::RenameUser { name, to }));
         }
-        if matches!(self.word(0), Some("set" | "reset" | "rename" | "in")) {
-            return self.unsupported("this form of ALTER ROLE");
+        if matches!(self.word(0), Some("set" | "reset" | "in")) {
+            let database = self.take_keywords(&["in", "database"]);
+            let database = database.then(|| self.name()).transpose()?;
+            return self.alter_defaults(database.map(|it| it.text), Some(name));
         }
         let options = self.user_options(false)?;
         Ok(Statement::Admin(AdminStatement::AlterUser {
             name,
             options,
+        }))
+    }
+
+    /// Parses SET or RESET for a database or a role.
+    pub(super) fn alter_defaults(
+        &mut self,
+        database: Option<String>,
+        role: Option<String>,
+    ) -> Result<Statement> {
+        let first = self.at;
+        let (name, value) = if self.take_keyword("set")
+            && let name = self.setting_name()?
+            && self.take_keywords(&["from", "current"])
+        {
+            (Some(name), NewDefault::FromCurrent)
+        } else {
+            self.at = first;
+            let statement = if self.is_keyword("set") {
+                self.set()?
+            } else {
+                self.reset()?
+            };
+            match statement {
+                Statement::Session(SessionStatement::Set { name, value, .. }) => match value {
+                    SettingValue::Values(values) => (Some(name), NewDefault::Values(values)),
+                    SettingValue::Default => (Some(name), NewDefault::Reset),
+                    SettingValue::Interval(_) => {
+                        return self.unsupported("an interval as a default");
+                    }
+                },
+                Statement::Session(SessionStatement::Reset { name }) => {
+                    (Some(name), NewDefault::Reset)
+                }
+                Statement::Session(SessionStatement::ResetAll) => (None, NewDefault::Reset),
+                _ => return self.unsupported("this default of a role or database"),
+            }
+        };
+        Ok(Statement::Admin(AdminStatement::Defaults {
+            database,
+            role,
+            name,
+            value,
         }))
     }
 
@@ -66,6 +112,10 @@ impl Parser<'_> {
                         self.at -= 1;
                         return self.unsupported("a connection limit of a role");
                     }
+                }
+                "valid" if matches!(self.token(1), Token::String(it) if it == "infinity") => {
+                    self.expect_keyword("until")?;
+                    self.advance();
                 }
                 "createrole" | "replication" | "valid" | "role" | "admin" | "user" | "sysid" => {
                     self.at -= 1;

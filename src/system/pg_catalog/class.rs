@@ -92,7 +92,7 @@ fn with_properties(view: &CatalogView, mut row: Row, relation: u32, logged_with:
 }
 
 /// Parameters as an array of `name=value`, or NULL if there are none.
-fn options(parameters: &[(String, String)]) -> Value {
+pub(super) fn options(parameters: &[(String, String)]) -> Value {
     let texts = parameters
         .iter()
         .map(|(name, value)| Value::text(format!("{name}={value}")));

@@ -12,6 +12,8 @@ use super::super::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use super::super::relation::Rows;
 use super::super::value::{letter, oid};
 use super::super::{CatalogView, Setting};
+use super::class::options;
+use crate::catalog::defaults::Sessions;
 use crate::catalog::privilege::Role;
 use crate::catalog::role::RoleOptions;
 use crate::catalog::{Cluster, User, UserKind, actor};
@@ -111,6 +113,7 @@ fn roles_with(view: &CatalogView, password: &Value) -> Rows {
         "rolpassword",
         "rolbypassrls",
         "oid",
+        "rolconfig",
     ];
     let role = |name: &str, number: u32, admin: bool, options: Option<&RoleOptions>| {
         vec![
@@ -134,14 +137,39 @@ fn roles_with(view: &CatalogView, password: &Value) -> Rows {
     ];
     let users = visible_users(view).into_iter();
     let users = users.map(|user| {
-        role(
-            &user.name,
-            user.id.oid(),
-            user.kind == UserKind::Admin,
-            Some(&user.options),
-        )
+        let is_admin = user.kind == UserKind::Admin;
+        let mut row = role(&user.name, user.id.oid(), is_admin, Some(&user.options));
+        row.push(own_settings(view, user));
+        row
     });
     Rows::new(COLUMNS, system.into_iter().chain(users).collect())
+}
+
+/// The settings that a user has in all data clusters.
+fn own_settings(view: &CatalogView, user: &User) -> Value {
+    options(view.catalog.defaults_of(Sessions {
+        cluster: None,
+        user: Some(user.id),
+    }))
+}
+
+pub(crate) fn defaults(view: &CatalogView) -> Rows {
+    let users = visible_users(view);
+    let all = view.catalog.defaults.iter().filter(|it| {
+        it.of
+            .user
+            .is_none_or(|id| users.iter().any(|it| it.id == id))
+            && it
+                .of
+                .cluster
+                .is_none_or(|id| view.clusters().any(|it| it.id == id))
+    });
+    let rows = all.map(|it| {
+        let cluster = it.of.cluster.map_or(0, |id| id.oid());
+        let user = it.of.user.map_or(0, |id| id.oid());
+        vec![oid(cluster), oid(user), options(&it.settings)]
+    });
+    Rows::new(&["setdatabase", "setrole", "setconfig"], rows.collect())
 }
 
 pub(crate) fn users(view: &CatalogView) -> Rows {
@@ -153,6 +181,7 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
         "userepl",
         "usebypassrls",
         "passwd",
+        "useconfig",
     ];
     let row = |user: &User| -> Row {
         let admin = user.kind == UserKind::Admin;
@@ -164,6 +193,7 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
             Value::Bool(false),
             Value::Bool(user.options.bypasses_row_security),
             Value::text(HIDDEN_PASSWORD),
+            own_settings(view, user),
         ]
     };
     let users = visible_users(view).into_iter();

@@ -51,6 +51,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("pg_conversion", support::conversions),
     ("pg_cursors", session::cursors),
     ("pg_database", cluster::databases),
+    ("pg_db_role_setting", cluster::defaults),
     ("pg_default_acl", rights::default_privileges),
     ("pg_depend", dependency::dependencies),
     ("pg_description", listing::descriptions),

@@ -1,0 +1,79 @@
+//! ALTER DATABASE and ALTER ROLE with SET or RESET.
+
+use super::Session;
+use super::definitions::find;
+use super::variables::{AUTHORIZATION, ROLE, SessionVariables};
+use crate::catalog::defaults::{DefaultChange, Sessions};
+use crate::error::{Error, Result};
+use crate::plan::admin::NewDefault;
+
+/// The settings that belong to one transaction, or depend on the rights of the user.
+const WITHOUT_DEFAULT: [&str; 7] = [
+    ROLE,
+    AUTHORIZATION,
+    "pyql.request_id",
+    "temp_file_limit",
+    "transaction_deferrable",
+    "transaction_isolation",
+    "transaction_read_only",
+];
+
+impl Session {
+    /// Fails with 42501 unless the user may change the defaults of these sessions.
+    pub(super) fn sessions_named(
+        &self,
+        database: Option<&str>,
+        role: Option<&str>,
+    ) -> Result<Sessions> {
+        let catalog = self.dispatch.catalog();
+        let role = role.filter(|it| *it != "all");
+        let user = role.map(|it| self.role(it)).transpose()?;
+        match (user, database) {
+            (Some(user), _) => self.need_admin_unless(user)?,
+            (None, None) => self.need_admin()?,
+            (None, Some(_)) => {}
+        }
+        let cluster = database.map(|name| match user {
+            Some(_) => Ok(self.dispatch.cluster_named(name, &self.user)?.id),
+            None => self.existing(&catalog, name).map(|it| it.id),
+        });
+        let cluster = cluster.transpose()?;
+        if cluster.is_some_and(|it| catalog.cluster(it).is_none()) {
+            return Err(Error::unsupported(
+                "a setting for the system's own database",
+            ));
+        }
+        Ok(Sessions { cluster, user })
+    }
+
+    /// Without a name, it resets all settings.
+    pub(super) async fn change_default(
+        &mut self,
+        of: Sessions,
+        name: Option<&str>,
+        value: &NewDefault,
+    ) -> Result<()> {
+        let name =
+            name.map(|name| find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned()));
+        let change = match (name, value) {
+            (None, _) => DefaultChange::ResetAll,
+            (Some(name), NewDefault::Reset) => DefaultChange::Reset(name),
+            (Some(name), _) if WITHOUT_DEFAULT.contains(&name.as_str()) => {
+                return Err(Error::unsupported(format!(
+                    "a default for the setting {name}"
+                )));
+            }
+            (Some(name), value) => {
+                let value = match value {
+                    NewDefault::Values(values) => SessionVariables::joined(&name, values)?,
+                    _ => self.variables.get(&name)?,
+                };
+                self.variables.clone().set(&name, Some(&value))?;
+                DefaultChange::Set(name, value)
+            }
+        };
+        self.dispatch
+            .change_defaults(of, change, self.relayed)
+            .await
+    }
+}
