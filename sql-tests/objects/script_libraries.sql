@@ -26,3 +26,6 @@ VALUES (0, ('(1,a)'::pair).*);
 CREATE FUNCTION say(text) RETURNS text LANGUAGE sql AS $$ SELECT 'one' $$;
 CREATE FUNCTION say(VARIADIC text[]) RETURNS text LANGUAGE sql AS $$ SELECT 'many' $$;
 SELECT say('a'), say('a'::text), say('a', 'b'), say(VARIADIC ARRAY['a']);
+GRANT USAGE ON TYPE pair TO PUBLIC;
+GRANT ALL ON DOMAIN positive TO PUBLIC;
+GRANT USAGE ON TYPE pair TO nobody;

@@ -1,6 +1,7 @@
 //! GRANT and REVOKE on the objects of a data cluster, and ALTER DEFAULT PRIVILEGES.
 
 use super::define::Definer;
+use super::scope::Clause;
 use crate::catalog::actor::denied;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::privilege::{self, Grants, Kind, Privileges, Role};
@@ -62,6 +63,12 @@ impl Definer<'_> {
             Objects::Sequences(paths) => paths.iter().map(|it| self.granted(it, true)).collect(),
             Objects::Routines(all) => all.iter().map(|it| Ok(self.routine(it)?.id.0)).collect(),
             Objects::Schemas(names) => names.iter().map(|it| self.granted_schema(it)).collect(),
+            // Everybody may use all types, so there is nothing to record.
+            Objects::Types(names) => {
+                let find = |name| self.binder(None, Clause::Default, |it| it.type_name(name));
+                names.iter().try_for_each(|it| find(it).map(drop))?;
+                Ok(Vec::new())
+            }
             Objects::AllIn(kind, routines, names) => {
                 let schemas = names.iter().map(|it| self.granted_schema(it));
                 let (schemas, schema) = (schemas.collect::<Result<Vec<_>>>()?, &self.schema);

@@ -140,6 +140,9 @@ impl Parser<'_> {
             self.expect_keywords(&["in", "schema"])?;
             return Ok(Objects::AllIn(kind, routines, self.names()?));
         }
+        if verb == "GRANT" && (self.take_kind("type") || self.take_kind("domain")) {
+            return self.list(Self::qualified_type_name).map(Objects::Types);
+        }
         if OTHERS.into_iter().any(|it| self.take_kind(it)) {
             self.at -= 1;
             return self.unsupported(&format!("{verb} on this kind of object"));

@@ -44,6 +44,7 @@ pub enum Objects {
     Sequences(Vec<Path>),
     Routines(Vec<Signature>),
     Schemas(Vec<String>),
+    Types(Vec<super::TypeName>),
     /// ALL TABLES IN SCHEMA and the like.
     AllIn(Kind, RoutineKind, Vec<String>),
 }
