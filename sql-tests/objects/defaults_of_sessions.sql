@@ -34,3 +34,8 @@ ALTER ROLE with_defaults SET timezone TO DEFAULT;
 \drds with_defaults
 DROP ROLE with_defaults;
 SELECT count(*) FROM pg_db_role_setting WHERE setrole <> 0 AND setrole NOT IN (SELECT oid FROM pg_roles);
+BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY;
+SELECT current_setting('transaction_isolation') AS isolation, current_setting('transaction_read_only') AS read_only;
+SELECT setting FROM pg_settings WHERE name IN ('transaction_isolation', 'transaction_read_only') ORDER BY name;
+COMMIT;
+SELECT current_setting('transaction_isolation');

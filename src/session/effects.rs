@@ -371,6 +371,10 @@ impl Effects for SessionEffects {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
+        // The settings do not have the modes of the transaction.
+        if name.starts_with("transaction_") {
+            return None;
+        }
         self.state.lock().statement.changed.as_ref()?.get(name).ok()
     }
 

@@ -49,8 +49,14 @@ impl Session {
             }
         });
         let cursors = self.cursors.iter();
+        let mut settings = self.variables.described();
+        for setting in &mut settings {
+            if let Some(mode) = self.shown_mode(setting.name) {
+                setting.value = mode;
+            }
+        }
         SessionObjects {
-            settings: self.variables.described(),
+            settings,
             prepared: own
                 .chain(self.listed_statements.values().cloned())
                 .collect(),

@@ -24,6 +24,7 @@ mod following;
 pub mod joining;
 mod limit;
 mod listing;
+mod modes;
 mod monitor;
 mod notices;
 mod notifications;
@@ -360,7 +361,7 @@ impl Session {
                 moved: self.used_sequence.clone(),
                 read_only: self.block.is_read_only(&self.parsed),
             })),
-            variables: self.shared_variables(),
+            variables: self.with_modes().shared(),
             effects: Some(self.effects.0.clone()),
             calling: Calling {
                 routines: Some(self.programs.clone()),

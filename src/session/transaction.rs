@@ -2,11 +2,13 @@
 
 use super::Session;
 use super::block::{Kind, Outside, Savepoint};
+use super::modes::WithModes;
 use super::reply::{Reply, done};
 use super::value::{boolean, on_or_off};
 use super::variables::SessionVariables;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::transaction::OpenTransaction;
+use crate::plan::context::Variables;
 use crate::plan::statement::{Isolation, Statement, TransactionModes, TransactionStatement};
 
 impl Session {
@@ -438,23 +440,20 @@ impl Session {
         }
     }
 
+    pub(super) fn with_modes(&self) -> WithModes {
+        let default = || self.variables.flag("default_transaction_deferrable");
+        WithModes {
+            variables: self.shared_variables(),
+            isolation: self.block.isolation(&self.parsed),
+            is_read_only: self.block.is_read_only(&self.parsed),
+            is_deferrable: self.block.modes.deferrable.unwrap_or_else(default),
+        }
+    }
+
     /// Returns a mode of the current transaction for SHOW.
     pub(super) fn shown_mode(&self, name: &str) -> Option<String> {
-        match name {
-            "transaction_isolation" => {
-                let isolation = self.block.isolation(&self.parsed);
-                Some(isolation.name().to_owned())
-            }
-            "transaction_read_only" => {
-                let read_only = self.block.is_read_only(&self.parsed);
-                Some(on_or_off(read_only).to_owned())
-            }
-            "transaction_deferrable" => {
-                let default = self.variables.flag("default_transaction_deferrable");
-                Some(on_or_off(self.block.modes.deferrable.unwrap_or(default)).to_owned())
-            }
-            _ => None,
-        }
+        let is_mode = name.starts_with("transaction_");
+        is_mode.then(|| self.with_modes().get(name)).flatten()
     }
 }
 

@@ -1,0 +1,38 @@
+//! The modes of the transaction as settings, for `current_setting`.
+
+use std::sync::Arc;
+
+use super::value::on_or_off;
+use super::variables::SessionVariables;
+use crate::plan::context::Variables;
+use crate::plan::statement::Isolation;
+
+/// The settings of a session whose transaction has other modes than the usual ones.
+pub(super) struct WithModes {
+    pub(super) variables: Arc<SessionVariables>,
+    pub(super) isolation: Isolation,
+    pub(super) is_read_only: bool,
+    pub(super) is_deferrable: bool,
+}
+
+impl WithModes {
+    /// Most statements have the usual modes, and need no allocation.
+    pub(super) fn shared(self) -> Arc<dyn Variables> {
+        match (self.isolation, self.is_read_only, self.is_deferrable) {
+            (Isolation::ReadCommitted, false, false) => self.variables,
+            _ => Arc::new(self),
+        }
+    }
+}
+
+impl Variables for WithModes {
+    fn get(&self, name: &str) -> Option<String> {
+        let mode = match name.to_ascii_lowercase().as_str() {
+            "transaction_isolation" => self.isolation.name(),
+            "transaction_read_only" => on_or_off(self.is_read_only),
+            "transaction_deferrable" => on_or_off(self.is_deferrable),
+            _ => return Variables::get(&*self.variables, name),
+        };
+        Some(mode.to_owned())
+    }
+}
