@@ -115,7 +115,6 @@ impl Dispatch {
         self.agree_everywhere(Command::Defaults(of, change), request)
             .await
     }
-    }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with
     /// 42P04 if the owner already has a data cluster with this name. The data

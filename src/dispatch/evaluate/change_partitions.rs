@@ -153,12 +153,14 @@ impl Evaluator<'_> {
             _ => {}
         }
         let mut stored = (old, new.filter(|_| stays));
+        self.fired.is_moving = !stays;
         self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
             .await?;
         let shown = match stays {
             true => Some(whole),
             false => self.insert_moved(change, named, whole).await?,
         };
+        self.fired.is_moving = false;
         if let Some(row) = &shown {
             self.check_row((checks, CheckedRow::OfView), target, row)
                 .await?;

@@ -18,6 +18,8 @@ pub struct Fired {
     /// The approximate size of `rows`.
     pub(super) bytes: usize,
     pub(super) statements: Vec<Due>,
+    /// Whether the rows that are deleted and inserted are one that an UPDATE moves between partitions.
+    pub(super) is_moving: bool,
     /// The old and the new rows as records, for the events whose triggers have transition tables.
     pub(super) transitions: BTreeMap<(TableId, Event), [Vec<Value>; 2]>,
 }

@@ -153,6 +153,25 @@ impl Evaluator<'_> {
         Ok(())
     }
 
+    /// Fires the statement triggers of the table on which a key was declared, not those of its partitions.
+    async fn begin_action(&mut self, reference: &Reference, event: Event) -> Attempt<()> {
+        let child = &reference.child;
+        let declaring = self
+            .schema
+            .object_lineage(child.id, reference.key.id)
+            .last();
+        let table = declaring.and_then(|it| self.schema.table(it.0));
+        let rules = self.rules(table.unwrap_or(child))?;
+        let names = reference
+            .child_places
+            .iter()
+            .map(|it| &child.columns[*it].name);
+        let set = names.filter_map(|it| Some(rules.table.column_named(it)?.0));
+        Ok(self
+            .begin_statement(&rules, &[event], &set.collect::<Vec<_>>())
+            .await?)
+    }
+
     async fn follow(
         &mut self,
         reference: &Arc<Reference>,
@@ -169,16 +188,12 @@ impl Evaluator<'_> {
             &reference.set_places(gained.is_none()),
         );
         let deletes = action == Action::Cascade && gained.is_none();
-        self.begin_statement(
-            &rules,
-            &[if deletes {
-                Event::Delete
-            } else {
-                Event::Update
-            }],
-            set,
-        )
-        .await?;
+        let event = if deletes {
+            Event::Delete
+        } else {
+            Event::Update
+        };
+        self.begin_action(reference, event).await?;
         let (index, children) = self.find_children(reference, &values).await?;
         let (read, is_stepwise) = (ReadState::Read(index), !rules.triggers.is_empty());
         let (mut changes, mut growth) = (Vec::with_capacity(children.len()), 0);

@@ -22,6 +22,7 @@ use crate::plan::evaluate::holds;
 use crate::plan::function::search::trigger::update_vector;
 use crate::plan::invocation::{Firing, Invocation};
 use crate::types::encode::row_hash;
+use crate::types::id::TableId;
 use crate::types::{Array, Row, Type, Value, cast, row_bytes};
 
 /// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
@@ -157,21 +158,16 @@ impl Evaluator<'_> {
     /// Queues the triggers AFTER a row that was written.
     pub(super) async fn after_row(&mut self, rules: &Rules, change: RowEvent<'_>) -> Result<()> {
         let event = change.event();
-        let mut watching = rules
-            .triggers
-            .iter()
-            .filter(|it| it.trigger.options.has_transition_tables());
-        if let Some(armed) = watching.find(|it| it.fires(event, change.set)) {
-            let tables = self
-                .fired
-                .transitions
-                .entry((rules.table.id, event))
-                .or_default();
-            for (table, row) in tables.iter_mut().zip([change.old, change.new]) {
-                table.extend(row.map(|it| armed.record(Some(it))));
-                self.fired.bytes += row.map_or(0, |it| row_bytes(it));
-            }
-            self.context.limits.check_gathered(self.fired.bytes)?;
+        let mut own = rules.triggers.iter();
+        let own = own
+            .find(|it| it.trigger.options.has_transition_tables() && it.fires(event, change.set));
+        if let Some(armed) = own {
+            self.note_transition((armed, event), change, |row| armed.record(Some(row)))?;
+        }
+        if let Some((armed, event)) = self.watching_above(rules.table.id, event) {
+            self.note_transition((&armed, event), change, |row| {
+                armed.record_of(&rules.table, row)
+            })?;
         }
         for armed in for_rows(rules, false, event, change.set) {
             if let Some(due) = self.due(armed, event, (change.old, change.new)).await? {
@@ -182,6 +178,40 @@ impl Evaluator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Finds a queued trigger whose transition tables get the rows of a partition, and its event.
+    fn watching_above(&self, partition: TableId, event: Event) -> Option<(Arc<Armed>, Event)> {
+        let event = if self.fired.is_moving {
+            Event::Update
+        } else {
+            event
+        };
+        let found = self.fired.statements.iter().find(|due| {
+            due.event == event
+                && due.armed.trigger.options.has_transition_tables()
+                && self
+                    .schema
+                    .lineage(partition)
+                    .skip(1)
+                    .any(|it| it == due.armed.table.id)
+        });
+        found.map(|it| (it.armed.clone(), event))
+    }
+
+    /// Adds a change to the transition tables of a trigger's table.
+    fn note_transition(
+        &mut self,
+        (armed, event): (&Armed, Event),
+        change: RowEvent<'_>,
+        record: impl Fn(&Row) -> Value,
+    ) -> Result<()> {
+        let tables = self.fired.transitions.entry((armed.table.id, event));
+        for (table, row) in tables.or_default().iter_mut().zip([change.old, change.new]) {
+            table.extend(row.map(&record));
+            self.fired.bytes += row.map_or(0, |it| row_bytes(it));
+        }
+        self.context.limits.check_gathered(self.fired.bytes)
     }
 
     /// Fires the queued triggers, after the statement's foreign keys were checked.

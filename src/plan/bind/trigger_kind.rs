@@ -18,8 +18,13 @@ pub(super) fn check_kind(create: &CreateTrigger, table: &Table, schema: &Schema)
         return Ok(());
     }
     let is_partition = schema.partition_parent(table.id).is_some();
-    if schema.is_partitioned(table.id) || is_partition && create.is_for_rows {
-        return Err(Error::unsupported("a transition table over partitions"));
+    if create.is_for_rows && schema.is_partitioned(table.id) {
+        let message = format!("\"{}\" is a partitioned table", table.name);
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if create.is_for_rows && is_partition {
+        let message = "ROW triggers with transition tables are not supported on partitions";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     let [old, new] = create.options.transition_tables();
     let message = match () {

@@ -79,6 +79,15 @@ impl Armed {
         })
     }
 
+    /// The same for a row of a partition, whose columns may have another order.
+    pub fn record_of(&self, partition: &Table, row: &Row) -> Value {
+        let places = self
+            .table
+            .visible()
+            .filter_map(|it| partition.column_named(&it.1.name));
+        Value::Record(places.map(|(place, _)| row[place].clone()).collect())
+    }
+
     /// Writes the fields that the routine has returned to a row.
     pub fn take_record(&self, fields: &[Value], row: &mut Row) {
         for ((place, _), value) in self.table.visible().zip(fields) {
