@@ -37,6 +37,9 @@ pub const FORMAT_ENCODINGS: u32 = 5;
 /// The format from which on users and data clusters can have settings.
 pub const FORMAT_DEFAULTS: u32 = 7;
 
+/// The format from which on definitions can use the type `jsonpath`.
+pub const FORMAT_JSONPATH: u32 = 7;
+
 /// The format from which on there are roles, privileges and policies.
 pub const FORMAT_RIGHTS: u32 = 5;
 

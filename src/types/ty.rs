@@ -390,7 +390,9 @@ impl Type {
         match self {
             Type::Defined(_) => return true,
             // The oids of configurations differ between the databases of replicas.
-            Type::Packed(kind, _) => return !matches!(kind, Kind::Regconfig | Kind::Refcursor),
+            Type::Packed(kind, _) => {
+                return !matches!(kind, Kind::Regconfig | Kind::Refcursor | Kind::Jsonpath);
+            }
             Type::Array(element) => return element.is_storable(),
             _ => {}
         }

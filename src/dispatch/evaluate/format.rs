@@ -3,10 +3,12 @@
 use crate::catalog::Catalog;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::extension::MODDATETIME;
+use crate::catalog::group::FORMAT_JSONPATH;
 use crate::catalog::group::{
     FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_MODDATETIME,
     FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
 };
+use crate::catalog::rights::RightsChange;
 use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
 use crate::catalog::trigger::SUPPRESS_REDUNDANT;
 use crate::error::Result;
@@ -27,12 +29,15 @@ pub(super) fn check_format(
         if let Some((format, feature)) = feature_of(change, schema) {
             catalog.expect_format(format, feature)?;
         }
-        if !catalog.all_nodes_know(FORMAT_CLAUSES.max(FORMAT_PACKED_TYPES)) {
+        if !catalog.all_nodes_know(FORMAT_JSONPATH) {
             contents.add(change);
         }
     }
     if let Some(clause) = contents.texts.rare_clause {
         catalog.expect_format(FORMAT_CLAUSES, &format!("views with {clause}"))?;
+    }
+    if contents.has_jsonpath() {
+        catalog.expect_format(FORMAT_JSONPATH, "the type jsonpath")?;
     }
     contents.packed_type().map_or(Ok(()), |kind| {
         catalog.expect_format(FORMAT_PACKED_TYPES, &format!("the type {}", kind.name()))
@@ -77,8 +82,7 @@ fn feature_of_key(key: &ForeignKey) -> Option<(u32, &'static str)> {
     is_new.then_some((FORMAT_FOREIGN_KEYS, "foreign keys of this kind"))
 }
 
-/// The types and stored expressions of changes, except for those of policies and partition keys,
-/// which need a later format anyway.
+/// The types and stored expressions of changes, except for those of partition keys.
 #[derive(Default)]
 struct Contents {
     types: Vec<Type>,
@@ -116,6 +120,13 @@ impl Contents {
                     .extend(routine.types().filter_map(Type::from_oid));
                 self.add_texts(routine.parameters.iter().flat_map(|it| &it.default));
             }
+            C::Rights(RightsChange::Put(_, rights)) => {
+                let conditions = rights
+                    .policies
+                    .iter()
+                    .flat_map(|it| it.using.iter().chain(&it.check));
+                self.add_texts(conditions.map(|it| &it.query));
+            }
             C::PutTriggers { triggers, .. } => {
                 self.add_texts(triggers.iter().flat_map(|it| &it.condition))
             }
@@ -146,6 +157,11 @@ impl Contents {
         texts
             .into_iter()
             .for_each(|it| self.texts.add_statement(it));
+    }
+
+    fn has_jsonpath(&self) -> bool {
+        let mut declared = self.types.iter().filter_map(packed_in);
+        self.texts.casts.contains(Kind::Jsonpath.name()) || declared.any(|it| it == Kind::Jsonpath)
     }
 
     /// In an expression, each value of a packed type comes from a column, a cast or a call.

@@ -47,8 +47,15 @@ const PARAMETERS: &[(&str, &[&str], Option<&str>)] = &[
         &["jsonb_in", "path", "replacement", "insert_after"],
         None,
     ),
+    ("jsonb_path_exists", PATH, None),
+    ("jsonb_path_match", PATH, None),
+    ("jsonb_path_query", PATH, None),
+    ("jsonb_path_query_array", PATH, None),
+    ("jsonb_path_query_first", PATH, None),
     ("parse_ident", &["str", "strict"], None),
 ];
+
+const PATH: &[&str] = &["target", "path", "vars", "silent"];
 
 impl Binder<'_> {
     /// Returns the call with all arguments in the order of the parameters.

@@ -29,7 +29,6 @@ const UNBUILT: &[&str] = &[
     "txid_snapshot",
     "xid",
     "xid8",
-    "jsonpath",
     "any",
     "anyarray",
     "anyelement",

@@ -1,7 +1,7 @@
 //! Operators and functions that inspect or change json and jsonb. Those that
 //! create JSON from SQL values are in `json_build`.
 //!
-//! Not handled: jsonpath, and the functions that fill composite types.
+//! Not handled: the functions that fill composite types.
 
 use std::borrow::Cow;
 

@@ -34,6 +34,7 @@ mod hstore;
 mod integer;
 mod json;
 mod json_build;
+mod jsonpath;
 mod like;
 mod memo;
 mod money;

@@ -66,6 +66,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::sample::TABLES,
     super::encoding::TABLES,
     super::variadic::TABLES,
+    super::jsonpath::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

@@ -68,7 +68,6 @@ pub fn operator_among(
     };
     match choose(candidates, &arguments, &assumed) {
         Choice::One(candidate) => finish(&candidate, &arguments),
-        Choice::None if matches!((symbol, arguments.as_slice()), ("@?" | "@@", [Type::Jsonb, Type::Unknown])) => Err(Error::unsupported("jsonpath")),
         Choice::None => Err(unknown_operator(
             "operator does not exist",
             SqlState::UNDEFINED_FUNCTION,

@@ -45,7 +45,7 @@ pub(super) fn convert(
         (
             Type::Json
             | Type::Jsonb
-            | Type::Packed(Kind::Xml | Kind::Refcursor, _)
+            | Type::Packed(Kind::Xml | Kind::Refcursor | Kind::Jsonpath, _)
             | Type::Name
             | Type::Unknown,
             _,

@@ -8,12 +8,15 @@ use super::point::Point;
 use super::range_format::{self, Reading, Writing};
 use super::tsquery::Query;
 use super::tsvector::{self, Vector};
-use super::{mac, money, tsquery_text, xml};
-use crate::error::Result;
+use super::{jsonpath, mac, money, tsquery_text, xml};
+use crate::error::{Error, Result};
 use crate::limits::check_value;
 use crate::types::Value;
 use crate::types::reading::{take, take_text};
 use crate::types::settings::Io;
+
+/// The byte before the text of a path in binary format.
+const JSONPATH_VERSION: u8 = 1;
 
 /// Reads the text of a value. `bound` reads the bounds of ranges.
 pub(crate) fn input(text: &str, kind: Kind, bound: Reading<'_, str>) -> Result<Value> {
@@ -29,6 +32,7 @@ pub(crate) fn input(text: &str, kind: Kind, bound: Reading<'_, str>) -> Result<V
         Kind::Bit | Kind::Varbit => Bits::parse(text).map(|it| it.pack(kind)),
         Kind::Money => money::parse(text).map(money::pack),
         Kind::Xml => xml::parse(text),
+        Kind::Jsonpath => jsonpath::input(text),
         Kind::Refcursor => Ok(Value::cursor(text)),
         Kind::Point => Point::parse(text).map(Point::pack),
     }
@@ -54,6 +58,7 @@ pub(crate) fn output(
         Kind::Money => money::write(money::cents(value), out),
         Kind::Xml => out.push_str(xml::text(value)),
         Kind::Refcursor => out.extend(value.cursor_name()),
+        Kind::Jsonpath => out.push_str(jsonpath::text(value)),
         Kind::Point => Point::of(value).write(io.settings.extra_float_digits, out),
     }
 }
@@ -74,6 +79,10 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: Reading<'_, [u8]>) -
         Kind::Money => Ok(money::pack(i64::from_be_bytes(take(input)?))),
         Kind::Xml => xml::parse(take_text(input)?),
         Kind::Refcursor => take_text(input).map(Value::cursor),
+        Kind::Jsonpath => match take(input)? {
+            [JSONPATH_VERSION] => jsonpath::input(take_text(input)?),
+            _ => Err(Error::unsupported("this binary format of jsonpath")),
+        },
         Kind::Point => Point::receive(input).map(Point::pack),
     }
 }
@@ -91,6 +100,11 @@ pub(crate) fn send(value: &Value, kind: Kind, bound: Writing<'_, Vec<u8>>, out: 
         Kind::Bit | Kind::Varbit => Bits::of(value).send(out),
         Kind::Money => out.extend(money::cents(value).to_be_bytes()),
         Kind::Xml => out.extend(xml::text(value).as_bytes()),
+        Kind::Jsonpath => out.extend(
+            [JSONPATH_VERSION]
+                .into_iter()
+                .chain(jsonpath::text(value).bytes()),
+        ),
         Kind::Refcursor => out.extend(value.cursor_name().unwrap_or_default().as_bytes()),
     }
 }

@@ -21,6 +21,7 @@ pub enum Kind {
     Point,
     /// The name of a cursor.
     Refcursor,
+    Jsonpath,
 }
 
 /// The type of the bounds of a range.
@@ -53,6 +54,7 @@ impl Kind {
             Kind::Tsquery,
             Kind::Regconfig,
             Kind::Refcursor,
+            Kind::Jsonpath,
         ]
         .into_iter()
         .chain([
@@ -95,7 +97,10 @@ impl Kind {
 
     /// Whether its values have equality and an order.
     pub fn has_order(self) -> bool {
-        !matches!(self, Kind::Xml | Kind::Point | Kind::Refcursor)
+        !matches!(
+            self,
+            Kind::Xml | Kind::Point | Kind::Refcursor | Kind::Jsonpath
+        )
     }
 
     /// The type of the bounds, if this is a range or multirange.
@@ -141,6 +146,7 @@ impl Kind {
             Kind::Money => ("money", 790, 791, 8, 'N'),
             Kind::Xml => ("xml", 142, 143, -1, 'U'),
             Kind::Refcursor => ("refcursor", 1790, 2201, -1, 'U'),
+            Kind::Jsonpath => ("jsonpath", 4072, 4073, -1, 'U'),
             Kind::Point => ("point", 600, 1017, 16, 'G'),
         }
     }

@@ -11,6 +11,7 @@ pub mod bits;
 pub(super) mod cast;
 pub mod configuration;
 pub(super) mod format;
+pub mod jsonpath;
 mod kind;
 pub mod mac;
 pub mod money;

@@ -45,6 +45,12 @@ thread_local! {
     static EXPRESSIONS: Memo<(String, Flags), Expression> = Memo::new();
 }
 
+/// Whether a pattern matches a part of a text, with flags as in `regexp_like`.
+pub(super) fn is_like(source: &str, pattern: &str, flags: &str) -> Result<bool> {
+    spend(source.len())?;
+    Ok(Expression::get(pattern, Flags::parse(flags)?)?.is_match(source))
+}
+
 /// A compiled expression.
 struct Expression {
     regex: Regex,

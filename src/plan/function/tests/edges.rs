@@ -199,6 +199,7 @@ const JSONS: &[&str] = &[
 const PACKED: &[&str] = &[
     "",
     "english",
+    "$.**[0 to last] ? (@.size() > -$.a || @ like_regex \"a\").keyvalue()",
     "a:1A,16383 b:2 c",
     "!a:* <16384> (b:A | !c) & a",
     "0.0.0.0/0",

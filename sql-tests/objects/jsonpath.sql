@@ -1,0 +1,34 @@
+-- Each path in both modes: how it is printed, its items or its error, and its conditions.
+CREATE TABLE doc (id int PRIMARY KEY, j jsonb CHECK (j @? '$.n'));
+INSERT INTO doc VALUES (1, '{"n": 1, "text": "1.5", "a": {"b": [null, true]}, "list": [1, 2, 3, 4],
+    "items": [{"name": "ab", "price": 3, "tags": ["x", "y"]}, {"name": "b", "price": 1.50}, {"name": "Ac", "price": null}, 7]}');
+INSERT INTO doc VALUES (2, '{}');
+CREATE FUNCTION items(j jsonb, path jsonpath, vars jsonb) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+    RETURN concat_ws(' ', jsonb_path_query_array(j, path, vars), jsonb_path_exists(j, path, vars, true), jsonb_path_match(j, path, vars, true));
+EXCEPTION WHEN OTHERS THEN RETURN SQLSTATE || ' ' || SQLERRM; END $$;
+SELECT (mode || path)::jsonpath, items(j, (mode || path)::jsonpath, '{"start": "a", "least": 3}')
+FROM doc, unnest(ARRAY['', 'strict ']) AS mode, unnest(ARRAY[
+    '$', '$.a', '$.missing',
+    '$.a.b', '$.list[*]', '$.list[0, 2 to last]',
+    '$.list[last - 1]', '$.list[9]', '$.list[1.9]',
+    '$.list["a"]', '$.n[0]', '$.list.size()',
+    '$.n.size()', '$.*.type()', '$.items.price',
+    '$.items[*].price', '$.items[*] ? (@.price > 2 && @.tags == "x").name', '$.items[*] ? (!(@.price < 2) || exists(@.tags[1])).name',
+    '$.items[*] ? ((@.price > "a") is unknown).name', '$.items[*] ? (@.name starts with $start).name', '$.items[*].name ? (@ like_regex "^A\\w" flag "i")',
+    '$.items[*] ? (@.price != null)."name"', '$.list ? (@ >= $least)', '$.list[*] > 2',
+    '$.list[*] == "a" || $.n == 1', '$.n * (2 + 3) - -1 / 4 % 3', '-$.list[0 to 1]',
+    '$.list + 1', '$.n / 0', '($.n - 3.5).abs().floor()',
+    '$.text.double().ceiling()', '$.a.abs()', '$.**.price',
+    '$.**{2}', '$.a.**{last}', '$.keyvalue().key',
+    '$unknown', '1e2 + .5'
+]) WITH ORDINALITY AS p (path, n) ORDER BY n, mode;
+SELECT jsonb_path_query(j, '$.list[*] ? (@ > 2)'), j @? 'strict $.no' AS silent, j @@ '$.n == 1' AS holds, j @@ '$.n' AS neither FROM doc;
+SELECT jsonb_path_query_first(j, 'strict $.items[*].name', silent => true, vars => '{}'), jsonb_path_query_first(j, '$.no') FROM doc;
+SELECT jsonb_path_match(j, '$.list[*]') FROM doc;
+SELECT jsonb_path_exists(j, '$', '1') FROM doc;
+CREATE VIEW cheap AS SELECT item FROM doc, jsonb_path_query(j, '$.items[*] ? (@.price < 2)') AS item;
+TABLE cheap;
+SELECT '@.a'::text::jsonpath;
+SELECT '$.a ? (@.b)'::text::jsonpath;
+SELECT '$['::text::jsonpath;
+SELECT ''::text::jsonpath;

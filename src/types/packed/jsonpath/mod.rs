@@ -1,0 +1,26 @@
+//! The paths of SQL/JSON. A value is the text that PostgreSQL prints for one.
+
+mod parse;
+mod print;
+mod token;
+mod tree;
+
+use super::kind::Kind;
+use crate::error::Result;
+use crate::types::Value;
+
+pub use parse::parse;
+pub use tree::{Condition, LAST_LEVEL, Method, Path, Step, Term};
+
+/// Reads a path.
+pub(super) fn input(text: &str) -> Result<Value> {
+    let printed = parse(text)?.to_string();
+    Ok(Value::Packed(Kind::Jsonpath, [Value::text(printed)].into()))
+}
+
+pub fn text(value: &Value) -> &str {
+    match value.parts() {
+        [Value::Text(text)] => text,
+        _ => "",
+    }
+}

@@ -1,0 +1,113 @@
+//! Splits a path into tokens.
+
+use crate::error::{Error, Result, SqlState};
+use crate::types::Numeric;
+
+/// The maximum number of tokens. It also bounds the depth of a path.
+const TOKENS_MAX: usize = 1000;
+
+/// Longer ones come first.
+const MARKS: [&str; 26] = [
+    "**", "&&", "||", "==", "!=", "<>", "<=", ">=", "<", ">", "!", "+", "-", "*", "/", "%", "(",
+    ")", "[", "]", "{", "}", ",", ".", "?", "@",
+];
+
+pub(super) enum Token {
+    Mark(&'static str),
+    Word(String),
+    String(String),
+    Number(Numeric),
+    Variable(String),
+}
+
+/// Returns each token with its text.
+pub(super) fn tokens(text: &str) -> Result<Vec<(Token, &str)>> {
+    let (mut all, mut rest) = (Vec::new(), text.trim_ascii_start());
+    while !rest.is_empty() {
+        if all.len() >= TOKENS_MAX {
+            let message = format!("a jsonpath has at most {TOKENS_MAX} tokens");
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
+        }
+        let (token, length) = first(rest)?;
+        all.push((token, &rest[..length]));
+        rest = rest[length..].trim_ascii_start();
+    }
+    Ok(all)
+}
+
+/// The error for a token, or for the end.
+pub(super) fn unexpected(text: Option<&str>) -> Error {
+    let place = text.map_or("end".to_owned(), |it| format!("or near \"{it}\""));
+    let message = format!("syntax error at {place} of jsonpath input");
+    Error::new(SqlState::SYNTAX_ERROR, message)
+}
+
+/// The first token and its length.
+fn first(text: &str) -> Result<(Token, usize)> {
+    let digits = text.strip_prefix('.').unwrap_or(text);
+    if digits.starts_with(|it: char| it.is_ascii_digit()) {
+        let length = number_length(text);
+        return Ok((Token::Number(Numeric::parse(&text[..length])?), length));
+    }
+    if let Some(mark) = MARKS.into_iter().find(|it| text.starts_with(it)) {
+        let same = if mark == "<>" { "!=" } else { mark };
+        return Ok((Token::Mark(same), mark.len()));
+    }
+    if text.starts_with('"') {
+        return string(text).map(|(text, length)| (Token::String(text), length));
+    }
+    let name = text.strip_prefix('$');
+    if let Some(quoted) = name.filter(|it| it.starts_with('"')) {
+        return string(quoted).map(|(name, length)| (Token::Variable(name), length + 1));
+    }
+    let ends = |it: char| it.is_ascii_whitespace() || "?%$.[]{}()|&!=<>@#,*:-+/\\\"".contains(it);
+    let word = name.unwrap_or(text).split(ends).next().unwrap_or_default();
+    match (name, word) {
+        (Some(_), "") => Ok((Token::Mark("$"), 1)),
+        (Some(_), name) => Ok((Token::Variable(name.to_owned()), name.len() + 1)),
+        (None, "") => Err(unexpected(text.get(..1))),
+        (None, word) => Ok((Token::Word(word.to_owned()), word.len())),
+    }
+}
+
+fn number_length(text: &str) -> usize {
+    let after_digits = |at: usize| at + text[at..].bytes().take_while(u8::is_ascii_digit).count();
+    let mut end = after_digits(0);
+    if text[end..].starts_with('.') {
+        end = after_digits(end + 1);
+    }
+    if text[end..].starts_with(['e', 'E']) {
+        end = after_digits(end + 1 + usize::from(text[end + 1..].starts_with(['+', '-'])));
+    }
+    end
+}
+
+/// The string in quotes at the start of a text, and its length with them.
+fn string(text: &str) -> Result<(String, usize)> {
+    let (mut string, mut rest) = (String::new(), text[1..].chars());
+    loop {
+        let mut next = || rest.next().ok_or_else(|| unexpected(None));
+        string.push(match next()? {
+            '"' => break,
+            '\\' => match next()? {
+                'b' => '\u{8}',
+                'f' => '\u{c}',
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                'v' => '\u{b}',
+                'x' => coded(rest.by_ref().take(2))?,
+                'u' => coded(rest.by_ref().take(4))?,
+                other => other,
+            },
+            other => other,
+        });
+    }
+    Ok((string, text.len() - rest.as_str().len()))
+}
+
+fn coded(mut digits: impl Iterator<Item = char>) -> Result<char> {
+    let code = digits.try_fold(0, |code, it| Some(code * 16 + it.to_digit(16)?));
+    let character = code.and_then(char::from_u32).filter(|it| *it != '\0');
+    character.ok_or_else(|| Error::unsupported("this escape in a jsonpath"))
+}
