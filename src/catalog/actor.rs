@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use super::privilege::{Grants, Kind, Privileges, Role};
+use super::role::{READ_ALL, WRITE_ALL};
 use super::schema::{Namespace, Schema};
 use super::{Catalog, Cluster, User, UserKind};
 use crate::error::{Error, Result, SqlState};
@@ -251,7 +252,21 @@ impl Actor {
             None if owns || kind == Kind::Routine => (all, Privileges::NONE),
             None => Default::default(),
         };
+        let privileges = privileges | self.on_all(kind);
         (privileges, if owns { all } else { options })
+    }
+
+    /// What predefined roles give it on all objects of a kind.
+    fn on_all(&self, kind: Kind) -> Privileges {
+        let writing = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
+        let given = self.held.iter().map(|role| match (*role, kind) {
+            (Role::User(READ_ALL | WRITE_ALL), Kind::Namespace) => Privileges::USAGE,
+            (Role::User(READ_ALL), Kind::Table | Kind::Sequence) => Privileges::SELECT,
+            (Role::User(WRITE_ALL), Kind::Table) => writing,
+            (Role::User(WRITE_ALL), Kind::Sequence) => Privileges::UPDATE,
+            _ => Privileges::NONE,
+        });
+        given.fold(Privileges::NONE, |all, it| all | it)
     }
 
     /// The same for a column, including what it has on the whole table.

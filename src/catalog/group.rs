@@ -40,6 +40,9 @@ pub const FORMAT_DEFAULTS: u32 = 7;
 /// The format from which on definitions can use the type `jsonpath`.
 pub const FORMAT_JSONPATH: u32 = 7;
 
+/// The format from which on predefined roles give privileges.
+pub const FORMAT_PREDEFINED_ROLES: u32 = 7;
+
 /// The format from which on there are roles, privileges and policies.
 pub const FORMAT_RIGHTS: u32 = 5;
 

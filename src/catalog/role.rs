@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::privilege::Privileges;
 use crate::types::id::{ClusterId, UserId};
 
+/// The predefined roles that may read or write all data. Each is created when it is first granted.
+pub const READ_ALL: UserId = UserId(uuid::Uuid::from_u128(6181));
+pub const WRITE_ALL: UserId = UserId(uuid::Uuid::from_u128(6182));
+pub const PREDEFINED: [(&str, UserId); 2] = [
+    ("pg_read_all_data", READ_ALL),
+    ("pg_write_all_data", WRITE_ALL),
+];
+
 /// The default is what users had before there were roles.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Dispatch;
 use crate::auth;
 use crate::catalog::defaults::{DefaultChange, Sessions};
-use crate::catalog::group::{FORMAT_DEFAULTS, FORMAT_RIGHTS};
+use crate::catalog::group::{FORMAT_DEFAULTS, FORMAT_PREDEFINED_ROLES, FORMAT_RIGHTS};
 use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{Place, ScramVerifier, UserKind};
 use crate::error::{Error, Result, SqlState};
@@ -65,6 +65,30 @@ impl Dispatch {
             verifier,
             options,
         })
+    }
+
+    /// Creates a predefined role unless it exists. Fails if another role has its name.
+    pub async fn ensure_predefined(&self, name: &str, id: UserId) -> Result<()> {
+        let exists = || self.catalog().users.contains_key(&id);
+        if exists() {
+            return Ok(());
+        }
+        self.catalog()
+            .expect_format(FORMAT_PREDEFINED_ROLES, "predefined roles")?;
+        let command = Command::CreateUser {
+            id,
+            service: UserId(self.runtime.random_uuid()),
+            name: name.to_owned(),
+            email: None,
+            kind: UserKind::User,
+            verifier: None,
+            options: RoleOptions {
+                no_login: true,
+                ..RoleOptions::default()
+            },
+        };
+        let created = self.agree(command).await;
+        if exists() { Ok(()) } else { created }
     }
 
     /// Returns the SCRAM verifier of a password, with a random salt.

@@ -7,7 +7,7 @@ use super::variables::AUTHORIZATION;
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
 use crate::catalog::actor::Roles;
 use crate::catalog::privilege::Role;
-use crate::catalog::role::{Attributes, Granted, RoleChange, RoleOptions};
+use crate::catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
 use crate::catalog::schema::Schema;
 use crate::catalog::{ScramVerifier, User, UserKind};
 use crate::dispatch::Dispatch;
@@ -104,6 +104,7 @@ impl Session {
             None => None,
         };
         let mut options = RoleOptions::default().with(given.attributes);
+        self.ensure_predefined(&given.member_of).await?;
         let roles = self.roles(&given.member_of)?;
         options
             .member_of
@@ -193,6 +194,7 @@ impl Session {
         is_option: bool,
         is_revoke: bool,
     ) -> Result<()> {
+        self.ensure_predefined(roles).await?;
         let (roles, grantees) = (self.roles(roles)?, self.roles(members)?);
         let catalog = self.catalog();
         let found =
@@ -222,6 +224,19 @@ impl Session {
             is_revoke,
         };
         self.change_roles(self.dispatch.role_change(change)?).await
+    }
+
+    /// Creates the predefined roles among these, which only an admin can be the first to grant.
+    async fn ensure_predefined(&mut self, names: &[String]) -> Result<()> {
+        for name in names.iter().filter(|it| it.starts_with("pg_")) {
+            match PREDEFINED.into_iter().find(|it| it.0 == name) {
+                _ if self.need_admin().is_err() => {}
+                Some((name, id)) => self.dispatch.ensure_predefined(name, id).await?,
+                None if self.user_id(name).is_ok() => {}
+                None => return Err(Error::unsupported(format!("the predefined role {name}"))),
+            }
+        }
+        Ok(())
     }
 
     /// Creates the SCRAM verifier of a password. Returns `None` if the user is

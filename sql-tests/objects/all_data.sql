@@ -1,0 +1,21 @@
+-- The predefined roles for all data.
+CREATE SCHEMA books;
+CREATE TABLE books.entry (id int PRIMARY KEY);
+CREATE TABLE books.secret (id int PRIMARY KEY);
+INSERT INTO books.secret VALUES (1);
+ALTER TABLE books.secret ENABLE ROW LEVEL SECURITY;
+CREATE ROLE reads_all IN ROLE pg_read_all_data;
+CREATE ROLE writes_all;
+GRANT pg_write_all_data TO writes_all;
+SET ROLE writes_all;
+INSERT INTO books.entry VALUES (1);
+SELECT * FROM books.entry;
+TRUNCATE books.entry;
+SET ROLE reads_all;
+SELECT *, has_table_privilege('books.entry', 'select') FROM books.entry;
+SELECT * FROM books.secret;
+DELETE FROM books.entry;
+RESET ROLE;
+REVOKE pg_read_all_data FROM reads_all;
+SELECT has_table_privilege('reads_all', 'books.entry', 'select');
+DROP ROLE reads_all, writes_all;
