@@ -55,6 +55,7 @@ mod ordered_set;
 mod output;
 mod owner;
 mod part;
+mod partial_aggregate;
 mod partition;
 mod policy;
 mod privileges;

@@ -5,11 +5,13 @@
 //! this table returns the keys (NULL if they are not in the set), the
 //! aggregates and the values of GROUPING. UNION ALL combines these, and the
 //! select list, HAVING, window functions and ORDER BY are applied to the
-//! result.
+//! result. If one set has all keys, as with ROLLUP and CUBE, the common table is
+//! already grouped by them where possible, so that the rows are read only once.
 
 use std::collections::BTreeSet;
 
 use super::Binder;
+use super::partial_aggregate::split;
 use super::select::Targets;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::walk;
@@ -239,11 +241,13 @@ impl Binder<'_> {
                 spread.replace_with_group_columns(by, false)?;
             }
         }
-        let columns = spread.source_columns();
+        let groups = spread.group_in_source();
+        let keys = groups.as_ref().map_or(&[][..], |_| &grouping.keys);
+        let columns = groups.unwrap_or_else(|| spread.source_columns());
         let common = CommonTable {
             id: self.common(),
             name: "source".to_owned(),
-            query: source(select.from, select.filter, &columns),
+            query: source(select.from, select.filter, &columns, keys),
             recursive: false,
             materialized: Some(true),
         };
@@ -341,6 +345,40 @@ impl GroupingRewrite<'_> {
             inner |= !self.known.contains(&relation);
         });
         own && !inner
+    }
+
+    /// Changes the aggregates so that they combine the groups of all keys. Returns the columns of
+    /// these groups, or `None` if the rows themselves are needed.
+    fn group_in_source(&mut self) -> Option<Vec<Expression>> {
+        let Grouping { keys, sets } = self.grouping;
+        let is_plain = |key: &Expression| {
+            let mut columns = Vec::new();
+            collect(key, &self.own, &mut columns);
+            let has_subquery = visit::any(key, &mut |it| visit::subquery(it).is_some());
+            !columns.is_empty() && !has_subquery && !visit::is_volatile(key)
+        };
+        let has_all_keys = |set: &Vec<usize>| set.len() == keys.len();
+        if sets.len() < 2 || keys.is_empty() || !sets.iter().any(has_all_keys) {
+            return None;
+        }
+        let mut columns = keys.iter().all(is_plain).then(|| keys.clone())?;
+        let mut pieces = self.pieces.clone();
+        for piece in &mut pieces {
+            if keys.contains(piece) || matches!(piece.kind, ExpressionKind::Grouping(_)) {
+                continue;
+            }
+            let mut is_own = true;
+            visit::columns(piece, &mut |it, _| is_own &= self.own.contains(&it));
+            let split = split(piece).filter(|_| is_own)?;
+            *piece = split.total;
+            for partial in split.partial {
+                if !columns.contains(&partial) {
+                    columns.push(partial);
+                }
+            }
+        }
+        self.pieces = pieces;
+        Some(columns)
     }
 
     /// Returns the columns of FROM to which the pieces and keys refer.
@@ -455,8 +493,13 @@ fn over_source(expression: &mut Expression, relation: RelationId, columns: &[Exp
 }
 
 /// Builds the query of the common table: FROM and WHERE, with the columns that
-/// the groups need.
-fn source(from: Vec<From>, filter: Option<Expression>, columns: &[Expression]) -> Query {
+/// the groups need. With `keys` it is grouped.
+fn source(
+    from: Vec<From>,
+    filter: Option<Expression>,
+    columns: &[Expression],
+    keys: &[Expression],
+) -> Query {
     let types = columns.iter().map(|column| column.ty.clone());
     plain(
         Select {
@@ -464,8 +507,8 @@ fn source(from: Vec<From>, filter: Option<Expression>, columns: &[Expression]) -
             projection: columns.to_vec(),
             from,
             filter,
-            group_by: Vec::new(),
-            grouped: false,
+            group_by: keys.to_vec(),
+            grouped: !keys.is_empty(),
             having: None,
         },
         named(types),

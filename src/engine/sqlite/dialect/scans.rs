@@ -206,7 +206,11 @@ fn has_in_from(query: &Query, id: CommonTableId) -> bool {
             From::Table { .. } | From::Function { .. } => false,
         }
     }
-    matches!(&query.body, Body::Select(select) if select.from.iter().any(|it| has(it, id)))
+    match &query.body {
+        Body::Select(select) => select.from.iter().any(|it| has(it, id)),
+        Body::SetOperation { left, .. } => has_in_from(left, id),
+        Body::Values(_) => false,
+    }
 }
 
 /// Lists the items of a join. The terms of inner joins mean the same in WHERE.
