@@ -22,6 +22,9 @@ use crate::limits::{scope, sorted};
 use crate::types::compare::compare;
 use crate::types::{Row, Value};
 
+/// Up to this many groups are sorted. More would take longer than finding them.
+const SORTED_MAX: usize = 50_000;
+
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_aggregate_function("pyql_group", VARIADIC, STEADY, Hashing)
 }
@@ -121,7 +124,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The rows in the order of their keys, which is the same if the query sorts.
+    /// The rows. Few are in the order of their keys, as in the form of the query that sorts.
     fn finish(mut self) -> Result<Vec<Row>> {
         let grouping = grouping(&self.execution, self.number)?;
         let mut foldings = self.foldings.into_iter();
@@ -133,6 +136,9 @@ impl Groups {
                     None => Value::Null,
                 });
             }
+        }
+        if self.rows.len() > SORTED_MAX {
+            return Ok(self.rows);
         }
         sorted(self.rows, |a, b| {
             let keys = a.iter().zip(b).take(grouping.keys);
