@@ -6,6 +6,9 @@ SELECT id, s + 0, i * 1, b - 0, s / 2, s % 2, i % -1, b % -1, s + b / 2, s::int8
 SELECT id, n * n, n * n * n, n + m, m - n, m * i, b * m, m * (1 - m), m * 0, (m * 1.005)::numeric(10, 2), (m + 0)::int FROM t ORDER BY id;
 SELECT id, n + 0 = m, n * 1 < m, m * 2 >= i FROM t ORDER BY id;
 SELECT sum(CASE WHEN id > 2 THEN m ELSE 0 END), sum(n) FILTER (WHERE id <> 3) FROM t;
+SELECT id, n / 3, m / 7, 1 / n, n / -0.07, m / b, b / n, i / 3.0 * m FROM t ORDER BY id;
+SELECT sum(g / 8.0 / (g % 9 + 1)), avg(1.0 / g), sum(-g * 1000.5 / 0.0003) FROM generate_series(1, 3000) g;
+SELECT n / m FROM t;
 SELECT s + s FROM t;
 SELECT i + 1 FROM t;
 SELECT i / -1 FROM t;

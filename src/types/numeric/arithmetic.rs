@@ -230,18 +230,17 @@ impl Numeric {
     }
 
     fn division_scale(&self, other: &Numeric) -> i64 {
-        let (weight_a, first_a) = self.leading_group();
-        let (weight_b, first_b) = other.leading_group();
-        let mut weight = weight_a - weight_b;
-        if first_a <= first_b {
-            weight -= 1;
-        }
-        let scale_of = |n: &Numeric| i64::from(n.scale().unwrap_or(0));
-        (MINIMUM_SIGNIFICANT_DIGITS - weight * GROUP_DIGITS)
-            .max(scale_of(self))
-            .max(scale_of(other))
-            .clamp(0, MAXIMUM_DISPLAY_SCALE)
+        let least = self.scale().max(other.scale()).unwrap_or(0).into();
+        quotient_scale(self.leading_group(), other.leading_group(), least)
     }
+}
+
+/// The same from the leading groups of the operands, and the larger of their scales.
+pub(super) fn quotient_scale(dividend: (i64, i64), divisor: (i64, i64), least: i64) -> i64 {
+    let weight = dividend.0 - divisor.0 - i64::from(dividend.1 <= divisor.1);
+    (MINIMUM_SIGNIFICANT_DIGITS - weight * GROUP_DIGITS)
+        .max(least)
+        .clamp(0, MAXIMUM_DISPLAY_SCALE)
 }
 
 fn infinity_of_sign(sign: i32) -> Numeric {

@@ -3,7 +3,8 @@
 use num_bigint::BigInt;
 use num_traits::ToPrimitive;
 
-use super::Numeric;
+use super::arithmetic::quotient_scale;
+use super::{GROUP_DIGITS, Numeric};
 
 /// The number of decimal digits that always fits into an i64.
 const DIGITS_MAX: usize = 18;
@@ -11,8 +12,18 @@ const DIGITS_MAX: usize = 18;
 /// The maximum number of digits after the point.
 const SCALE_MAX: u16 = 36;
 
-/// Room for these, a sign, a zero and the point.
-pub const PRINTED_BYTES: usize = SCALE_MAX as usize + 3;
+/// Room for the digits of an i128, a sign and the point.
+pub const PRINTED_BYTES: usize = 41;
+
+/// The powers of ten that fit into an i128.
+const POWERS: [i128; 39] = {
+    let (mut powers, mut place) = ([1; 39], 1);
+    while place < powers.len() {
+        powers[place] = powers[place - 1] * 10;
+        place += 1;
+    }
+    powers
+};
 
 /// `digits / 10^scale`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,20 +37,27 @@ impl ShortDecimal {
     #[inline]
     pub fn parse(text: &[u8]) -> Option<ShortDecimal> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
-        if unsigned.len() > DIGITS_MAX || !unsigned.first()?.is_ascii_digit() {
+        if unsigned.len() > 2 * DIGITS_MAX || !unsigned.first()?.is_ascii_digit() {
             return None;
         }
-        let (mut digits, mut scale) = (0_i64, None);
-        for (place, byte) in unsigned.iter().enumerate() {
-            match byte {
-                b'0'..=b'9' => digits = digits * 10 + i64::from(byte - b'0'),
-                b'.' if scale.is_none() => scale = Some(unsigned.len() - place - 1),
-                _ => return None,
+        let (mut digits, mut scale, mut rest) = (0_i128, None, unsigned.len());
+        for part in unsigned.chunks(DIGITS_MAX) {
+            let (mut number, mut shift) = (0_i64, 1_i64);
+            for byte in part {
+                rest -= 1;
+                match byte {
+                    b'0'..=b'9' => {
+                        (number, shift) = (number * 10 + i64::from(byte - b'0'), shift * 10);
+                    }
+                    b'.' if scale.is_none() => scale = Some(rest),
+                    _ => return None,
+                }
             }
+            digits = digits * i128::from(shift) + i128::from(number);
         }
-        let sign = if unsigned.len() < text.len() { -1 } else { 1 };
+        let is_negative = unsigned.len() < text.len();
         Some(ShortDecimal {
-            digits: i128::from(sign * digits),
+            digits: if is_negative { -digits } else { digits },
             scale: scale.unwrap_or(0) as u16,
         })
     }
@@ -49,7 +67,7 @@ impl ShortDecimal {
         let Numeric::Finite { digits, scale } = number else {
             return None;
         };
-        ShortDecimal::new(i128::from(digits.to_i64()?), *scale)
+        ShortDecimal::new(digits.to_i128()?, *scale)
     }
 
     fn new(digits: i128, scale: u16) -> Option<ShortDecimal> {
@@ -68,9 +86,7 @@ impl ShortDecimal {
         let scale = self.scale.max(other.scale);
         let digits = |it: ShortDecimal| match scale - it.scale {
             0 => Some(it.digits),
-            more => it
-                .digits
-                .checked_mul(10_i64.checked_pow(more.into())?.into()),
+            more => it.digits.checked_mul(*POWERS.get(usize::from(more))?),
         };
         Some((digits(self)?, digits(other)?, scale))
     }
@@ -93,6 +109,38 @@ impl ShortDecimal {
         ShortDecimal::new(digits, self.scale + other.scale)
     }
 
+    /// The quotient as [`Numeric::div`] rounds it. `None` if the divisor is zero.
+    pub fn checked_div(self, other: ShortDecimal) -> Option<ShortDecimal> {
+        let least = self.scale.max(other.scale).into();
+        let scale = quotient_scale(self.leading_group(), other.leading_group(), least);
+        let scale = u16::try_from(scale).ok()?;
+        let shift = POWERS.get(usize::from(scale + other.scale - self.scale))?;
+        let dividend = self.digits.checked_mul(*shift)?;
+        let quotient = dividend.checked_div(other.digits)?;
+        let rest = (dividend - quotient * other.digits).unsigned_abs();
+        let away = match rest * 2 >= other.digits.unsigned_abs() {
+            true => dividend.signum() * other.digits.signum(),
+            false => 0,
+        };
+        ShortDecimal::new(quotient + away, scale)
+    }
+
+    /// The weight and the value of the first digit in base 10,000.
+    fn leading_group(self) -> (i64, i64) {
+        let magnitude = self.digits.unsigned_abs();
+        let Some(last) = magnitude.checked_ilog10() else {
+            return (0, 0);
+        };
+        let exponent = i64::from(last) - i64::from(self.scale);
+        let excess = i64::from(last) - exponent.rem_euclid(GROUP_DIGITS);
+        let power = POWERS[excess.unsigned_abs() as usize].unsigned_abs();
+        let first = match excess >= 0 {
+            true => magnitude / power,
+            false => magnitude * power,
+        };
+        (exponent.div_euclid(GROUP_DIGITS), first as i64)
+    }
+
     /// The order, unless the scales differ too much.
     #[inline]
     pub fn compare(self, other: ShortDecimal) -> Option<std::cmp::Ordering> {
@@ -102,19 +150,32 @@ impl ShortDecimal {
 
     /// The text that PostgreSQL prints, at the end of `buffer`. `None` if it is too long.
     pub fn print(self, buffer: &mut [u8; PRINTED_BYTES]) -> Option<&[u8]> {
-        let mut rest = u64::try_from(self.digits.unsigned_abs()).ok()?;
+        let (magnitude, word) = (
+            self.digits.unsigned_abs(),
+            POWERS[DIGITS_MAX].unsigned_abs(),
+        );
+        let (mut high, mut rest) = match u64::try_from(magnitude) {
+            Ok(all) => (0, all),
+            Err(_) => (
+                u64::try_from(magnitude / word).ok()?,
+                (magnitude % word) as u64,
+            ),
+        };
         let mut start = PRINTED_BYTES;
         let mut put = |byte: u8| {
             start -= 1;
             buffer[start] = byte;
         };
         let mut written = 0;
-        while rest > 0 || written <= self.scale {
+        while rest > 0 || high > 0 || written <= self.scale {
             if written == self.scale && written > 0 {
                 put(b'.');
             }
             put(b'0' + (rest % 10) as u8);
             (rest, written) = (rest / 10, written + 1);
+            if usize::from(written) == DIGITS_MAX {
+                rest += std::mem::take(&mut high);
+            }
         }
         if self.digits < 0 {
             put(b'-');
@@ -146,10 +207,17 @@ mod tests {
     #[test]
     fn short_numbers_are_read_like_others() {
         let short = |text: &str| ShortDecimal::parse(text.as_bytes()).map(Numeric::from);
-        for text in ["0", "0.00", "-0.50", "12.345", "-999999999999999999"] {
+        for text in [
+            "0",
+            "0.00",
+            "-0.50",
+            "12.345",
+            "-999999999999999999",
+            "1234567890123456789.0000000000000001",
+        ] {
             assert_eq!(short(text), Numeric::parse(text).ok(), "{text}");
         }
-        for text in ["", "-", "NaN", "1e3", "1.2.3", "9999999999999999999"] {
+        for text in ["", "-", "NaN", "1e3", "1.2.3", &"9".repeat(37)] {
             assert_eq!(short(text), None, "{text}");
         }
     }
@@ -164,12 +232,18 @@ mod tests {
             "-0.05",
             "0.0000000000000001",
             "999999999.999",
+            "3",
+            "-7000",
+            "10000",
         ];
         for (a, b) in texts.iter().flat_map(|a| texts.map(|b| (*a, b))) {
             let [x, y] = [a, b].map(|it| ShortDecimal::parse(it.as_bytes()).unwrap());
             let [m, n] = [a, b].map(|it| Numeric::parse(it).unwrap());
             let shorts = [x.checked_add(y), x.checked_sub(y), x.checked_mul(y)];
-            for (short, long) in shorts.into_iter().zip([m.add(&n), m.sub(&n), m.mul(&n)]) {
+            let pairs = shorts.into_iter().zip([m.add(&n), m.sub(&n), m.mul(&n)]);
+            let quotient = x.checked_div(y).map(|it| (Some(it), m.div(&n)));
+            assert!(quotient.is_some() || n.is_zero() || a.len().max(b.len()) > 6);
+            for (short, long) in pairs.chain(quotient) {
                 let (short, long) = (short.unwrap(), long.unwrap());
                 assert_eq!(Numeric::from(short), long, "{a} {b}");
                 let mut text = String::new();

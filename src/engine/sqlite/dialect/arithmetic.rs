@@ -72,6 +72,7 @@ impl Arithmetic {
             ("-", _) => ShortDecimal::checked_sub,
             ("*", _) => ShortDecimal::checked_mul,
             ("/", Some(_)) => |a, b| Some(a.to_i64()?.checked_div(b.to_i64()?)?.into()),
+            ("/", None) => ShortDecimal::checked_div,
             ("%", Some(_)) => |a, b| Some(a.to_i64()?.checked_rem(b.to_i64()?)?.into()),
             _ => return None,
         };
