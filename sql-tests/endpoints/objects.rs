@@ -50,6 +50,11 @@ pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
             let began = std::time::Instant::now();
             let compared = compare(&place, &format!("of_{name}"), &script).await;
             wrong.extend(compared.err().map(|it| format!("{name}: {it}")));
+            // The node would keep calling their stopped replicas, and get slower with each script.
+            let admin = place.client("pyql").await;
+            for copy in ["", "_on_mysql", "_alone", "_restored"] {
+                run(&admin, &format!("DROP DATABASE IF EXISTS of_{name}{copy}")).await;
+            }
             println!("{:6.2} s {name}", began.elapsed().as_secs_f64());
         }
     }
