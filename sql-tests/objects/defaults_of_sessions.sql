@@ -32,7 +32,12 @@ ALTER ROLE with_defaults SET statement_timeout = '3s';
 SELECT rolconfig FROM pg_roles WHERE rolname = 'with_defaults';
 ALTER ROLE with_defaults SET timezone TO DEFAULT;
 \drds with_defaults
-DROP ROLE with_defaults;
+BEGIN;
+ALTER ROLE with_defaults SET lock_timeout = '1s';
+ROLLBACK;
+DO $$ BEGIN CREATE ROLE made_with_defaults; ALTER ROLE made_with_defaults SET search_path = a, b; END $$;
+SELECT rolname, rolconfig FROM pg_roles WHERE rolname LIKE '%with_defaults' ORDER BY 1;
+DROP ROLE with_defaults, made_with_defaults;
 SELECT count(*) FROM pg_db_role_setting WHERE setrole <> 0 AND setrole NOT IN (SELECT oid FROM pg_roles);
 BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY;
 SELECT current_setting('transaction_isolation') AS isolation, current_setting('transaction_read_only') AS read_only;

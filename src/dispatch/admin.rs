@@ -127,17 +127,11 @@ impl Dispatch {
         Ok(Command::Roles(change))
     }
 
-    /// Changes the settings with which sessions start.
-    pub async fn change_defaults(
-        &self,
-        of: Sessions,
-        change: DefaultChange,
-        request: Option<Relayed>,
-    ) -> Result<()> {
+    /// The command that changes the settings with which sessions start.
+    pub fn default_change(&self, of: Sessions, change: DefaultChange) -> Result<Command> {
         self.catalog()
             .expect_format(FORMAT_DEFAULTS, "settings of roles and databases")?;
-        self.agree_everywhere(Command::Defaults(of, change), request)
-            .await
+        Ok(Command::Defaults(of, change))
     }
 
     /// Creates a data cluster with embedded replicas on this node. Fails with

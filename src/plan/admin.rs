@@ -115,6 +115,7 @@ impl AdminStatement {
                 | A::DropUsers { .. }
                 | A::Grant { .. }
                 | A::GrantRoles { .. }
+                | A::Defaults { .. }
         )
     }
 

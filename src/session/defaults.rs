@@ -72,8 +72,7 @@ impl Session {
                 DefaultChange::Set(name, value)
             }
         };
-        self.dispatch
-            .change_defaults(of, change, self.relayed)
-            .await
+        let command = self.dispatch.default_change(of, change)?;
+        self.change_roles(command).await
     }
 }

@@ -185,6 +185,7 @@ fn concerns_only(command: &Command, users: &[UserId]) -> bool {
         | Command::AlterUser { id, .. }
         | Command::RenameUser { id, .. }
         | Command::DropUser { id } => users.contains(id),
+        Command::Defaults(of, _) => of.user.is_some_and(|it| users.contains(&it)),
         Command::Roles(change) => {
             are_among(&change.grantees)
                 || matches!(&change.granted, Granted::Roles(roles, _) if are_among(roles))
