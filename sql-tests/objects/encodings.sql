@@ -56,3 +56,7 @@ rollback;
 select ascii('é');
 set client_encoding = 'UTF8';
 select * from t order by id;
+set client_encoding = 'SJIS';
+select E'a\\', 'b\', E'c''';
+\set VERBOSITY sqlstate
+select E'a\'b';

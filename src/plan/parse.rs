@@ -46,7 +46,7 @@ use crate::limits::spend;
 use crate::plan::syntax::{Expr, Name, Path, Place, Query, Statement, TypeName};
 use keywords::Class;
 pub(crate) use keywords::{literal, needs_quotes};
-pub(crate) use lexer::{MAX_IDENTIFIER_BYTES, position};
+pub(crate) use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes};
 use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
 pub(crate) use policy::parse_condition;

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use super::error::protocol_violation;
 use crate::error::{Error, Result, SqlState};
+use crate::plan::parse::refuse_escaped_quotes;
 use crate::types::encoding::{Encoding, utf8};
 use crate::types::settings::Io;
 use crate::types::{Type, Value, text as text_format};
@@ -141,6 +142,15 @@ pub(super) fn with_utf8(body: &[u8], strings: usize, encoding: Encoding) -> Resu
         Cow::Borrowed(_) => Cow::Borrowed(body),
         Cow::Owned(text) => Cow::Owned([&text, rest].concat()),
     })
+}
+
+/// Fails if a statement is not safe in the encoding in which the client has written it.
+#[inline]
+pub(super) fn check_quotes(sql: &str, encoding: Encoding) -> Result<()> {
+    match encoding.converts() && encoding.hides_backslashes() {
+        true => refuse_escaped_quotes(sql),
+        false => Ok(()),
+    }
 }
 
 /// Converts a value in text format.

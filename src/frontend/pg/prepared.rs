@@ -11,7 +11,7 @@ use super::encode::Formats;
 use super::error::Stop;
 use super::frame::put_empty;
 use super::introduction::Described;
-use super::message::{Parse, Target, with_utf8};
+use super::message::{Parse, Target, check_quotes, with_utf8};
 use super::portal::no_portal;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
@@ -143,6 +143,7 @@ impl Connection {
     pub(super) fn parse(&mut self, body: &[u8]) -> Result<(), Stop> {
         let body = with_utf8(body, 2, self.encoding())?;
         let message = Parse::decode(&body)?;
+        check_quotes(message.sql, self.encoding())?;
         if message.name.is_empty() {
             self.statements.remove("");
             self.is_unnamed_used = false;

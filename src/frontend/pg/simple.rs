@@ -11,7 +11,7 @@ use super::describe::put_columns;
 use super::encode::{Format, Formats};
 use super::error::Stop;
 use super::frame::put_empty;
-use super::message::{lone_string, with_utf8};
+use super::message::{check_quotes, lone_string, with_utf8};
 use super::prepared::refuse_if_failed;
 use super::rows::{RowSource, put_tag};
 use crate::error::{Error, SqlState};
@@ -58,6 +58,7 @@ impl Connection {
     pub(super) async fn statements_of(&mut self, body: &[u8]) -> Result<(), Stop> {
         let body = with_utf8(body, 1, self.encoding())?;
         let sql = lone_string(&body)?;
+        check_quotes(sql, self.encoding())?;
         if is_single(sql) {
             self.is_last_of_query = Some(true);
             let end = self.statement(sql).await?;

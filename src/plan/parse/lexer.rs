@@ -93,6 +93,26 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Spanned>> {
     }
 }
 
+/// Fails with 22P06 if a string has `\'`. A client that adds this backslash without knowing its
+/// encoding can be made to end the string early (CVE-2006-2314).
+pub(crate) fn refuse_escaped_quotes(text: &str) -> Result<()> {
+    if !text.contains("\\'") {
+        return Ok(());
+    }
+    for Spanned { token, start, end } in tokens(text)? {
+        let written = text.get(start..end).unwrap_or_default();
+        if matches!(token, Token::String(_))
+            && written.starts_with(['e', 'E'])
+            && written.replace("\\\\", "").contains("\\'")
+        {
+            let message = "unsafe use of \\' in a string literal";
+            let error = Error::new(SqlState(*b"22P06"), message);
+            return Err(error.hint("In this client encoding, write a quote as ''."));
+        }
+    }
+    Ok(())
+}
+
 struct Lexer<'a> {
     text: &'a str,
     at: usize,

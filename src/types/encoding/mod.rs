@@ -63,6 +63,11 @@ impl Encoding {
         self != Encoding::UTF8 && self.charset().is_some()
     }
 
+    /// Whether the second byte of a character can be that of a backslash.
+    pub fn hides_backslashes(self) -> bool {
+        matches!(self.name(), "SJIS" | "BIG5" | "GBK" | "UHC" | "GB18030")
+    }
+
     fn charset(self) -> Option<Charset> {
         match ENCODINGS[usize::from(self.0)].2 {
             Conversion::By(charset) => Some(charset),
