@@ -52,3 +52,5 @@ INSERT INTO large SELECT g, g * 7919 % 5003, repeat('x', 100) || g FROM generate
 SELECT a.id, count(l.id), max(l.s) FROM a LEFT JOIN large l USING (i) GROUP BY a.id ORDER BY 1;
 SET work_mem = '6MB';
 SELECT count(*), max(r.s) FROM large l JOIN large r USING (i) WHERE l.id < 100;
+RESET work_mem;
+SELECT i % 3, id % 2, count(*), avg(i) FROM large GROUP BY ROLLUP (1, 2) ORDER BY 1, 2;
