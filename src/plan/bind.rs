@@ -54,6 +54,7 @@ mod operator;
 mod ordered_set;
 mod output;
 mod owner;
+mod parameter;
 mod part;
 mod partial_aggregate;
 mod partition;
@@ -585,37 +586,6 @@ impl<'a> Binder<'a> {
             }
             _ => expression,
         }
-    }
-
-    /// Gives a parameter of unknown type the type that its context requires.
-    fn infer_parameter_type(
-        &mut self,
-        mut expression: Expression,
-        to: &Type,
-        place: Place,
-    ) -> Result<Expression> {
-        let ExpressionKind::Parameter(index) = expression.kind else {
-            return Ok(expression);
-        };
-        if expression.ty != Type::Unknown || *to == Type::Unknown {
-            return Ok(expression);
-        }
-        let wanted = to.without_modifier();
-        match &self.parameters[index] {
-            None => self.parameters[index] = Some(wanted.clone()),
-            Some(known) if *known == wanted => {}
-            Some(known) => {
-                return Err(self
-                    .error(
-                        SqlState(*b"42P08"),
-                        place,
-                        format!("inconsistent types deduced for parameter ${}", index + 1),
-                    )
-                    .detail(format!("{known} versus {wanted}")));
-            }
-        }
-        expression.ty = wanted;
-        Ok(expression)
     }
 
     /// Converts an expression to text if its type is still unknown.
