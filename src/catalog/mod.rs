@@ -9,6 +9,7 @@ mod apply;
 pub mod arrival;
 mod certificate;
 pub mod change;
+mod default_lookup;
 pub mod defaults;
 pub mod extension;
 pub mod group;

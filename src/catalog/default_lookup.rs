@@ -1,0 +1,61 @@
+//! Finds and changes the settings of roles and data clusters.
+
+use std::sync::Arc;
+
+use super::Catalog;
+use super::defaults::{DefaultChange, Defaults, Sessions};
+use crate::error::{Error, Result, SqlState};
+use crate::types::id::{ClusterId, UserId};
+
+/// The maximum number of settings for the same sessions.
+const SETTINGS_MAX: usize = 100;
+
+impl Catalog {
+    pub fn defaults_of(&self, of: Sessions) -> &[(String, String)] {
+        let found = self.defaults.iter().find(|it| it.of == of);
+        found.map_or(&[], |it| &it.settings)
+    }
+
+    /// The settings for a session. Later ones override earlier ones.
+    pub fn defaults_for(
+        &self,
+        cluster: ClusterId,
+        user: UserId,
+    ) -> impl Iterator<Item = &(String, String)> {
+        let (cluster, user) = (Some(cluster), Some(user));
+        let all = [(None, None), (cluster, None), (None, user), (cluster, user)];
+        all.into_iter()
+            .flat_map(|(cluster, user)| self.defaults_of(Sessions { cluster, user }))
+    }
+
+    pub fn change_defaults(&mut self, of: Sessions, change: &DefaultChange) -> Result<()> {
+        let mut settings = self.defaults_of(of).to_vec();
+        match change {
+            DefaultChange::Set(name, value) => match settings.iter_mut().find(|it| it.0 == *name) {
+                Some(known) => known.1.clone_from(value),
+                None => settings.push((name.clone(), value.clone())),
+            },
+            DefaultChange::Reset(name) => settings.retain(|it| it.0 != *name),
+            DefaultChange::ResetAll => settings.clear(),
+        }
+        if settings.len() > SETTINGS_MAX {
+            let message = format!("a role or database has at most {SETTINGS_MAX} settings");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        let all = Arc::make_mut(&mut self.defaults);
+        all.retain(|it| it.of != of);
+        all.extend((!settings.is_empty()).then_some(Defaults { of, settings }));
+        // Filled system relations, such as `pg_roles`, are kept while the users have the same address.
+        self.users = Arc::new((*self.users).clone());
+        Ok(())
+    }
+
+    /// Removes the settings of users and data clusters that no longer exist.
+    pub fn forget_defaults(&mut self) {
+        let (users, clusters) = (&self.users, &self.clusters);
+        Arc::make_mut(&mut self.defaults).retain(|it| {
+            it.of.user.is_none_or(|id| users.contains_key(&id))
+                && it.of.cluster.is_none_or(|id| clusters.contains_key(&id))
+        });
+    }
+}
