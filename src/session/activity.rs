@@ -148,11 +148,12 @@ impl Session {
         }
     }
 
-    /// Returns the time if the statement that begins is one of those that are timed.
+    /// Returns the time if the statement that begins is one of those that are timed. Those
+    /// in the database `pyql` are not, so that watching the system does not show as load.
     pub(super) fn begin_timing(&self) -> Option<Instant> {
         // The sessions of REST requests have only one statement each.
         let turn = self.statements.wrapping_add(self.effects.owner.0);
-        turn.is_multiple_of(TIMED_EVERY.into())
+        (turn.is_multiple_of(TIMED_EVERY.into()) && !self.cluster.is_system())
             .then(|| self.dispatch.runtime().now())
     }
 
