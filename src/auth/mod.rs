@@ -7,6 +7,7 @@ pub mod header;
 pub mod password;
 pub mod rights;
 mod signature;
+pub mod ticket;
 pub mod token;
 
 /// Compares secrets in a time that does not depend on where they differ.

@@ -73,6 +73,7 @@ fn greet(node: &Node, data: Option<&Path>) {
 
   curl -H \"Authentication: Basic $(echo '{user}:{password}' | base64)\" http://{http}/cluster/{CLUSTER}/table/employees
 
+Console: http://{http}/console/ (sign in as {user} / {password})
 Admin: {admin} / {admin_password}. Press Ctrl-C to stop.
 ",
         host = pg.ip(),

@@ -27,6 +27,7 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "engine/sqlite/apply/deferred.rs",
             ),
             ("frontend/http/mod.rs", "frontend/http/clusters.rs"),
+            ("frontend/http/mod.rs", "frontend/http/console/mod.rs"),
             ("frontend/http/mod.rs", "frontend/http/join.rs"),
             ("frontend/http/mod.rs", "frontend/http/rows.rs"),
             ("frontend/http/mod.rs", "frontend/http/status.rs"),

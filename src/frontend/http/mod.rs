@@ -5,7 +5,8 @@
 //! a path segment can be a fixed word or a table name or key, the fixed word
 //! takes precedence. This is decided for each method.
 //!
-//! A node that does not lead passes requests on ([`front`]).
+//! A node that does not lead passes requests on ([`front`]). The same port serves the
+//! web console ([`console`]).
 //!
 //! The parts that do not depend on a node ([`server`], [`credentials`],
 //! [`body`], [`encode`], [`stream`], [`error`]) also serve the program `pyql rest`.
@@ -15,6 +16,7 @@
 
 pub mod body;
 mod clusters;
+mod console;
 pub mod credentials;
 pub mod encode;
 pub mod error;
@@ -108,6 +110,7 @@ fn routes() -> Router<Arc<Http>> {
         .merge(join::routes())
         .merge(system::routes())
         .merge(status::routes())
+        .merge(console::routes())
 }
 
 /// Serves clients until the node stops. Running requests may then finish.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::json;
@@ -14,6 +15,7 @@ use super::quorum::quorum_json;
 use super::relay::{Attempt, lost};
 use super::{Http, now};
 use crate::auth::header::Credentials;
+use crate::auth::ticket::Ticket;
 use crate::auth::token::{Purpose, TokenError};
 use crate::auth::{rights, token};
 use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
@@ -22,6 +24,9 @@ use crate::types::receipt::Relayed;
 
 /// The headers in which a client may name a write, so that a repetition is applied once.
 const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
+
+/// The header with the ticket of a session of the console.
+const TICKET: &str = "pyql-ticket";
 
 /// Authentication level `cluster`: any user, on a node that is in quorum.
 pub(super) struct Caller {
@@ -77,7 +82,7 @@ impl FromRequestParts<Arc<Http>> for Caller {
             });
             return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, body));
         }
-        let (caller, purpose) = authenticate(http, &parts.headers).await?;
+        let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose)?;
         Ok(caller)
     }
@@ -99,7 +104,7 @@ impl FromRequestParts<Arc<Http>> for Operator {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Operator, Failure> {
-        let (caller, purpose) = authenticate(http, &parts.headers).await?;
+        let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose)?;
         if !rights::is_admin(&caller.user) {
             return Err(Failure::unauthorized());
@@ -112,7 +117,7 @@ impl FromRequestParts<Arc<Http>> for Observer {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Observer, Failure> {
-        let (caller, purpose) = authenticate(http, &parts.headers).await?;
+        let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose).map(|()| Observer(caller.user))
     }
 }
@@ -121,7 +126,7 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
-        let (caller, _) = authenticate(http, &parts.headers).await?;
+        let (caller, _) = authenticate(http, parts).await?;
         Ok(Joiner(caller))
     }
 }
@@ -136,7 +141,7 @@ impl FromRequestParts<Arc<Http>> for Local {
         {
             return Ok(Local);
         }
-        authenticate(http, &parts.headers).await?;
+        authenticate(http, parts).await?;
         Err(Failure::unauthorized())
     }
 }
@@ -176,14 +181,19 @@ fn refuse_join(purpose: Purpose) -> Result<(), Failure> {
     }
 }
 
-async fn authenticate(http: &Http, headers: &HeaderMap) -> Result<(Caller, Purpose), Failure> {
-    let (user, id, purpose) = match credentials(headers)? {
-        Credentials::Password { user, password } => {
-            let user = check_password(http, &user, password).await?;
-            let id = user.id;
-            (user, id, Purpose::Use)
+async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), Failure> {
+    let headers = &parts.headers;
+    let itself = |user: Arc<User>| (user.clone(), user.id, Purpose::Use);
+    // The console accepts only its sessions, and other routes do not accept them.
+    let (user, id, purpose) = if parts.uri.path().starts_with("/console/") {
+        itself(check_ticket(&http.dispatch.catalog(), headers)?)
+    } else {
+        match credentials(headers)? {
+            Credentials::Password { user, password } => {
+                itself(check_password(http, &user, password).await?)
+            }
+            Credentials::Token(text) => check_token(&http.dispatch.catalog(), &text)?,
         }
-        Credentials::Token(text) => check_token(&http.dispatch.catalog(), &text)?,
     };
     let request_id = REQUEST_ID
         .iter()
@@ -200,7 +210,11 @@ async fn authenticate(http: &Http, headers: &HeaderMap) -> Result<(Caller, Purpo
     ))
 }
 
-async fn check_password(http: &Http, name: &str, text: String) -> Result<Arc<User>, Failure> {
+pub(super) async fn check_password(
+    http: &Http,
+    name: &str,
+    text: String,
+) -> Result<Arc<User>, Failure> {
     let catalog = http.dispatch.catalog();
     if catalog.users.is_empty() {
         let text = "the first administrator is being created";
@@ -224,6 +238,30 @@ fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purp
     };
     let checked = token::check(&key, text, now()).map_err(refused)?;
     Ok((user, checked.id, checked.purpose))
+}
+
+/// Returns the ticket with which the console names its session.
+pub(super) fn ticket(headers: &HeaderMap) -> Option<Ticket> {
+    Some(Ticket(headers.get(TICKET)?.to_str().ok()?.to_owned()))
+}
+
+fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc<User>, Failure> {
+    let checked = || {
+        let ticket = ticket(headers).ok_or(TokenError::Invalid)?;
+        let user = ticket.claimed_id().and_then(|id| catalog.users.get(&id));
+        let user = user.ok_or(TokenError::Invalid)?;
+        let key = token_key(catalog, user).ok_or(TokenError::Invalid)?;
+        let cookies = headers.get_all(COOKIE).into_iter();
+        ticket.check(&key, cookies.filter_map(|it| it.to_str().ok()), now())?;
+        Ok(user.clone())
+    };
+    checked().map_err(|error: TokenError| {
+        let text = match error {
+            TokenError::Expired => "the session has expired",
+            TokenError::Invalid => "the session is not valid",
+        };
+        Failure::error(StatusCode::UNAUTHORIZED, text)
+    })
 }
 
 /// Returns the key that signs a user's tokens, or `None` for a user without a

@@ -39,7 +39,10 @@ pub(super) fn routes() -> Router<Arc<Http>> {
 
 /// Returns what this node knows without the leader, in the same form. It may be out of date.
 /// Fails on a node that was removed, which no longer hears of the group.
-async fn own_status(State(http): State<Arc<Http>>, Observer(user): Observer) -> Response {
+pub(super) async fn own_status(
+    State(http): State<Arc<Http>>,
+    Observer(user): Observer,
+) -> Response {
     if http.dispatch.log.removed().is_cancelled() {
         let message = format!("node {} was removed from its group", http.dispatch.node());
         return Failure::read(&Error::unavailable(message)).into_response();
@@ -100,7 +103,10 @@ async fn own_status(State(http): State<Arc<Http>>, Observer(user): Observer) -> 
 }
 
 /// Returns the rows of each relation as the user sees them in the database `pyql`.
-async fn status(State(http): State<Arc<Http>>, caller: Caller) -> Result<Response, Failure> {
+pub(super) async fn status(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+) -> Result<Response, Failure> {
     let mut text = String::new();
     for (relation, order) in SHOWN {
         text.push_str(if text.is_empty() { "{" } else { "," });

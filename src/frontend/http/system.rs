@@ -40,10 +40,13 @@ pub(super) fn is_probe(path: &str) -> bool {
     [READY, METRICS].contains(&path)
 }
 
-/// Whether a request asks for the state of the node that receives it.
+/// Whether a request asks for the state of the node that receives it, or for its console.
 pub(super) fn is_about_node(path: &str) -> bool {
     is_probe(path)
+        || (path.starts_with("/console/") && !path.starts_with("/console/leader/"))
         || [
+            "/",
+            "/console",
             NODE,
             "/pyql/quorum",
             "/pyql/status/node",

@@ -1,0 +1,104 @@
+// The state of the cluster, which is polled while the page is visible and shared by all pages.
+
+import { call } from "./api.js";
+import { Traffic } from "./rates.js";
+
+const POLL_MILLISECONDS = 2000;
+/** The time limits for the leader, after which this node's own view is shown, and for that. */
+const LEADER_MILLISECONDS = 4000;
+const NODE_MILLISECONDS = 10_000;
+
+export const live = {
+  /** The user, this node, and what the user can do with each data cluster. */
+  session: null,
+  /** The rows of `pyql.nodes`, `pyql.replicas` and so on. Without a leader some are missing. */
+  status: null,
+  traffic: null,
+  /** Why the leader did not answer, and why this node did not. */
+  leaderFailure: null,
+  failure: null,
+};
+
+const updates = new EventTarget();
+let [begun, shown] = [0, 0];
+
+/** Calls `show` now, and after each poll until `signal` is aborted. */
+export function watch(signal, show) {
+  updates.addEventListener("update", () => show(), { signal });
+  show();
+}
+
+/** Polls until `signal` is aborted. Returns after the first time. */
+export async function startPolling(signal) {
+  Object.assign(live, { session: null, status: null, traffic: new Traffic() });
+  const poll = async () => {
+    if (signal.aborted) return;
+    if (!document.hidden || !live.session) await refresh();
+    setTimeout(poll, POLL_MILLISECONDS);
+  };
+  await poll();
+}
+
+/** Polls once. Pages call it after they have changed something. */
+export async function refresh() {
+  const turn = ++begun;
+  const state = await fetchState().catch((failure) => ({ failure }));
+  if (turn < shown) return;
+  shown = turn;
+  Object.assign(live, state);
+  if (live.session) updates.dispatchEvent(new Event("update"));
+}
+
+async function fetchState() {
+  const get = (path, limit = NODE_MILLISECONDS) => call(path, { signal: AbortSignal.timeout(limit) });
+  let leaderFailure = null;
+  const ownView = (failure) => {
+    leaderFailure = failure;
+    return get("node/status");
+  };
+  const [status] = await Promise.all([
+    get("leader/status", LEADER_MILLISECONDS).catch(ownView),
+    get("node/traffic").then((lines) => live.traffic.add(Date.now() / 1000, lines)),
+  ]);
+  return { session: await get("node/session"), status, leaderFailure, failure: null };
+}
+
+/** The data clusters that the user may see, by name, each with its replicas. */
+export function clusters() {
+  const { status, session } = live;
+  const joined = session.clusters.flatMap((own) => {
+    const row = status.clusters.find((it) => it.id === own.id);
+    if (!row) return [];
+    // A database that brings tables has no id yet, and two owners may use the same name.
+    const belongs = (it) => (it.id === null ? it.cluster === row.name : own.replicas.includes(it.id));
+    return [{ ...row, ...own, replicas: status.replicas.filter(belongs) }];
+  });
+  return joined.sort((a, b) => a.name.localeCompare(b.name));
+}
+
+/** The names under which the user can connect. */
+export function databases() {
+  return clusters()
+    .filter((it) => it.may_connect)
+    .map((it) => it.name);
+}
+
+/** The node that keeps a replica, unless that is a joined database. */
+export function nodeOf(replica) {
+  return live.status.nodes.find((it) => it.address === replica.address);
+}
+
+/** The number of log entries that a replica lacks. It is not known while the replica has told no position. */
+export function lagOf({ state, applied, behind }) {
+  return state !== "in_sync" && applied === 0 ? undefined : behind;
+}
+
+/** The state of the whole cluster in a word. */
+export function health() {
+  const { nodes, replicas, quorum } = live.status;
+  if (live.failure) return { tone: "bad", text: "No answer" };
+  if (live.leaderFailure)
+    return { tone: "bad", text: quorum[0].reached < quorum[0].needed ? "No quorum" : "No leader" };
+  const isWhole = nodes.every((it) => it.state !== "missing") && replicas.every((it) => it.state === "in_sync");
+  return isWhole ? { tone: "good", text: "Healthy" } : { tone: "warn", text: "Degraded" };
+}

@@ -1,0 +1,79 @@
+// Turns the counters of the nodes, which are lines of `/metrics`, into points for the charts.
+
+/** How far back the points reach. */
+export const HISTORY_SECONDS = 300;
+/** Each point is an average over this time. Only every 31st read is counted, so less would jump. */
+const WINDOW_SECONDS = 10;
+
+const READS = { name: "pyql_statement_seconds", label: 'kind="query"' };
+const WRITES = { name: "pyql_write_stage_seconds", label: 'stage="answer"' };
+
+export class Traffic {
+  /** Objects with a `time`, and rates or latencies. One with only a time is a gap. */
+  points = [];
+  #last = null;
+  /** By how much the counters have grown between the polls of the last window. */
+  #steps = [];
+
+  /** Adds the lines of the nodes, by their ids. */
+  add(time, lines) {
+    const nodes = new Map(Object.entries(lines).map(([id, its]) => [id, parse(its)]));
+    const last = this.#last;
+    if (last && time <= last.time) return;
+    this.#last = { time, nodes };
+    if (!last) return;
+    this.points = this.points.filter((it) => it.time > time - HISTORY_SECONDS);
+    this.#steps = this.#steps.filter((it) => it.time > time - WINDOW_SECONDS);
+    if (time - last.time > WINDOW_SECONDS) {
+      this.points.push({ time });
+      return;
+    }
+    this.#steps.push({ time, seconds: time - last.time, growth: growth(last.nodes, nodes) });
+    this.points.push({ time, ...averages(this.#steps) });
+  }
+}
+
+function parse(lines) {
+  return new Map(lines.map((line) => line.split(" ")).map(([series, value]) => [series, Number(value)]));
+}
+
+/** Lists by how much each counter has grown. A node that was away or has restarted is left out. */
+function growth(before, after) {
+  return [...after].flatMap(([id, counters]) => {
+    const grown = [...counters].map(([series, value]) => [series, value - before.get(id)?.get(series)]);
+    return grown.every(([, by]) => by >= 0) ? grown : [];
+  });
+}
+
+function averages(steps) {
+  const seconds = steps.reduce((sum, it) => sum + it.seconds, 0);
+  const sums = new Map();
+  for (const [series, by] of steps.flatMap((it) => it.growth)) sums.set(series, (sums.get(series) ?? 0) + by);
+  const rate = (prefix) =>
+    [...sums].reduce((sum, [series, by]) => sum + (series.startsWith(prefix) ? by : 0), 0) / seconds;
+  return {
+    reads: rate(`${READS.name}_count{${READS.label}`),
+    writes: rate(`${WRITES.name}_count{${WRITES.label}`),
+    readMedian: quantile(sums, READS, 0.5),
+    writeMedian: quantile(sums, WRITES, 0.5),
+    writeSlow: quantile(sums, WRITES, 0.99),
+    sqlErrors: rate("pyql_sql_errors_total"),
+    httpErrors: rate("pyql_http_errors_total"),
+  };
+}
+
+/** Estimates a quantile of a histogram as Prometheus does. Without events there is none. */
+function quantile(sums, { name, label }, share) {
+  const prefix = `${name}_bucket{${label},le="`;
+  const rank = share * sums.get(`${prefix}+Inf"}`);
+  if (!rank) return null;
+  let [lower, below] = [0, 0];
+  for (const [series, upTo] of sums) {
+    if (!series.startsWith(prefix)) continue;
+    const upper = parseFloat(series.slice(prefix.length));
+    if (Number.isNaN(upper)) break;
+    if (upTo >= rank) return lower + ((upper - lower) * (rank - below)) / (upTo - below);
+    [lower, below] = [upper, upTo];
+  }
+  return lower;
+}
