@@ -16,8 +16,10 @@ const DRIVERS: &[&str] = &[
     "django>=5,<6",
     "alembic>=1.13,<2",
     "kubernetes-validate>=1.37,<1.38",
+    "selenium>=4.20,<5",
 ];
-const MODULES: &str = "import psycopg, asyncpg, sqlalchemy, django, alembic, kubernetes_validate";
+const MODULES: &str =
+    "import psycopg, asyncpg, sqlalchemy, django, alembic, kubernetes_validate, selenium";
 
 /// Runs all tests of a script. Returns the output if one fails.
 pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
@@ -28,6 +30,12 @@ pub(crate) fn run(sandbox: &Sandbox, script: &str) -> Result<(), String> {
 pub(crate) fn run_pgadmin(arguments: &[&str]) -> Result<(), String> {
     let python = environment("pgadmin", &["pgadmin4==9.18"], "import pgadmin4")?;
     run_with(&python, "test_pgadmin.py", arguments)
+}
+
+/// Runs a script of `sql-tests/console`, which starts its nodes itself.
+pub(crate) fn run_console(script: &str) -> Result<(), String> {
+    let arguments = [env!("CARGO_BIN_EXE_pyql"), env!("CARGO_TARGET_TMPDIR")];
+    run_with(&python()?, &format!("../console/{script}"), &arguments)
 }
 
 fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), String> {

@@ -112,6 +112,16 @@ async fn the_rest_contract() {
     report(&rest::run(&sandbox.url(), ("admin", "abcd1234")).await);
 }
 
+#[test]
+fn the_console_in_a_browser() {
+    report(drivers::run_console("test_pages.py").err().as_slice());
+}
+
+#[test]
+fn the_console_s_routes() {
+    report(drivers::run_console("test_routes.py").err().as_slice());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_rest_program_over_sqlite() {
     report(&standalone::over_sqlite().await);
