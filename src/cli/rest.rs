@@ -1,6 +1,8 @@
 //! The command `pyql rest`.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 
@@ -14,6 +16,9 @@ use crate::runtime::Runtime;
 
 /// The address for clients if neither --http nor PYQL_PORT is set.
 const HTTP: &str = "127.0.0.1:8080";
+
+/// A join that takes longer is reported as under way.
+const JOIN_PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub(super) struct Rest {
@@ -171,8 +176,12 @@ impl Rest {
         let joined = async {
             if let Some(joining) = &mut joining {
                 joining.address.clone_from(&reached);
-                if program.join(joining, &runtime).await? {
-                    let (cluster, service) = (&joining.cluster, &joining.service);
+                let (cluster, service) = (&joining.cluster, &joining.service);
+                let has_joined = tokio::select! {
+                    has_joined = program.join(joining, &runtime) => has_joined?,
+                    never = point_to_progress(service, &runtime) => match never {},
+                };
+                if has_joined {
                     print(&format!("It joined data cluster {cluster} at {service}.\n"));
                 }
             }
@@ -185,6 +194,15 @@ impl Rest {
         program.stop().await;
         stopped
     }
+}
+
+/// Tells where the progress of a join is shown, if it takes long.
+async fn point_to_progress(service: &str, runtime: &Runtime) -> Infallible {
+    runtime.sleep(JOIN_PATIENCE).await;
+    print(&format!(
+        "The join is under way. `pyql status --url {service} --watch` shows the time left.\n"
+    ));
+    std::future::pending().await
 }
 
 /// Reads the place of the database from the variables of the original.

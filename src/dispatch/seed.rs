@@ -31,6 +31,8 @@ pub struct Seed {
     began: Instant,
     /// The number of rows that were received.
     rows: AtomicU64,
+    /// An estimate of that number at the end; 0 if there is none.
+    expected: AtomicU64,
 }
 
 impl Seed {
@@ -49,12 +51,17 @@ impl Seed {
             runtime: runtime.clone(),
             began: runtime.now(),
             rows: AtomicU64::new(0),
+            expected: AtomicU64::new(0),
         }
     }
 
     pub async fn open(&self, names: Vec<String>, known: Arc<Schema>) -> Result<SeedTables> {
         match self.ask(SeedRequest::Open(names, known)).await? {
-            Answer::SeedOpened(tables) => Ok(tables),
+            Answer::SeedOpened(tables) => {
+                let expected = tables.rows.unwrap_or(0);
+                self.expected.store(expected, Ordering::Relaxed);
+                Ok(tables)
+            }
             _ => Err(unexpected()),
         }
     }
@@ -66,6 +73,9 @@ impl Seed {
         loop {
             let page = self.next_page().await?;
             if page.is_last || !page.rows.is_empty() {
+                let expected = self.expected.load(Ordering::Relaxed);
+                let expected = expected.saturating_sub(page.skipped.rows);
+                self.expected.store(expected, Ordering::Relaxed);
                 return Ok(page);
             }
         }
@@ -118,10 +128,15 @@ impl Seed {
     pub(super) fn view(&self, cluster: &str) -> ReplicaView {
         let rows = self.rows.load(Ordering::Relaxed);
         let seconds = self.runtime.now().since(self.began).as_secs_f64();
+        // An estimate that was too low says nothing about the rest.
+        let total = Some(self.expected.load(Ordering::Relaxed)).filter(|it| *it > rows);
+        let left = total.filter(|_| rows > 0).map(|it| (it - rows) as f64);
         ReplicaView {
             engine: self.program.engine.name(),
             phase: Some("bringing tables"),
             rows_done: Some(rows),
+            rows_total: total,
+            seconds_left: left.map(|it| it * seconds / rows as f64),
             rows_per_second: (seconds > 0.0).then(|| rows as f64 / seconds),
             address: self.program.address.clone(),
             ..interrupted(cluster, self.database)

@@ -328,6 +328,9 @@ pub struct SeedTables {
     pub after: Vec<String>,
     /// The position of each sequence: its name, `last_value` and `is_called`.
     pub positions: Vec<(String, i64, bool)>,
+    /// An estimate of the rows of all tables.
+    #[serde(default)]
+    pub rows: Option<u64>,
 }
 
 /// The answer to a call. Each request has the answer of the same name, or

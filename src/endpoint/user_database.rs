@@ -89,6 +89,9 @@ pub type Description = (Option<ClusterId>, Vec<String>);
 /// when it is dropped.
 #[async_trait]
 pub trait Seed: Send {
+    /// Estimates the rows of all tables without reading them.
+    fn rows(&self) -> Option<u64>;
+
     /// Starts at the first row of the table with this place in the description.
     async fn begin(&mut self, place: usize) -> Result<(), StorageError>;
 
@@ -159,6 +162,10 @@ impl UserDatabase for Config {
 
 #[async_trait]
 impl Seed for postgres::seed::Seed {
+    fn rows(&self) -> Option<u64> {
+        self.rows
+    }
+
     async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
         postgres::seed::Seed::begin(self, place).await
     }
@@ -225,6 +232,10 @@ impl UserDatabase for mysql::Config {
 
 #[async_trait]
 impl Seed for mysql::seed::Seed {
+    fn rows(&self) -> Option<u64> {
+        self.rows
+    }
+
     async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
         mysql::seed::Seed::begin(self, place).await
     }
@@ -332,6 +343,10 @@ impl UserDatabase for SqliteFile {
 
 #[async_trait]
 impl Seed for user_file::Seed {
+    fn rows(&self) -> Option<u64> {
+        self.rows
+    }
+
     async fn begin(&mut self, place: usize) -> Result<(), StorageError> {
         user_file::Seed::begin(self, place).await
     }

@@ -67,7 +67,7 @@ impl Bringing {
                     .open_seed(&names, &self.runtime)
                     .await
                     .map_err(failed)?;
-                let tables = describe(existing, &known);
+                let tables = describe(existing, seed.rows(), &known);
                 *current = Some(Open {
                     id,
                     seed,
@@ -172,7 +172,7 @@ impl Open {
 }
 
 /// Describes tables for a data cluster with the schema `known`.
-fn describe(mut existing: Existing, known: &Arc<Schema>) -> SeedTables {
+fn describe(mut existing: Existing, rows: Option<u64>, known: &Arc<Schema>) -> SeedTables {
     existing.leave_out_sequences_of(known);
     existing.leave_out_types_of(known);
     for note in &existing.notes {
@@ -191,5 +191,6 @@ fn describe(mut existing: Existing, known: &Arc<Schema>) -> SeedTables {
         after,
         positions: existing.positions(),
         notes: existing.notes,
+        rows,
     }
 }

@@ -34,6 +34,8 @@ const PING_EVERY: Duration = Duration::from_secs(30);
 
 /// Locked tables. A task owns their session, since a table is read by one long query.
 pub struct Seed {
+    /// An estimate of the rows of all tables.
+    pub rows: Option<u64>,
     /// Each table with the query for its rows.
     tables: Vec<(Table, String)>,
     commands: mpsc::Sender<(Command, oneshot::Sender<Result<()>>)>,
@@ -81,6 +83,7 @@ impl Seed {
         let found = examined.describe();
         let (commands, received) = mpsc::channel(1);
         let seed = Seed {
+            rows: Some(estimate_rows(&mut examined.session, &locked).await?),
             tables: found
                 .tables
                 .iter()
@@ -189,6 +192,15 @@ async fn lock(session: &mut Session, tables: &[String]) -> Result<()> {
         },
         other => other,
     })
+}
+
+/// Adds up what the server's statistics know of the sizes of tables.
+async fn estimate_rows(session: &mut Session, tables: &[String]) -> Result<u64> {
+    let sql = "SELECT table_name, table_rows FROM information_schema.tables WHERE table_schema = DATABASE()";
+    let is_brought = |record: &&Record| tables.iter().any(|it| record.text(0) == Some(it));
+    let records = session.fetch(sql).await?;
+    let rows = records.iter().filter(is_brought);
+    Ok(rows.filter_map(|it| it.parsed::<u64>(1).ok()).sum())
 }
 
 async fn move_aside(session: &mut Session, tables: &[String]) -> Result<()> {

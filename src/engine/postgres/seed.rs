@@ -17,6 +17,7 @@ use crate::catalog::schema::Namespace;
 use crate::engine::existing::{Column, Existing, Table};
 use crate::engine::server::pages::{FIRST_ROWS, fitting};
 use crate::engine::sqlite::StorageError;
+use crate::plan::parse::literal;
 use crate::runtime::Runtime;
 use crate::types::name::{joined, public, quote};
 use crate::types::{Row, Type};
@@ -26,6 +27,8 @@ const LOCK_MAX: &str = "10s";
 
 /// An open transaction that reads tables.
 pub struct Seed {
+    /// An estimate of the rows of all tables.
+    pub rows: Option<u64>,
     session: Session,
     /// All tables.
     names: Vec<String>,
@@ -64,6 +67,7 @@ impl Seed {
             false => found.choose(names),
         }
         let seed = Seed {
+            rows: estimate_rows(&mut session, &found.tables).await?,
             session,
             names: locked,
             tables: found.tables.clone(),
@@ -170,4 +174,19 @@ async fn all_tables(config: &Config, runtime: &Runtime) -> Result<Vec<String>, S
     let mut session = Session::connect(config, runtime).await?;
     let found = super::existing::read(&mut session).await?;
     Ok(found.tables.into_iter().map(|table| table.name).collect())
+}
+
+/// Adds up what the server's statistics know of the sizes of tables.
+async fn estimate_rows(
+    session: &mut Session,
+    tables: &[Table],
+) -> Result<Option<u64>, StorageError> {
+    let names = joined(tables.iter().map(|it| literal(&public(&it.name))));
+    let sql = format!(
+        "SELECT sum(greatest(reltuples::int8, pg_stat_get_live_tuples(oid)))::int8 \
+         FROM pg_class WHERE oid = ANY (ARRAY[{names}]::regclass[])"
+    );
+    let rows = session.fetch(&sql, Vec::new()).await?;
+    let sum = rows.first().and_then(|row| row.try_get::<_, i64>(0).ok());
+    Ok(sum.map(i64::unsigned_abs))
 }

@@ -57,9 +57,14 @@ pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<Size> {
     if table.id.is_temporary() || table.namespace.is_system() {
         return None;
     }
+    estimate_named(connection, &table.flat_name())
+}
+
+/// The same for the table that has this name in the file.
+pub(super) fn estimate_named(connection: &Connection, name: &str) -> Option<Size> {
     let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
     let mut statement = connection.prepare_cached(sql).ok()?;
-    let mut pages = statement.query([&*table.flat_name()]).ok()?;
+    let mut pages = statement.query([name]).ok()?;
     let mut leaves = 1_u32;
     loop {
         let page = pages.next().ok()??;

@@ -15,6 +15,7 @@ use super::room::make_room;
 use super::{load_cluster, open};
 use crate::engine::existing::{Existing, Table};
 use crate::engine::sqlite::database::of_type;
+use crate::engine::sqlite::sizes::estimate_named;
 use crate::engine::sqlite::{StorageError, existing};
 use crate::runtime::{Runtime, Task};
 use crate::types::name::quote;
@@ -32,6 +33,8 @@ const CORRECT: &str = "Correct the value first.";
 
 /// An open transaction that reads tables, on a thread of its own.
 pub struct Seed {
+    /// An estimate of the rows of all tables.
+    pub rows: Option<u64>,
     commands: mpsc::Sender<Command>,
     /// The rows of the table that is being read.
     pages: Option<mpsc::Receiver<Page>>,
@@ -68,7 +71,11 @@ impl Seed {
                 }
             };
             let tables = found.tables.clone();
-            if describe.send(Ok(found)).is_err() {
+            let sizes = tables
+                .iter()
+                .map(|it| estimate_named(&connection, &it.name));
+            let rows: Option<u64> = sizes.map(|size| Some(size?.rows)).sum();
+            if describe.send(Ok((found, rows))).is_err() {
                 return Ok(());
             }
             loop {
@@ -95,8 +102,9 @@ impl Seed {
         let blocking = runtime.clone();
         let reading = runtime.spawn("read tables", async move { blocking.blocking(read).await });
         let gone = |_| StorageError::failed("the tables cannot be read");
-        let found = described.await.map_err(gone)??;
+        let (found, rows) = described.await.map_err(gone)??;
         let seed = Seed {
+            rows,
             commands,
             pages: None,
             reading,
