@@ -25,8 +25,8 @@ use crate::catalog::TokenKey;
 use crate::dispatch::serving::Serving;
 use crate::dispatch::{Dispatch, NodeParts};
 use crate::endpoint::embedded::found;
-use crate::engine::sqlite::memory;
 use crate::engine::sqlite::scratch::Scratch;
+use crate::engine::sqlite::{memory, options};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::{http, peer, pg};
 use crate::host::Host;
@@ -75,6 +75,7 @@ impl Node {
     /// [`Serving::leader`].
     pub async fn start(config: &NodeConfig, runtime: &Runtime) -> Result<Node> {
         memory::install();
+        options::check();
         runtime.disk().fail_at_size_limit();
         let lock = open_directory(&config.data, runtime)?;
         let places = Places::of(config, runtime)?;

@@ -31,6 +31,7 @@ pub mod hash;
 mod hash_join;
 mod join_table;
 pub mod memory;
+pub mod options;
 mod plans;
 pub mod position;
 pub mod query;

@@ -282,6 +282,9 @@ fn refused(error: rusqlite::Error) -> Failure {
     };
     Failure::Statement(if text.contains("recursive") || text.contains("circular") {
         Error::unsupported("a recursive query of this form")
+    } else if text.ends_with("between ?1 and ?32766") {
+        let message = "a query can have at most 32,766 values in this build";
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).hint(super::options::REMEDY)
     } else if TOO_MUCH.iter().any(|sign| text.contains(sign)) {
         Error::new(SqlState::STATEMENT_TOO_COMPLEX, "statement too complex")
             .detail(format!("The engine says: {text}."))
