@@ -28,6 +28,7 @@ mod isolation;
 mod kubernetes;
 mod limits;
 mod literals;
+mod logs;
 mod mysql;
 mod nodes;
 mod operate;

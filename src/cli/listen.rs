@@ -42,6 +42,10 @@ pub(super) struct Listen {
     /// the machine or container has
     #[arg(long, env = "PYQL_MEMORY", value_name = "BYTES")]
     memory: Option<usize>,
+    /// Logs each statement that takes at least so long, without its values
+    #[arg(long, env = "PYQL_LOG_MIN_DURATION_STATEMENT", value_name = "MILLISECONDS",
+        value_parser = clap::value_parser!(u64).range(..=i32::MAX as u64))]
+    log_min_duration_statement: Option<u64>,
 }
 
 impl Listen {
@@ -63,6 +67,7 @@ impl Listen {
             sessions: self.max_connections,
             authentication: Duration::from_secs(self.authentication_timeout),
             memory_bytes: self.memory,
+            slow_statement: self.log_min_duration_statement.map(Duration::from_millis),
         })
     }
 }

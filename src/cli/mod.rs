@@ -3,6 +3,7 @@
 mod doctor;
 mod k8s;
 mod listen;
+mod logging;
 mod node;
 mod original;
 mod recover;
@@ -12,18 +13,28 @@ mod sandbox;
 mod secret;
 mod status;
 
-use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::runtime::Runtime;
+use logging::Logging;
 
 /// One SQL endpoint over copies of the same rows.
 #[derive(Parser)]
 #[command(name = "pyql", version, about)]
 struct Arguments {
+    /// The form of the log on standard error. RUST_LOG=info logs more
+    #[arg(
+        long,
+        global = true,
+        env = "PYQL_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "text",
+        display_order = 100
+    )]
+    log_format: logging::Format,
     #[command(subcommand)]
     command: Command,
 }
@@ -53,7 +64,11 @@ pub fn run() -> ExitCode {
         .mut_subcommand("node", original::with_defaults)
         .get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    log_to_stderr();
+    let serves = matches!(
+        arguments.command,
+        Command::Sandbox(_) | Command::Node(_) | Command::Rest(_)
+    );
+    let logging = Logging::start(arguments.log_format, serves);
     let runtime = Runtime::real();
     runtime.disk().keep_new_files_private();
     let ran = runtime.block_on({
@@ -75,7 +90,7 @@ pub fn run() -> ExitCode {
         Ok(Err(error)) => explained(&error),
         Err(error) => error.to_string(),
     };
-    let _ = writeln!(std::io::stderr(), "pyql: {failed}");
+    logging.report(&failed);
     ExitCode::FAILURE
 }
 
@@ -89,18 +104,4 @@ fn explained(error: &Error) -> String {
         }
     }
     text
-}
-
-/// Logs to standard error. `RUST_LOG` selects the messages. Those of openraft repeat
-/// what our own say, many times a second while a node is away.
-fn log_to_stderr() {
-    let level = original::variable("PYQL_DEBUG").map_or("warn", |_| "info");
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(format!("{level},openraft=off")));
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
-    // This fails only if a test has already installed a subscriber.
-    let _ = subscriber.try_init();
 }

@@ -84,6 +84,8 @@ pub struct NodeLimits {
     pub statement_bytes: usize,
     /// The initial value of `temp_file_limit` in a new session, in bytes.
     pub session_temporary_bytes: u64,
+    /// The initial value of `log_min_duration_statement` in a new session.
+    pub slow_statement: Option<std::time::Duration>,
     /// The maximum size of the temporary files of all sessions, in bytes.
     temporary_bytes: u64,
     temporary_used: AtomicU64,
@@ -103,6 +105,7 @@ impl NodeLimits {
             // Whole MiB, because `SHOW` displays the value.
             statement_bytes: (process_bytes / STATEMENT_PART / MIB * MIB).max(STATEMENT_BYTES_MIN),
             session_temporary_bytes: free / TEMPORARY_PART / MIB as u64 * MIB as u64,
+            slow_statement: None,
             temporary_bytes: free / TEMPORARY_PART * 2,
             temporary_used: AtomicU64::new(0),
             kept: Mutex::default(),

@@ -29,6 +29,8 @@ pub struct NodeConfig {
     /// The memory in bytes for all statements together. `None` means a share of
     /// the memory of the machine or container.
     pub memory_bytes: Option<usize>,
+    /// `log_min_duration_statement`: the time from which on a statement is logged.
+    pub slow_statement: Option<Duration>,
     /// The files of the certificate and its key. `None` means that a
     /// self-signed certificate is generated.
     pub tls: Option<(PathBuf, PathBuf)>,

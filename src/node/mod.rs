@@ -283,6 +283,8 @@ fn parts(
     let scratch = config.data.join("scratch");
     Scratch::clear(&scratch);
     let replicas = config.data.join("replicas");
+    let mut limits = NodeLimits::new(config.memory_bytes, &config.data);
+    limits.slow_statement = config.slow_statement;
     NodeParts {
         runtime: runtime.clone(),
         host: Host::start(runtime, log.clone(), replicas, tasks),
@@ -290,7 +292,7 @@ fn parts(
         space: Arc::new(Space {
             directory: scratch,
             transaction_bytes: config.transaction_bytes,
-            limits: Arc::new(NodeLimits::new(config.memory_bytes, &config.data)),
+            limits: Arc::new(limits),
         }),
         metrics: Arc::default(),
         ids: Arc::new(TransactionIds::new(log.node(), log.boot())),

@@ -25,6 +25,7 @@ mod partition;
 mod policy;
 mod query;
 mod recursion;
+mod redact;
 mod rights;
 mod role;
 mod routine;
@@ -50,6 +51,7 @@ pub(crate) use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes};
 use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
 pub(crate) use policy::parse_condition;
+pub use redact::without_constants;
 pub use script::parse_body;
 
 /// The maximum length of the text of one request.

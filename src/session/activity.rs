@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::Session;
 use super::block::Kind;
+use super::trace::{self, Origin, Trace};
 use crate::catalog::extension::STATEMENTS;
 use crate::dispatch::presence::Presence;
 use crate::error::{Error, SqlState};
@@ -74,16 +75,60 @@ impl Session {
         });
         let is_counted = self.present.is_some() && self.counts_statements(plan);
         self.counting.running = is_counted.then(|| (plan.clone(), self.dispatch.runtime().now()));
+        self.begin_trace(plan, None);
+    }
+
+    /// Notes for the log and for traces that a statement begins. It lasts until
+    /// [`Session::end_trace`], [`Session::log_failure`] or the end of the session.
+    pub fn begin_trace(&mut self, plan: &Arc<Plan>, request_id: Option<&str>) {
+        let slow = self.parsed.slow_statement;
+        if Trace::is_wanted(slow) {
+            let trace = Trace::begin(self.origin(request_id), plan.clone(), slow);
+            self.counting.trace = Some(Box::new(trace));
+        }
+    }
+
+    /// Notes that the statement has ended, or pauses, after it has returned or written `rows`.
+    pub fn end_trace(&mut self, rows: impl FnOnce() -> u64) {
+        if let Some(mut trace) = self.counting.trace.take() {
+            trace.rows = Some(rows());
+        }
+    }
+
+    /// Logs the error of a statement, and returns the id of its request in the log.
+    pub fn log_failure(&mut self, error: &Error, request_id: Option<&str>) -> String {
+        let Some(mut trace) = self.counting.trace.take() else {
+            let origin = self.origin(request_id);
+            origin.log_failure(error, None);
+            return origin.request_id;
+        };
+        trace.failure = Some(error.state());
+        trace.origin.log_failure(error, Some(&trace));
+        trace.origin.request_id.clone()
+    }
+
+    fn origin(&self, request_id: Option<&str>) -> Origin {
+        let own = || trace::request_id(self.relayed, || self.dispatch.runtime().random_u64());
+        let present = self.present.as_ref();
+        Origin {
+            request_id: request_id.map_or_else(own, str::to_owned),
+            user: self.user.name.clone(),
+            database: self.database.clone(),
+            pid: present.map(|_| self.effects.state.lock().process),
+        }
     }
 
     pub fn show_idle(&mut self) {
-        self.counting.running = None;
+        (self.counting.running, self.counting.trace) = (None, None);
         self.update_activity(|activity, _| (activity.is_active, activity.whole) = (false, None));
     }
 
     /// Notes in a session for reads that the leader gets the client's next statement.
     pub fn hide_statement(&mut self) {
         self.counting.running = None;
+        if let Some(mut trace) = self.counting.trace.take() {
+            trace.slow = None;
+        }
         if let Some(present) = &self.present {
             let mut activity = present.presence.activity.lock();
             (activity.statement_at, activity.is_active) = (None, false);
@@ -115,7 +160,8 @@ impl Session {
     }
 
     /// Counts the statement of [`Session::show_statement`], which has returned or written `rows`.
-    pub fn count_statement(&mut self, rows: impl FnOnce() -> u64) {
+    pub fn count_statement(&mut self, rows: impl Fn() -> u64) {
+        self.end_trace(&rows);
         if let Some((plan, began)) = self.counting.running.take() {
             let text = without_secrets(&plan).unwrap_or(&plan.text);
             let time = self.dispatch.runtime().now().since(began);

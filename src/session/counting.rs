@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::trace::Trace;
 use crate::plan::Plan;
 use crate::runtime::Instant;
 use crate::types::id::SchemaVersion;
@@ -12,6 +13,8 @@ pub(super) struct Counting {
     /// Whether a version of the schema has the extension that counts statements.
     pub(super) is_wanted: Option<(SchemaVersion, bool)>,
     pub(super) running: Option<(Arc<Plan>, Instant)>,
+    /// The running statement, if the log or traces may tell about it.
+    pub(super) trace: Option<Box<Trace>>,
     /// Whether a transaction was counted during the current statement.
     pub(super) has_ended: bool,
 }

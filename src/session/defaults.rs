@@ -2,15 +2,16 @@
 
 use super::Session;
 use super::definitions::find;
-use super::variables::{AUTHORIZATION, ROLE, SessionVariables};
+use super::variables::{AUTHORIZATION, ROLE, SLOW_STATEMENT, SessionVariables};
 use crate::catalog::defaults::{DefaultChange, Sessions};
 use crate::error::{Error, Result};
 use crate::plan::admin::NewDefault;
 
 /// The settings that belong to one transaction, or depend on the rights of the user.
-const WITHOUT_DEFAULT: [&str; 7] = [
+const WITHOUT_DEFAULT: [&str; 8] = [
     ROLE,
     AUTHORIZATION,
+    SLOW_STATEMENT,
     "pyql.request_id",
     "temp_file_limit",
     "transaction_deferrable",

@@ -391,8 +391,8 @@ static OF_MONITORING: &[Definition] = &[
     definition(
         "log_min_duration_statement",
         "-1",
-        Kind::Fixed,
-        "Slow statements are not logged.",
+        number(Unit::Milliseconds, -1.0, MOST),
+        "Statements that take at least so long are logged; -1 logs none.",
     ),
     definition(
         "log_statement",

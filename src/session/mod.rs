@@ -47,6 +47,7 @@ mod script;
 mod script_control;
 mod session_functions;
 mod signals;
+mod trace;
 mod transaction;
 mod tuning;
 mod two_phase;
@@ -109,6 +110,7 @@ use plans::Plans;
 pub use repeat::Recalled;
 use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
+pub use trace::SPANS;
 use variables::{REPLICATION_ROLE, SessionVariables};
 
 /// A client's session. It runs one statement at a time.

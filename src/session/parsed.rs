@@ -12,6 +12,8 @@ pub(super) struct ParsedSettings {
     pub(super) lock_timeout: Option<Duration>,
     pub(super) idle_session_timeout: Option<Duration>,
     pub(super) idle_in_transaction_timeout: Option<Duration>,
+    /// The time from which on a statement is logged.
+    pub(super) slow_statement: Option<Duration>,
     pub(super) consistency: Consistency,
     pub(super) request_id: Option<String>,
     /// The replica that answers reads; `None` if any may.
@@ -40,6 +42,7 @@ impl ParsedSettings {
             lock_timeout: variables.duration("lock_timeout"),
             idle_session_timeout: variables.duration("idle_session_timeout"),
             idle_in_transaction_timeout: variables.duration("idle_in_transaction_session_timeout"),
+            slow_statement: variables.slow_statement(),
             consistency: match variables.consistency() {
                 "any" => Consistency::Any,
                 "session" => Consistency::Session,

@@ -31,6 +31,11 @@ pub(super) const ROLE: &str = "role";
 pub(super) const AUTHORIZATION: &str = "session_authorization";
 pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
 
+pub(super) const SLOW_STATEMENT: &str = "log_min_duration_statement";
+
+/// The settings that only admins may change.
+const OF_ADMINS: [&str; 2] = ["temp_file_limit", SLOW_STATEMENT];
+
 /// Shared until they change, since most sessions would have four equal copies.
 type Values = Arc<BTreeMap<String, String>>;
 
@@ -136,7 +141,7 @@ impl SessionVariables {
         if definition.is_read_only() {
             return Err(unchangeable(definition));
         }
-        if definition.name == "temp_file_limit" && !self.flag("is_superuser") {
+        if OF_ADMINS.contains(&definition.name) && !self.flag("is_superuser") {
             let message = format!("permission denied to set parameter \"{}\"", definition.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
@@ -302,11 +307,20 @@ impl SessionVariables {
         (milliseconds > 0).then(|| Duration::from_millis(milliseconds))
     }
 
+    /// Returns the time from which on statements are logged, or `None` if it is -1.
+    pub(super) fn slow_statement(&self) -> Option<Duration> {
+        let milliseconds = self.values.get(SLOW_STATEMENT)?.parse().ok()?;
+        Some(Duration::from_millis(milliseconds))
+    }
+
     /// Sets the limits of the node as the session's initial limits.
     pub(super) fn start_limits(&mut self, node: &NodeLimits) {
         let kib = |bytes: u64| (bytes / KIB).min(i32::MAX as u64).to_string();
         self.fix("work_mem", &kib(node.statement_bytes as u64));
         self.fix("temp_file_limit", &kib(node.session_temporary_bytes));
+        if let Some(time) = node.slow_statement {
+            self.fix(SLOW_STATEMENT, &time.as_millis().to_string());
+        }
     }
 
     /// Applies the session's settings to the limits of its statements.

@@ -166,7 +166,12 @@ fn text(error: &Error) -> String {
 
 fn log(error: &Error) {
     if status(error).is_server_error() {
-        tracing::warn!(code = error.state().as_str(), error = %error.message(), "request failed");
+        tracing::warn!(
+            request_id = super::request_id::current(),
+            code = error.state().as_str(),
+            error = error.message(),
+            "request failed"
+        );
     }
 }
 

@@ -17,7 +17,7 @@ use super::error::Failure;
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, Attempt};
 use super::server::{Answer, route};
-use super::{Http, router, system};
+use super::{Http, request_id, router, system};
 use crate::dispatch::Dispatch;
 use crate::dispatch::detour::DETOUR;
 use crate::dispatch::serving::{Role, Serving};
@@ -139,6 +139,8 @@ impl Answer for Front {
             return StatusCode::NOT_FOUND.into_response();
         }
         request.headers_mut().remove(ATTEMPT);
+        // The leader gets the same id.
+        let id = request_id::ensure(request.headers_mut());
         let (is_probe, metrics) = (
             system::is_probe(request.uri().path()),
             &self.serving.parts().metrics,
@@ -149,13 +151,13 @@ impl Answer for Front {
                 metrics.http_answer(answer.status().as_u16());
                 return answer;
             }
-            Err(error) => Failure::read(&error),
+            Err(error) => request_id::CURRENT.sync_scope(id.clone(), || Failure::read(&error)),
         };
         metrics.http_answer(failure.status.as_u16());
         if failure.status == StatusCode::SERVICE_UNAVAILABLE {
             failure.body["quorum"] = quorum_json(&self.serving.following().quorum().await);
         }
-        failure.into_response()
+        ([(request_id::HEADER, id)], failure).into_response()
     }
 
     fn is_probe(&self, path: &str) -> bool {

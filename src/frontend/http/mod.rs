@@ -28,6 +28,7 @@ mod plans;
 mod quorum;
 mod relay;
 mod request;
+mod request_id;
 mod rows;
 pub mod server;
 mod stall;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
@@ -24,11 +24,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
-use uuid::Uuid;
 
-use super::error;
 use super::occupied::Occupied;
 use super::stall::Stalling;
+use super::{error, request_id};
 use crate::frontend::waiting::Place;
 use crate::frontend::{self, Limits};
 
@@ -43,10 +42,6 @@ const HEADER_LIMIT: Duration = Duration::from_secs(60);
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for running requests after the signal to stop.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
-/// The maximum length of a request id that is accepted from a client.
-const MAX_REQUEST_ID_BYTES: usize = 64;
-
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -203,16 +198,12 @@ pub async fn route(routes: Router, request: hyper::Request<Incoming>) -> Respons
 
 /// Middleware for all requests: adds a request id to the log and the response,
 /// answers OPTIONS, and converts errors to JSON.
-pub async fn around(request: Request, next: Next) -> Response {
-    let id = request
-        .headers()
-        .get(&REQUEST_ID)
-        .and_then(|id| id.to_str().ok())
-        .filter(|id| (1..=MAX_REQUEST_ID_BYTES).contains(&id.len()))
-        .map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-    let span = tracing::info_span!("http", request = %id, %method, path);
-    async move {
+pub async fn around(mut request: Request, next: Next) -> Response {
+    let id = request_id::ensure(request.headers_mut());
+    let (method, path) = (request.method().clone(), request.uri().path());
+    let logged = tracing::info_span!("http", request_id = id.to_str().ok(), %method, path);
+    let traced = request_id::span(&request, &id);
+    let answering = async {
         let start = Instant::now();
         let is_options = method == Method::OPTIONS;
         let mut response = next.run(request).await;
@@ -222,14 +213,18 @@ pub async fn around(request: Request, next: Next) -> Response {
             *response.headers_mut() = allow;
         }
         let mut response = error::as_json(response);
-        if let Ok(id) = HeaderValue::from_str(&id) {
-            response.headers_mut().insert(REQUEST_ID, id);
-        }
+        response
+            .headers_mut()
+            .insert(request_id::HEADER, id.clone());
         let status = response.status().as_u16();
+        let outcome = response.status().is_server_error().then_some("error");
+        traced
+            .record("http.response.status_code", i64::from(status))
+            .record("otel.status_code", outcome);
         let micros = start.elapsed().as_micros();
         tracing::debug!(status, micros, "answered");
         response
-    }
-    .instrument(span)
-    .await
+    };
+    let answering = answering.instrument(logged).instrument(traced.clone());
+    request_id::CURRENT.scope(id.clone(), answering).await
 }

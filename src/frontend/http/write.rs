@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::response::Response;
 use serde_json::{Map, Value as Json, json};
 
-use super::Http;
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::plans::PlanCache;
 use super::request::Caller;
+use super::{Http, request_id};
 use crate::catalog::Cluster;
 use crate::error::Result;
 use crate::plan::Plan;
@@ -56,17 +56,28 @@ pub(super) async fn start(
             Box::pin(session.recall(attempt.since)).await?;
         }
     }
-    let plan = plan(http, &mut session, &statement)
-        .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
-    let reply = match session.read_now(&plan, &statement.parameters) {
-        Some(reply) => reply,
-        None => session.execute(&plan, statement.parameters).await?,
+    let id = request_id::current();
+    let running = async {
+        let plan = plan(http, &mut session, &statement)
+            .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
+        session.begin_trace(&plan, id.as_deref());
+        let reply = match session.read_now(&plan, &statement.parameters) {
+            Some(reply) => reply,
+            None => session.execute(&plan, statement.parameters).await?,
+        };
+        Ok((plan, reply))
     };
-    Ok(Running {
-        session,
-        plan,
-        reply,
-    })
+    match running.await {
+        Ok((plan, reply)) => Ok(Running {
+            session,
+            plan,
+            reply,
+        }),
+        Err(error) => {
+            session.log_failure(&error, id.as_deref());
+            Err(error)
+        }
+    }
 }
 
 /// Returns the cached plan of a statement if it is still valid, and otherwise

@@ -254,7 +254,7 @@ impl Connection {
                     return Some(self);
                 }
                 let encoding = self.encoding();
-                put_encoded_error(&mut self.wire.out, "FATAL", &error, encoding);
+                put_encoded_error(&mut self.wire.out, "FATAL", &error, None, encoding);
                 !must_leave
             }
         };
@@ -442,9 +442,16 @@ impl Connection {
         self.session.forget_cancel();
         self.put_notices();
         self.dispatch.metrics().sql_error(error.kind().label());
+        let request_id = self.session.log_failure(error, None);
         // The client is about to hear why.
         if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
-            put_encoded_error(&mut self.wire.out, "ERROR", error, encoding);
+            put_encoded_error(
+                &mut self.wire.out,
+                "ERROR",
+                error,
+                Some(&request_id),
+                encoding,
+            );
         }
     }
 

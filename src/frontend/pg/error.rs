@@ -47,6 +47,12 @@ pub(super) fn protocol_violation(message: impl Into<String>) -> Error {
 
 /// Appends an ErrorResponse message. `severity` is ERROR or FATAL.
 pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
+    put_report(out, severity, error, None);
+}
+
+/// The id of the request takes the place of the server's routine, which drivers offer and psql
+/// shows only with `\errverbose`.
+fn put_report(out: &mut Vec<u8>, severity: &str, error: &Error, request_id: Option<&str>) {
     let Report {
         schema,
         state,
@@ -70,6 +76,8 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
             // Drivers such as asyncpg and pgjdbc recognise the error by this name of
             // a function of PostgreSQL, and then prepare the statement again.
             put_field(out, b'R', "RevalidateCachedQuery");
+        } else if let Some(id) = request_id {
+            put_field(out, b'R', &format!("request_id={id}"));
         }
         let position = position.map(|position| position.to_string());
         let schema = table
@@ -94,22 +102,23 @@ pub(super) fn put_error(out: &mut Vec<u8>, severity: &str, error: &Error) {
     });
 }
 
-/// The same in the client's encoding. If that lacks a character, the client gets this error instead.
+/// Appends an ErrorResponse message in the client's encoding. If that lacks a character, the client gets this error instead.
 pub(super) fn put_encoded_error(
     out: &mut Vec<u8>,
     severity: &str,
     error: &Error,
+    request_id: Option<&str>,
     encoding: Encoding,
 ) {
     let mut message = Vec::new();
-    put_error(&mut message, severity, error);
+    put_report(&mut message, severity, error, request_id);
     let converted = try_message(out, b'E', |out| {
         let start = out.len();
         out.extend_from_slice(&message[1 + size_of::<u32>()..]);
         encoding.encode_from(out, start)
     });
     if let Err(error) = converted {
-        put_error(out, severity, &error);
+        put_report(out, severity, &error, request_id);
     }
 }
 

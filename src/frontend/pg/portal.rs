@@ -258,6 +258,7 @@ impl Connection {
             if let Some(portal) = self.portals.get_mut(name) {
                 portal.kept.resize(source.ready_bytes())?;
             }
+            self.session.end_trace(|| sent.rows);
             put_empty(&mut self.wire.out, b's');
             self.finish(name, State::Rows { source, tag });
         } else {

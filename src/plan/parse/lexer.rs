@@ -113,9 +113,9 @@ pub(crate) fn refuse_escaped_quotes(text: &str) -> Result<()> {
     Ok(())
 }
 
-struct Lexer<'a> {
-    text: &'a str,
-    at: usize,
+pub(super) struct Lexer<'a> {
+    pub(super) text: &'a str,
+    pub(super) at: usize,
 }
 
 impl Lexer<'_> {
@@ -133,7 +133,7 @@ impl Lexer<'_> {
 
     /// Skips white space and comments. Returns whether they contained a
     /// newline.
-    fn skip_blanks(&mut self) -> Result<bool> {
+    pub(super) fn skip_blanks(&mut self) -> Result<bool> {
         let mut newline = false;
         loop {
             match (self.peek(0), self.peek(1)) {
@@ -185,7 +185,7 @@ impl Lexer<'_> {
         )
     }
 
-    fn next(&mut self) -> Result<Token> {
+    pub(super) fn next(&mut self) -> Result<Token> {
         let byte = self.peek(0);
         match byte {
             0 if self.at >= self.text.len() => Ok(Token::End),

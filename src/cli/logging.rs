@@ -1,0 +1,90 @@
+//! Sets up the log, which goes to standard error, and the export of traces.
+
+#[cfg(feature = "otel")]
+mod otlp;
+
+use std::io::{IsTerminal, Write};
+
+use clap::ValueEnum;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
+
+use super::original::variable;
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(super) enum Format {
+    Text,
+    Json,
+}
+
+/// The log of this process. When it is dropped, the last spans are sent.
+pub(super) struct Logging {
+    format: Format,
+    #[cfg(feature = "otel")]
+    _exporter: Option<otlp::Exporter>,
+}
+
+impl Logging {
+    /// Starts the log. If the command `serves` clients, its traces are sent to the collector that
+    /// the environment names.
+    pub(super) fn start(format: Format, serves: bool) -> Logging {
+        let wants_traces = serves && wants_traces();
+        let subscriber = Registry::default().with(lines(format));
+        #[cfg(feature = "otel")]
+        let started = wants_traces.then(otlp::Exporter::start).transpose();
+        #[cfg(feature = "otel")]
+        let subscriber = {
+            let exporter = started.as_ref().ok().and_then(Option::as_ref);
+            subscriber.with(exporter.map(otlp::Exporter::layer))
+        };
+        // This fails only if a test has already installed a subscriber.
+        let _ = subscriber.try_init();
+        if format == Format::Json {
+            std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
+        }
+        if wants_traces && !cfg!(feature = "otel") {
+            tracing::warn!("no traces are sent: this program was built without the feature otel");
+        }
+        Logging {
+            format,
+            #[cfg(feature = "otel")]
+            _exporter: started
+                .inspect_err(|error| tracing::warn!(%error, "no traces are sent"))
+                .unwrap_or(None),
+        }
+    }
+
+    /// Tells why the command has failed.
+    pub(super) fn report(&self, failure: &str) {
+        match self.format == Format::Json && tracing::event_enabled!(tracing::Level::ERROR) {
+            true => tracing::error!("{failure}"),
+            false => drop(writeln!(std::io::stderr(), "pyql: {failure}")),
+        }
+    }
+}
+
+/// Writes the messages that `RUST_LOG` selects. Those of openraft repeat what our own say, many
+/// times a second while a node is away.
+fn lines(format: Format) -> impl Layer<Registry> {
+    let level = variable("PYQL_DEBUG").map_or("warn", |_| "info");
+    let filter = EnvFilter::try_from_default_env()
+        .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off")));
+    let layer = fmt::layer().with_writer(std::io::stderr);
+    let layer = match format {
+        Format::Text => layer.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        Format::Json => {
+            let layer = layer.json().flatten_event(true);
+            layer.with_span_list(false).boxed()
+        }
+    };
+    layer.with_filter(filter)
+}
+
+/// Whether OpenTelemetry's variables name a collector and do not turn traces off.
+fn wants_traces() -> bool {
+    let is = |name, value| variable(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+    let endpoint = variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
+    let endpoint = endpoint.or_else(|| variable("OTEL_EXPORTER_OTLP_ENDPOINT"));
+    endpoint.is_some() && !is("OTEL_SDK_DISABLED", "true") && !is("OTEL_TRACES_EXPORTER", "none")
+}
