@@ -1,5 +1,6 @@
 //! The command line: subcommands, their flags and environment variables.
 
+mod ask;
 mod doctor;
 mod k8s;
 mod listen;

@@ -34,6 +34,12 @@ impl Login {
             (None, Some(_)) => Err(wrong("--password needs --user".to_owned())),
         }
     }
+
+    /// Returns the name and password, and fails if they are not given.
+    pub(super) fn required(self) -> Result<(String, String)> {
+        let message = "the user is missing: set --user, and --password or --password-file";
+        self.read()?.ok_or_else(|| wrong(message.to_owned()))
+    }
 }
 
 /// Returns a secret, or the content of its file without the newline at the end.

@@ -6,20 +6,12 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::{Client, StatusCode};
 
+use super::ask::{Nodes, URL};
 use super::run::print;
 use super::secret::Login;
-use crate::error::{Error, Result, SqlState};
-use crate::peer::joining::{client, reason, with_scheme};
+use crate::error::{Error, Result};
 use crate::runtime::Runtime;
-
-/// The time limit for a connection to a node.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-
-/// The time limit for the answer of a node. Without a leader it waits five seconds
-/// for one.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// Clears the terminal and goes to its first line.
 const CLEAR: &str = "\x1b[H\x1b[2J";
@@ -32,7 +24,7 @@ pub(super) struct Status {
         long,
         env = "PYQL_URL",
         value_delimiter = ',',
-        default_value = "http://127.0.0.1:8080"
+        default_value = URL
     )]
     url: Vec<String>,
     #[command(flatten)]
@@ -51,25 +43,21 @@ pub(super) struct Status {
 
 impl Status {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
-        let client = client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?;
+        let nodes = Nodes::new(&self.url, &runtime)?;
         if self.ready {
-            let asking = |url: &str| client.get(format!("{url}/cluster/pyql/ready"));
-            ask(&self.url, asking).await?;
+            nodes.ask("/cluster/pyql/ready", None).await?;
             print("ready\n");
             return Ok(());
         }
-        let login = self.login.read()?;
-        let (user, password) = login.ok_or_else(|| {
-            let message = "the user is missing: set --user, and --password or --password-file";
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        })?;
+        let login = self.login.required()?;
         loop {
-            let show = |path| shown((&self.url, path), &client, (&user, &password), self.json);
-            let (mut text, failure) = match show("status").await {
+            let show = |path| shown(&nodes, path, &login, self.json);
+            let (mut text, failure) = match show("/pyql/status").await {
                 Ok(text) => (text, None),
-                Err(error) if error.kind().is_retryable() => {
-                    (show("status/node").await.unwrap_or_default(), Some(error))
-                }
+                Err(error) if error.kind().is_retryable() => (
+                    show("/pyql/status/node").await.unwrap_or_default(),
+                    Some(error),
+                ),
                 Err(error) => return Err(error),
             };
             let Some(seconds) = self.watch else {
@@ -92,52 +80,12 @@ impl Status {
 }
 
 /// Asks for the state and returns it as tables or JSON.
-async fn shown(
-    (urls, path): (&[String], &str),
-    client: &Client,
-    (user, password): (&str, &str),
-    json: bool,
-) -> Result<String> {
-    let asking = |url: &str| {
-        let asking = client.get(format!("{url}/pyql/{path}"));
-        asking.basic_auth(user, Some(password))
-    };
-    let (url, text) = ask(urls, asking).await?;
+async fn shown(nodes: &Nodes, path: &str, login: &(String, String), json: bool) -> Result<String> {
+    let (url, text) = nodes.ask(path, Some(login)).await?;
     if json {
         return Ok(format!("{}\n", text.trim_end()));
     }
     table::tables(&text).map_err(|error| {
         Error::internal(format!("{url} gives another answer than expected: {error}"))
     })
-}
-
-/// Asks one node after the other until one answers. Returns its URL and answer.
-async fn ask(
-    urls: &[String],
-    request: impl Fn(&str) -> reqwest::RequestBuilder,
-) -> Result<(String, String)> {
-    let mut reasons = Vec::new();
-    for url in urls {
-        let url = with_scheme(url.trim_end_matches('/'));
-        let reason = match request(&url).timeout(ANSWER_MAX).send().await {
-            Ok(answer) => {
-                let status = answer.status();
-                let text = answer.text().await.unwrap_or_default();
-                if status.is_success() {
-                    return Ok((url, text));
-                }
-                let reason = reason(&text).unwrap_or_else(|| format!("status {status}"));
-                if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status) {
-                    let state = SqlState::INVALID_AUTHORIZATION_SPECIFICATION;
-                    return Err(Error::new(state, format!("{url}: {reason}")));
-                }
-                reason
-            }
-            Err(error) if error.is_timeout() => "no answer in time".to_owned(),
-            Err(error) if error.is_connect() => "no connection".to_owned(),
-            Err(error) => error.without_url().to_string(),
-        };
-        reasons.push(format!("{url}: {reason}"));
-    }
-    Err(Error::unavailable(reasons.join("\n")))
 }

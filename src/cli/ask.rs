@@ -1,0 +1,109 @@
+//! Asks whichever of several nodes answers.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use reqwest::{Client, StatusCode};
+
+use crate::error::{Error, Result, SqlState};
+use crate::peer::joining::{client, reason, with_scheme};
+use crate::runtime::Runtime;
+
+/// The REST address of a node on this machine, unless it was told another.
+pub(super) const URL: &str = "http://127.0.0.1:8080";
+
+/// The time limit for a connection to a node.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// The time limit for the answer of a node. Without a leader it waits five seconds
+/// for one.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// The time after which the next node is asked as well.
+const HEAD_START: Duration = Duration::from_millis(500);
+
+/// The nodes of a group that a command was told.
+pub(super) struct Nodes {
+    urls: Vec<String>,
+    client: Client,
+    runtime: Runtime,
+}
+
+impl Nodes {
+    pub(super) fn new(urls: &[String], runtime: &Runtime) -> Result<Nodes> {
+        let urls = urls.iter().map(|it| with_scheme(it.trim_end_matches('/')));
+        Ok(Nodes {
+            urls: urls.collect(),
+            client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
+            runtime: runtime.clone(),
+        })
+    }
+
+    /// Returns the URL and the answer of the first node that answers. They are asked in order, each
+    /// when the one before has failed or hesitates. Fails at once if the user is refused.
+    pub(super) async fn ask(
+        &self,
+        path: &str,
+        login: Option<&(String, String)>,
+    ) -> Result<(&str, String)> {
+        let ask = async |place: usize| (place, self.ask_one(&self.urls[place], path, login).await);
+        let (mut places, mut asked) = (0..self.urls.len(), FuturesUnordered::new());
+        let mut reasons = vec![String::new(); self.urls.len()];
+        loop {
+            asked.extend(places.next().map(&ask));
+            let (place, outcome) = match self.runtime.timeout(HEAD_START, asked.next()).await {
+                Ok(Some(answered)) => answered,
+                Ok(None) => return Err(Error::unavailable(reasons.join("\n"))),
+                Err(_) => continue,
+            };
+            let url = &self.urls[place];
+            match outcome {
+                Ok(text) => return Ok((url, text)),
+                Err(error) if error.kind().is_retryable() => {
+                    reasons[place] = format!("{url}: {}", error.message());
+                }
+                Err(error) => {
+                    let message = format!("{url}: {}", error.message());
+                    return Err(Error::new(error.state(), message));
+                }
+            }
+        }
+    }
+
+    async fn ask_one(
+        &self,
+        url: &str,
+        path: &str,
+        login: Option<&(String, String)>,
+    ) -> Result<String> {
+        let mut request = self.client.get(format!("{url}{path}")).timeout(ANSWER_MAX);
+        if let Some((user, password)) = login {
+            request = request.basic_auth(user, Some(password));
+        }
+        let answer = request.send().await.map_err(unanswered)?;
+        let status = answer.status();
+        let text = answer.text().await.map_err(unanswered)?;
+        if status.is_success() {
+            return Ok(text);
+        }
+        let reason = reason(&text).unwrap_or_else(|| format!("status {status}"));
+        Err(match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, reason)
+            }
+            StatusCode::NOT_FOUND => {
+                Error::unavailable(format!("no node, or one of a version without {path}"))
+            }
+            _ => Error::unavailable(reason),
+        })
+    }
+}
+
+fn unanswered(error: reqwest::Error) -> Error {
+    Error::unavailable(match error {
+        error if error.is_timeout() => "no answer in time".to_owned(),
+        error if error.is_connect() => "no connection".to_owned(),
+        error => error.without_url().to_string(),
+    })
+}
