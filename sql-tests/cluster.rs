@@ -39,6 +39,11 @@ impl Sandbox {
         Sandbox::launch("node", Some(data), extra, ":")
     }
 
+    /// Starts a node after a shell command, which can set variables or redirect the standard error.
+    pub(crate) fn node_after(shell: &str, data: &Path, extra: &[String]) -> Sandbox {
+        Sandbox::launch("node", Some(data), extra, shell)
+    }
+
     /// Starts a sandbox that does not keep its data and uses this directory for
     /// temporary files.
     pub(crate) fn start_in(temporary: &Path) -> Sandbox {

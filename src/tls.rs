@@ -14,6 +14,7 @@ use rustls::crypto::ring;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::TlsAcceptor;
+use x509_certificate::X509Certificate;
 
 use crate::runtime::{Runtime, Unprotected};
 
@@ -51,6 +52,8 @@ pub struct ServerTls {
     pub acceptor: TlsAcceptor,
     /// The server's own certificate, which SCRAM uses for channel binding.
     pub certificate: Option<CertificateDer<'static>>,
+    /// When the chain is no longer valid, in microseconds since 1970.
+    pub ends: Option<i64>,
 }
 
 impl Identity {
@@ -82,6 +85,10 @@ impl Identity {
 
     pub fn server(self) -> Result<ServerTls, TlsError> {
         let certificate = self.chain.first().cloned();
+        let parsed = self.chain.iter().flat_map(X509Certificate::from_der);
+        let ends = parsed
+            .map(|it| it.validity_not_after().timestamp_micros())
+            .min();
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -89,6 +96,7 @@ impl Identity {
         Ok(ServerTls {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             certificate,
+            ends,
         })
     }
 }

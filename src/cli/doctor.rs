@@ -1,9 +1,18 @@
-//! `pyql doctor`: tells what would become of a database's tables in a data cluster.
+//! `pyql doctor`: checks a running group, or tells what would become of a database's tables in a
+//! data cluster.
+
+mod findings;
+mod group;
+mod machines;
+mod replicas;
 
 use std::io::Write;
 
 use clap::Args;
 
+use super::ask::{Nodes, URL};
+use super::original::variable;
+use super::secret::Login;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::{Existing, Table};
 use crate::engine::sqlite::StorageError;
@@ -13,53 +22,73 @@ use crate::runtime::Runtime;
 
 #[derive(Args)]
 pub(super) struct Doctor {
-    /// The database: sqlite:PATH, postgres://user@host:5432/name or mysql://user@host:3306/name
+    /// The REST addresses of nodes, with commas in between; one that answers is enough [default:
+    /// 127.0.0.1:8080]
+    #[arg(long, env = "PYQL_URL", value_delimiter = ',')]
+    url: Vec<String>,
+    #[command(flatten)]
+    login: Login,
+    /// Examines this database instead: sqlite:PATH, postgres://user@host:5432/name or
+    /// mysql://user@host:3306/name
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
-    db: String,
+    db: Option<String>,
 }
 
 impl Doctor {
-    /// Prints the report. Fails if something is refused.
-    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
-        let database = Place::parse(&self.db)?.user_database()?;
-        let unread = |error: StorageError| {
-            Error::new(
-                SqlState::CONNECTION_FAILURE,
-                format!("the database cannot be examined: {error}"),
-            )
-        };
-        let replica = database.replica_schema(&runtime).await.map_err(unread)?;
-        let known = replica.map_or_else(|| Schema::empty().into(), |(_, schema)| schema);
-        let own: Vec<String> = known
-            .tables
-            .values()
-            .map(|it| it.flat_name().into_owned())
-            .collect();
-        let mut found = database.examine(&own, &runtime).await.map_err(unread)?;
-        found.leave_out_sequences_of(&known);
-        found.leave_out_types_of(&known);
-        let mut refused: Vec<String> = found
-            .refusals_beside(&known)
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        if let Err(unmet) = database.describe(&runtime).await {
-            refused.extend(
-                unmet
-                    .to_string()
-                    .lines()
-                    .map(|it| format!("the database: {it}")),
-            );
+    /// Prints the report. Fails if something needs attention.
+    pub(super) async fn run(mut self, runtime: Runtime) -> Result<()> {
+        // Beside `pyql rest`, the variable is set for that program.
+        let is_inherited = self.db == variable("PYQL_DB") && !self.url.is_empty();
+        if let Some(url) = self.db.filter(|_| !is_inherited) {
+            return examine_database(&url, &runtime).await;
         }
-        // The exit code tells the outcome even if nobody reads the report.
-        let _ = std::io::stdout().write_all(report(&own, &found, &refused).as_bytes());
-        match refused.len() {
-            0 => Ok(()),
-            count => Err(Error::new(
-                SqlState::FEATURE_NOT_SUPPORTED,
-                format!("the database cannot join as it is: {count} refused"),
-            )),
+        if self.url.is_empty() {
+            self.url.push(URL.to_owned());
         }
+        let (nodes, login) = (Nodes::new(&self.url, &runtime)?, self.login.required()?);
+        group::examine(&nodes, &login, &runtime).await
+    }
+}
+
+async fn examine_database(url: &str, runtime: &Runtime) -> Result<()> {
+    let database = Place::parse(url)?.user_database()?;
+    let unread = |error: StorageError| {
+        Error::new(
+            SqlState::CONNECTION_FAILURE,
+            format!("the database cannot be examined: {error}"),
+        )
+    };
+    let replica = database.replica_schema(runtime).await.map_err(unread)?;
+    let known = replica.map_or_else(|| Schema::empty().into(), |(_, schema)| schema);
+    let own: Vec<String> = known
+        .tables
+        .values()
+        .map(|it| it.flat_name().into_owned())
+        .collect();
+    let mut found = database.examine(&own, runtime).await.map_err(unread)?;
+    found.leave_out_sequences_of(&known);
+    found.leave_out_types_of(&known);
+    let mut refused: Vec<String> = found
+        .refusals_beside(&known)
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    if let Err(unmet) = database.describe(runtime).await {
+        refused.extend(
+            unmet
+                .to_string()
+                .lines()
+                .map(|it| format!("the database: {it}")),
+        );
+    }
+    // The exit code tells the outcome even if nobody reads the report.
+    let _ = std::io::stdout().write_all(report(&own, &found, &refused).as_bytes());
+    match refused.len() {
+        0 => Ok(()),
+        count => Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            format!("the database cannot join as it is: {count} refused"),
+        )),
     }
 }
 

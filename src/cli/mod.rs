@@ -50,7 +50,12 @@ enum Command {
     Rest(rest::Rest),
     /// Shows the nodes, data clusters and replicas.
     Status(status::Status),
-    /// Tells what a data cluster would carry, limit, alter or refuse of a database. Changes nothing.
+    /// Checks a running group, or a database before it joins, and says what to do.
+    ///
+    /// Of a group it checks the nodes, clocks, disks, versions, certificates, replicas and open
+    /// transactions; this needs an admin. With --db it tells what a data cluster would carry, limit,
+    /// alter or refuse of that database. It changes nothing. The exit code is 0 if nothing needs
+    /// attention, and otherwise 1.
     Doctor(doctor::Doctor),
     /// Makes a stopped node the only one of its group, after most nodes were lost for good.
     Recover(recover::Recover),

@@ -131,6 +131,11 @@ impl Room {
         taken.map(drop).map_err(|_| self.disk_full())
     }
 
+    /// The free and the total bytes of the disk.
+    pub(super) fn bytes(&self) -> Option<[u64; 2]> {
+        self.disk.space(&self.directory)
+    }
+
     /// Fails with 53100 while writes are refused.
     pub(super) fn check(&self) -> Result<(), Error> {
         match self.full.load(Ordering::Relaxed) {

@@ -551,6 +551,11 @@ impl Log {
         self.machine.store().room().check()
     }
 
+    /// The free and the total bytes of the log's disk, if they are known.
+    pub fn disk_bytes(&self) -> Option<[u64; 2]> {
+        self.machine.store().room().bytes()
+    }
+
     /// Checks the free disk space at intervals.
     fn watch_room(&self) {
         let (runtime, room) = (self.runtime.clone(), self.machine.store().room().clone());

@@ -94,6 +94,9 @@ impl Node {
         membership.learn(&log.state().catalog);
         let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
+        if let Some(ends) = tls.ends.filter(|_| config.tls.is_some()) {
+            parts.metrics.certificate_ends.get_or_init(|| ends);
+        }
         let serving = Serving::new(parts.clone());
         let node = Node {
             serving: serving.clone(),

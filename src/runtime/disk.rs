@@ -100,13 +100,19 @@ impl Disk {
     /// The free space in bytes of the file system that contains a path; `None`
     /// if it is unknown.
     pub fn available(&self, path: &Path) -> Option<u64> {
+        self.space(path).map(|[free, _]| free)
+    }
+
+    /// The free space and the size of that file system.
+    pub fn space(&self, path: &Path) -> Option<[u64; 2]> {
         let path = std::ffi::CString::new(path.as_os_str().as_bytes()).ok()?;
         // SAFETY: the struct consists of integers, for which zero is valid.
         let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
         // SAFETY: the path ends with a zero byte, and `found` is a valid local
         // variable.
         let code = unsafe { libc::statvfs(path.as_ptr(), &raw mut found) };
-        (code == 0).then(|| found.f_bavail.saturating_mul(found.f_frsize))
+        (code == 0)
+            .then(|| [found.f_bavail, found.f_blocks].map(|it| it.saturating_mul(found.f_frsize)))
     }
 
     /// The bytes by which a file can grow before it reaches the limit of file

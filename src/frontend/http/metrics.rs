@@ -90,6 +90,14 @@ fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
         "Whether its disk is too full for writes.",
         u8::from(log.check_disk_space().is_err()),
     );
+    page.begin(
+        "certificate_end_seconds",
+        "gauge",
+        "The Unix time at which the certificate of --tls-cert ends.",
+    );
+    if let Some(micros) = dispatch.metrics().certificate_ends.get() {
+        page.sample(&[], micros / 1_000_000);
+    }
 }
 
 fn replicas(page: &mut Page, dispatch: &Dispatch) {

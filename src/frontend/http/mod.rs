@@ -15,6 +15,7 @@
 //! tokens, which never leave a node.
 
 pub mod body;
+pub mod checkup;
 mod clusters;
 mod console;
 pub mod credentials;
@@ -108,6 +109,7 @@ fn routes() -> Router<Arc<Http>> {
         .merge(rows::routes())
         .merge(users::routes())
         .merge(clusters::routes())
+        .merge(checkup::routes())
         .merge(join::routes())
         .merge(system::routes())
         .merge(status::routes())

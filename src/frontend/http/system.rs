@@ -20,7 +20,7 @@ use super::quorum::quorum_json;
 use super::request::{Admin, Caller, Local, NamedCluster, cluster_of};
 use super::views::View;
 use super::write::acknowledged;
-use super::{Http, rows};
+use super::{Http, checkup, rows};
 use crate::auth::rights;
 use crate::catalog::{Catalog, Cluster, ReplicaState, SYSTEM_CLUSTER};
 use crate::dispatch::Quorum;
@@ -48,6 +48,8 @@ pub(super) fn is_about_node(path: &str) -> bool {
             "/",
             "/console",
             NODE,
+            checkup::GROUP,
+            checkup::NODE,
             "/pyql/quorum",
             "/pyql/status/node",
             "/auth/token/local",

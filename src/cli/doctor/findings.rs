@@ -1,0 +1,71 @@
+//! The results of checks, and the report about them.
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Severity {
+    Ok,
+    /// Clients are served, but not as safely as they could be, or not for long.
+    Warning,
+    /// Clients are affected, or nothing changes without an operator.
+    Problem,
+}
+
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub(super) severity: Severity,
+    pub(super) text: String,
+    /// What to do.
+    pub(super) advice: String,
+}
+
+impl Finding {
+    pub(super) fn warning(text: String, advice: impl Into<String>) -> Finding {
+        Finding {
+            severity: Severity::Warning,
+            text,
+            advice: advice.into(),
+        }
+    }
+
+    pub(super) fn problem(text: String, advice: impl Into<String>) -> Finding {
+        Finding {
+            severity: Severity::Problem,
+            ..Finding::warning(text, advice)
+        }
+    }
+}
+
+/// Returns the findings of a check, or if there are none, one that says what is fine.
+pub(super) fn or_ok(mut findings: Vec<Finding>, fine: impl Into<String>) -> Vec<Finding> {
+    if findings.is_empty() {
+        findings.push(Finding {
+            severity: Severity::Ok,
+            ..Finding::warning(fine.into(), "")
+        });
+    }
+    findings
+}
+
+/// Returns a line for each finding of these checks, and one for its advice.
+pub(super) fn report(checks: &[(&str, Vec<Finding>)]) -> String {
+    let mut report = String::new();
+    let mut line = |severity: &str, check: &str, text: &str| {
+        // Names and reasons must not control the terminal.
+        let text = text.replace(char::is_control, " ");
+        report.push_str(&format!("{severity:9}{check:14}{text}\n"));
+    };
+    for (check, findings) in checks {
+        for finding in findings {
+            let severity = match finding.severity {
+                Severity::Ok => "ok",
+                Severity::Warning => "WARNING",
+                Severity::Problem => "PROBLEM",
+            };
+            line(severity, check, &finding.text);
+            if !finding.advice.is_empty() {
+                line("", "", &format!("-> {}", finding.advice));
+            }
+        }
+    }
+    report
+}

@@ -1,0 +1,76 @@
+//! Asks a running group about its state, and prints what the checks find.
+
+use serde::de::DeserializeOwned;
+
+use super::findings::{Finding, Severity, report};
+use super::machines;
+use super::replicas::{self, Status};
+use crate::cli::ask::Nodes;
+use crate::cli::run::print;
+use crate::error::{Error, Result, SqlState};
+use crate::frontend::http::checkup::{self, Checkup};
+use crate::runtime::Runtime;
+
+/// Fails if no node answers, or if something needs attention.
+pub(super) async fn examine(
+    nodes: &Nodes,
+    login: &(String, String),
+    runtime: &Runtime,
+) -> Result<()> {
+    let sent = runtime.unix_micros();
+    let checkup: Checkup = ask(nodes, checkup::GROUP, login).await.map_err(|error| {
+        let hint = match error.kind().is_retryable() {
+            true => "Start the nodes, or name one that runs with --url.",
+            false => "Checking a group needs the name and the password of an admin.",
+        };
+        error.hint(hint)
+    })?;
+    let own_clock = [sent, runtime.unix_micros()].map(|it| it.saturating_sub(checkup.time));
+    let mut checks = vec![
+        ("nodes", machines::nodes(&checkup)),
+        ("clocks", machines::clocks(&checkup, own_clock)),
+        ("disks", machines::disks(&checkup)),
+        ("versions", machines::versions(&checkup)),
+        ("certificates", machines::certificates(&checkup)),
+    ];
+    // The rest may take a while.
+    print(&report(&checks));
+    let printed = checks.len();
+    let of_leader = match machines::has_leader(&checkup) {
+        true => ask::<Status>(nodes, "/pyql/status", login).await,
+        false => Err(Error::unavailable("there is no leader")),
+    };
+    match of_leader {
+        Ok(status) => checks.extend([
+            ("replicas", replicas::replicas(&status)),
+            ("transactions", replicas::transactions(&status)),
+        ]),
+        Err(error) => {
+            let text = format!("not checked: {}", error.message());
+            let advice = "`pyql status` shows their last known states.";
+            checks.push(("replicas", vec![Finding::warning(text, advice)]));
+        }
+    }
+    print(&report(&checks[printed..]));
+    let findings = checks.iter().flat_map(|(_, findings)| findings);
+    let message = match findings.filter(|it| it.severity != Severity::Ok).count() {
+        0 => return Ok(()),
+        1 => "1 finding needs attention".to_owned(),
+        count => format!("{count} findings need attention"),
+    };
+    Err(Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        message,
+    ))
+}
+
+async fn ask<T: DeserializeOwned>(
+    nodes: &Nodes,
+    path: &str,
+    login: &(String, String),
+) -> Result<T> {
+    let (url, text) = nodes.ask(path, Some(login)).await?;
+    serde_json::from_str(&text).map_err(|error| {
+        Error::unavailable(format!("{url} gives another answer than expected: {error}"))
+    })
+}

@@ -1,0 +1,285 @@
+//! The checks of the nodes: whether they answer, their clocks, disks, versions and certificates.
+
+use std::collections::BTreeMap;
+
+use super::findings::{Finding, or_ok};
+use crate::frontend::http::checkup::{Checkup, Examined, Vitals};
+
+/// Times are in microseconds.
+const SECOND: i64 = 1_000_000;
+const DAY: i64 = 86_400 * SECOND;
+
+/// The tolerated difference between two clocks.
+const SKEW_MAX: i64 = SECOND;
+
+/// A disk should have so many bytes free, and so many percent of its size unless that is plenty.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+const FREE_PERCENT_MIN: u64 = 10;
+const PLENTY_BYTES: u64 = 100 << 30;
+
+/// A certificate should be renewed so many days before it ends.
+const RENEWAL_DAYS: i64 = 30;
+
+/// The nodes that have told about themselves.
+fn told(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
+    let nodes = checkup.nodes.iter();
+    nodes.filter_map(|it| Some((it.id, it.vitals.as_ref()?)))
+}
+
+pub(super) fn has_leader(checkup: &Checkup) -> bool {
+    told(checkup).any(|(_, it)| it.in_quorum)
+}
+
+pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
+    let voters = checkup.nodes.iter().filter(|it| it.is_voter);
+    let (all, answering) = (
+        voters.clone().count(),
+        voters.filter(|it| it.answers).count(),
+    );
+    let (needed, has_leader) = (all / 2 + 1, has_leader(checkup));
+    let mut findings = Vec::new();
+    if !has_leader {
+        let text = format!("no leader: {answering} of {all} voters answer, {needed} are needed");
+        findings.push(Finding::problem(
+            text,
+            match answering < needed {
+                true => {
+                    "Start the missing nodes. If they are lost for good, see `pyql recover --help`."
+                }
+                false => "An election takes seconds. If this lasts, read the logs of the nodes.",
+            },
+        ));
+    }
+    findings.extend(checkup.nodes.iter().filter_map(|it| node(it, has_leader)));
+    let tolerated = all.saturating_sub(needed);
+    let count = checkup.nodes.len();
+    let fine = format!("{count} of {count} ready; the group survives the loss of {tolerated}");
+    or_ok(findings, fine)
+}
+
+fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
+    let says = |what| format!("node {} at {} {what}", node.id, node.address);
+    Some(match &node.vitals {
+        None if !node.answers => Finding::problem(
+            says("does not answer"),
+            format!(
+                "Start it, or open its --peer port. If it is lost: CALL pyql.remove_node({}).",
+                node.id
+            ),
+        ),
+        None => Finding::warning(
+            says("does not tell its clock, disk and certificate"),
+            "Upgrade it. If it has the same version, it has not heard of this admin yet.",
+        ),
+        Some(vitals) if vitals.ready || !has_leader => return None,
+        Some(vitals) if vitals.in_quorum => Finding::warning(
+            says("is not ready"),
+            "Wait for its replicas (`pyql status --watch`) before you stop another node.",
+        ),
+        Some(_) => Finding::problem(
+            says("does not hear the leader"),
+            "Check that the nodes reach each other at --advertise and --peer.",
+        ),
+    })
+}
+
+/// `own` is the clock of this machine, in the terms of [`Examined::clock`]. The clocks that differ
+/// from the most others are taken to be wrong.
+pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
+    let nodes = checkup.nodes.iter();
+    let nodes = nodes.filter_map(|it| Some((format!("node {}", it.id), it.clock?)));
+    let clocks: Vec<_> = nodes.chain([("this machine".to_owned(), own)]).collect();
+    // How far a clock is certainly ahead of each other one, or behind it.
+    let differences = |[least, most]: [i64; 2]| {
+        let all = clocks.iter().map(|(name, other)| {
+            let ahead = least.saturating_sub(other[1]).max(0);
+            (name, ahead + most.saturating_sub(other[0]).min(0))
+        });
+        all.filter(|(_, it)| it.unsigned_abs() > SKEW_MAX as u64)
+            .collect::<Vec<_>>()
+    };
+    let all: Vec<_> = clocks
+        .iter()
+        .map(|(name, it)| (name, differences(*it)))
+        .collect();
+    let most = all.iter().map(|(_, others)| others.len()).max();
+    let wrong = all.iter().filter(|(_, others)| Some(others.len()) == most);
+    // Of only two clocks, each differs from the other.
+    let findings = wrong.take(clocks.len() - 1).filter_map(|(name, others)| {
+        let (other, difference) = others.first()?;
+        let seconds = difference.unsigned_abs() as f64 / SECOND as f64;
+        let side = if *difference > 0 {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        Some(Finding::warning(
+            format!("{name} is {seconds:.1} s {side} {other}"),
+            "Synchronize the clocks (NTP): now() and the expiry of tokens follow the leader's.",
+        ))
+    });
+    or_ok(findings.collect(), "none differs by more than a second")
+}
+
+pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
+    const ADVICE: &str = "Free space on the disk of its --data, or enlarge it.";
+    let findings = told(checkup).filter_map(|(id, vitals)| {
+        if vitals.refuses_writes {
+            let text = format!("the disk of node {id} is too full for writes");
+            return Some(Finding::problem(text, ADVICE));
+        }
+        let [free, size] = vitals.disk?;
+        let wanted = (size / 100 * FREE_PERCENT_MIN).clamp(FREE_BYTES_MIN, PLENTY_BYTES);
+        let text = format!("node {id} has {} of {} free", bytes(free), bytes(size));
+        (free < wanted).then(|| Finding::warning(text, ADVICE))
+    });
+    let least = told(checkup).filter_map(|(_, it)| Some(it.disk?[0])).min();
+    let fine = least.map(|it| format!("at least {} free", bytes(it)));
+    or_ok(
+        findings.collect(),
+        fine.unwrap_or("of unknown size".to_owned()),
+    )
+}
+
+fn bytes(count: u64) -> String {
+    match count >> 20 {
+        mib @ ..1024 => format!("{mib} MiB"),
+        mib => format!("{:.1} GiB", mib as f64 / 1024.0),
+    }
+}
+
+pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
+    let mut nodes_by_version = BTreeMap::<_, Vec<String>>::new();
+    for node in &checkup.nodes {
+        let version = node.version.as_ref();
+        let version = version.map_or((0, "unknown"), |it| (it.format, &*it.release));
+        let nodes = nodes_by_version.entry(version).or_default();
+        nodes.push(node.id.to_string());
+    }
+    let versions = nodes_by_version.iter().map(|((format, release), nodes)| {
+        let word = if nodes.len() == 1 { "node" } else { "nodes" };
+        format!("{release} (format {format}) on {word} {}", nodes.join(", "))
+    });
+    let text = versions.collect::<Vec<_>>().join("; ");
+    let advice = "Finish the upgrade, one node at a time. New features wait for the last one.";
+    let mixed = (nodes_by_version.len() > 1).then(|| Finding::warning(text.clone(), advice));
+    or_ok(Vec::from_iter(mixed), text)
+}
+
+/// Checks those for PostgreSQL clients. The nodes know each other by keys that do not end.
+pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
+    const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and restart the node.";
+    let left = || {
+        told(checkup)
+            .filter_map(|(id, it)| Some((id, it.certificate_ends?.saturating_sub(checkup.time))))
+    };
+    let findings = left().filter_map(|(id, left)| {
+        let (name, days) = (format!("the certificate of node {id}"), left / DAY);
+        Some(match days {
+            _ if left < 0 => Finding::problem(format!("{name} has ended"), ADVICE),
+            ..2 => Finding::problem(format!("{name} ends within two days"), ADVICE),
+            2..RENEWAL_DAYS => Finding::warning(format!("{name} ends in {days} days"), ADVICE),
+            _ => return None,
+        })
+    });
+    let fine = match left().map(|(_, left)| left / DAY).min() {
+        Some(days) => format!("valid for at least {days} days"),
+        None => "generated ones, which do not end; clients cannot verify them".to_owned(),
+    };
+    or_ok(findings.collect(), fine)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::group::Version;
+    use crate::cli::doctor::findings::Severity;
+
+    /// Three healthy nodes, of which the last one is changed.
+    fn group(change: impl FnOnce(&mut Examined, &mut Vitals)) -> Checkup {
+        let node = |id| Examined {
+            id,
+            address: format!("n{id}:8080"),
+            is_voter: true,
+            version: Some(Version::current()),
+            answers: true,
+            vitals: Some(Vitals {
+                in_quorum: true,
+                ready: true,
+                disk: Some([200 << 30, 4000 << 30]),
+                ..Vitals::default()
+            }),
+            clock: Some([-1000, 1000]),
+        };
+        let mut last = node(3);
+        let mut vitals = last.vitals.take().unwrap();
+        change(&mut last, &mut vitals);
+        last.vitals = last.answers.then_some(vitals);
+        let nodes = vec![node(1), node(2), last];
+        Checkup { time: 0, nodes }
+    }
+
+    fn found(checkup: &Checkup, own_clock: [i64; 2]) -> String {
+        let checks = [nodes, disks, versions, certificates].map(|check| check(checkup));
+        let all = checks
+            .into_iter()
+            .flatten()
+            .chain(clocks(checkup, own_clock));
+        let all = all.filter(|it| it.severity != Severity::Ok);
+        let all = all.map(|it| format!("{:?}: {}", it.severity, it.text));
+        all.collect::<Vec<_>>().join("\n")
+    }
+
+    #[test]
+    fn each_fault_has_one_finding() {
+        let check = |change: fn(&mut Examined, &mut Vitals), expected: &str| {
+            let found = found(&group(change), [0, 0]);
+            let is_expected = found.starts_with(expected) && found.lines().count() == 1;
+            assert!(is_expected, "{found}, not {expected}");
+        };
+        check(
+            |it, _| it.answers = false,
+            "Problem: node 3 at n3:8080 does not answer",
+        );
+        check(
+            |_, it| it.ready = false,
+            "Warning: node 3 at n3:8080 is not ready",
+        );
+        check(
+            |it, _| it.clock = Some([-9 * SECOND, -5 * SECOND]),
+            "Warning: node 3 is 5.0 s behind node 1",
+        );
+        check(
+            |_, it| it.disk = Some([5 << 30, 100 << 30]),
+            "Warning: node 3 has 5.0 GiB of 100.0 GiB free",
+        );
+        check(
+            |_, it| it.disk = Some([500 << 20, 1 << 30]),
+            "Warning: node 3 has 500 MiB",
+        );
+        check(
+            |_, it| it.refuses_writes = true,
+            "Problem: the disk of node 3",
+        );
+        check(
+            |it, _| it.version = None,
+            "Warning: unknown (format 0) on node 3; ",
+        );
+        check(
+            |_, it| it.certificate_ends = Some(-1),
+            "Problem: the certificate of node 3 has ended",
+        );
+        check(
+            |_, it| it.certificate_ends = Some(29 * DAY),
+            "Warning: the certificate of node 3 ends in 29 days",
+        );
+    }
+
+    #[test]
+    fn slow_answers_are_not_taken_for_wrong_clocks() {
+        let slow = group(|it, _| it.clock = Some([0, 3 * SECOND]));
+        assert_eq!(found(&slow, [-4 * SECOND, 0]), "");
+        let expected = "Warning: this machine is 6.0 s ahead of node 1";
+        assert_eq!(found(&slow, [6 * SECOND, 7 * SECOND]), expected);
+    }
+}

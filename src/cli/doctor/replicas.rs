@@ -1,0 +1,133 @@
+//! The checks of what the leader knows: the replicas and the open transactions.
+
+use serde::Deserialize;
+
+use super::findings::{Finding, or_ok};
+
+/// A transaction should not be open for longer, in seconds.
+const TRANSACTION_SECONDS_MAX: f64 = 300.0;
+
+/// The parts of the answer to `GET /pyql/status` that are checked.
+#[derive(Deserialize)]
+pub(super) struct Status {
+    replicas: Vec<Replica>,
+    transactions: Vec<Transaction>,
+}
+
+#[derive(Deserialize)]
+struct Replica {
+    /// `None` while its database brings tables.
+    id: Option<u64>,
+    cluster: String,
+    address: String,
+    state: String,
+    phase: Option<String>,
+    reason: Option<String>,
+    rows_done: Option<u64>,
+    seconds_left: Option<f64>,
+    encrypted: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Transaction {
+    cluster: Option<String>,
+    pid: Option<i64>,
+    state: String,
+    seconds: Option<f64>,
+}
+
+pub(super) fn replicas(status: &Status) -> Vec<Finding> {
+    let count = status.replicas.len();
+    let findings = status.replicas.iter().filter_map(replica).collect();
+    or_ok(findings, format!("{count} of {count} in sync"))
+}
+
+fn replica(replica: &Replica) -> Option<Finding> {
+    const WAIT: &str = "Nothing to do but wait; `pyql status --watch` shows the progress.";
+    let (cluster, address) = (&replica.cluster, &replica.address);
+    let mut text = match replica.id {
+        Some(id) => format!(
+            "replica {id} of {cluster} at {address} is {}",
+            replica.state
+        ),
+        None => format!("a database joins {cluster}"),
+    };
+    let left = replica.seconds_left.map(|it| format!("{it:.0} s left"));
+    for note in [&replica.phase, &left, &replica.reason]
+        .into_iter()
+        .flatten()
+    {
+        text = format!("{text}, {note}");
+    }
+    Some(match (replica.id, replica.state.as_str()) {
+        (_, "in_sync") if replica.encrypted == Some(false) => Finding::warning(
+            format!("{text}, but calls to it are not encrypted"),
+            "Upgrade its `pyql rest` and let it join again; see docs/encryption.md.",
+        ),
+        (_, "in_sync") => return None,
+        (None, _) if replica.rows_done.is_none() => Finding::problem(
+            text,
+            "Let it join again, which resumes, or remove it; see docs/databases.md.",
+        ),
+        (_, "barred") => Finding::problem(
+            text,
+            "It has differed three times. Read pyql.differences, remove the cause, and request its \
+             repair; see docs/replicas.md.",
+        ),
+        (_, "lost") => Finding::problem(
+            text,
+            "Put back the file of a replica, or drop the database; see docs/replicas.md.",
+        ),
+        (_, "out_of_sync") => Finding::warning(
+            text,
+            "It is repaired once its node or its `pyql rest` answers and has room. Check that one.",
+        ),
+        _ => Finding::warning(text, WAIT),
+    })
+}
+
+pub(super) fn transactions(status: &Status) -> Vec<Finding> {
+    let findings = status.transactions.iter().filter_map(|it| {
+        let seconds = it.seconds.filter(|it| *it > TRANSACTION_SECONDS_MAX)?;
+        let (cluster, state) = (it.cluster.as_deref().unwrap_or("pyql"), &it.state);
+        let advice = match it.pid {
+            Some(pid) => format!("If it is forgotten: SELECT pg_terminate_backend({pid})."),
+            None => "`pyql status` shows what it locks.".to_owned(),
+        };
+        let text = format!("one in {cluster} is open for {seconds:.0} s ({state})");
+        Some(Finding::warning(text, advice))
+    });
+    let fine = format!("none is older than {TRANSACTION_SECONDS_MAX} s");
+    or_ok(findings.collect(), fine)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::doctor::findings::report;
+
+    #[test]
+    fn findings_say_what_to_do() {
+        let status = r#"{"replicas": [
+            {"id": 0, "cluster": "a", "address": "n1", "state": "in_sync"},
+            {"id": 1, "cluster": "a", "address": "n2", "state": "copying", "seconds_left": 6.2},
+            {"id": 2, "cluster": "a\n", "address": "n3", "state": "lost", "reason": "no file"}],
+            "transactions": [
+            {"cluster": "a", "pid": 7, "state": "idle in transaction", "seconds": 400.2},
+            {"cluster": "a", "pid": 8, "state": "active", "seconds": 2}]}"#;
+        let status = serde_json::from_str(status).unwrap();
+        let expected = "\
+WARNING  replicas      replica 1 of a at n2 is copying, 6 s left
+                       -> Nothing to do but wait; `pyql status --watch` shows the progress.
+PROBLEM  replicas      replica 2 of a  at n3 is lost, no file
+                       -> Put back the file of a replica, or drop the database; see docs/replicas.md.
+WARNING  transactions  one in a is open for 400 s (idle in transaction)
+                       -> If it is forgotten: SELECT pg_terminate_backend(7).
+";
+        let checks = [
+            ("replicas", replicas(&status)),
+            ("transactions", transactions(&status)),
+        ];
+        assert_eq!(report(&checks), expected);
+    }
+}
