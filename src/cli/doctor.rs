@@ -20,7 +20,16 @@ use crate::error::{Error, Result, SqlState};
 use crate::rest::Place;
 use crate::runtime::Runtime;
 
+const EXAMPLES: &str = "\
+Examples:
+  # Check a group through any of its nodes
+  pyql doctor --url node1.example:8080 --user admin --password-file admin-password
+
+  # Examine a database before it joins
+  pyql doctor --db mysql://ann@localhost:3306/shop";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Doctor {
     /// The REST addresses of nodes, with commas in between; one that answers is enough [default:
     /// 127.0.0.1:8080]

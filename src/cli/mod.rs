@@ -5,6 +5,7 @@ mod doctor;
 mod k8s;
 mod listen;
 mod logging;
+mod manual;
 mod node;
 mod original;
 mod recover;
@@ -22,9 +23,28 @@ use crate::error::Error;
 use crate::runtime::Runtime;
 use logging::Logging;
 
-/// One SQL endpoint over copies of the same rows.
+const EXAMPLES: &str = "\
+Examples:
+  # Try it: three replicas with sample tables, until Ctrl-C
+  pyql sandbox
+
+  # Found a group of nodes that keeps its data
+  pyql node --init --data /var/lib/pyql
+
+  # Check a running group
+  pyql doctor --user admin --password-file admin-password
+
+  # Read about a command, with examples
+  pyql node --help";
+
+/// A PostgreSQL-compatible endpoint over copies of the same tables.
+///
+/// Clients see one PostgreSQL server and a REST API. Behind them are nodes, which agree on every
+/// write. Each database (a "data cluster") has several full copies (its "replicas"): SQLite files on
+/// the nodes, and PostgreSQL, MariaDB, MySQL or SQLite databases of yours. A replica that fails is
+/// repaired from the others.
 #[derive(Parser)]
-#[command(name = "pyql", version, about)]
+#[command(name = "pyql", version, after_help = EXAMPLES)]
 struct Arguments {
     /// The form of the log on standard error. RUST_LOG=info logs more
     #[arg(
@@ -43,12 +63,24 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Starts a local cluster with three embedded replicas and sample data.
+    ///
+    /// It prints commands for psql and curl, and runs until Ctrl-C. Its passwords are public, so
+    /// it is for trying pyql and for tests.
     Sandbox(sandbox::Sandbox),
     /// Starts a node of a group.
+    ///
+    /// The first node founds the group with --init, and the others use --join. Clients may use any
+    /// node. Writes need a majority, so three nodes survive the loss of one. Once a node has data,
+    /// --init and --join have no effect.
     Node(node::Node),
     /// Serves the REST API over one SQLite, PostgreSQL, MariaDB or MySQL database.
+    ///
+    /// With --cluster-svc and --cluster, it also makes the database a replica of a data cluster.
+    /// Run "pyql doctor --db" first to learn what would become of its tables.
     Rest(rest::Rest),
     /// Shows the nodes, data clusters and replicas.
+    ///
+    /// It also shows open transactions, and how far repairs and joins are, with the time left.
     Status(status::Status),
     /// Checks a running group, or a database before it joins, and says what to do.
     ///
@@ -58,9 +90,16 @@ enum Command {
     /// attention, and otherwise 1.
     Doctor(doctor::Doctor),
     /// Makes a stopped node the only one of its group, after most nodes were lost for good.
+    ///
+    /// Writes that only the lost nodes had are gone. Use --dry-run beside each survivor first, and
+    /// recover only the one whose log is the latest.
     Recover(recover::Recover),
     /// Generates objects of Kubernetes, and applies them with kubectl.
     K8s(k8s::K8s),
+    /// Prints a script with which a shell completes commands and flags.
+    Completions(manual::Completions),
+    /// Writes a man page for each command.
+    Man(manual::Man),
 }
 
 /// Runs the command that the arguments select and returns the exit code of the
@@ -76,7 +115,9 @@ pub fn run() -> ExitCode {
     );
     let logging = Logging::start(arguments.log_format, serves);
     let runtime = Runtime::real();
-    runtime.disk().keep_new_files_private();
+    if !matches!(arguments.command, Command::Man(_)) {
+        runtime.disk().keep_new_files_private();
+    }
     let ran = runtime.block_on({
         let runtime = runtime.clone();
         async move {
@@ -88,6 +129,8 @@ pub fn run() -> ExitCode {
                 Command::Recover(recover) => recover.run(runtime).await,
                 Command::K8s(k8s) => k8s.run(),
                 Command::Status(status) => status.run(runtime).await,
+                Command::Completions(completions) => completions.run(Arguments::command()),
+                Command::Man(man) => man.run(Arguments::command()),
             }
         }
     });
@@ -110,4 +153,29 @@ fn explained(error: &Error) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails unless a command and those below it have examples that can be parsed.
+    fn check_examples(command: &clap::Command) {
+        let text = command.get_after_help().map(ToString::to_string);
+        let text = text.unwrap_or_default().replace("\\\n", " ");
+        let examples = text.lines().filter(|it| it.starts_with("  pyql "));
+        assert!(examples.clone().count() > 0, "{command} has no examples");
+        for example in examples {
+            let words = example.split_whitespace();
+            let parsed = Arguments::try_parse_from(words.take_while(|it| !["|", ">"].contains(it)));
+            let error = parsed.err().filter(|it| it.use_stderr());
+            assert!(error.is_none(), "{example}: {error:?}");
+        }
+        command.get_subcommands().for_each(check_examples);
+    }
+
+    #[test]
+    fn commands_have_valid_examples() {
+        check_examples(&Arguments::command());
+    }
 }

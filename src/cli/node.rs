@@ -26,7 +26,19 @@ const ADMIN: &str = "admin";
 /// The number of random bytes in a generated password.
 const PASSWORD_BYTES: usize = 15;
 
+const EXAMPLES: &str = "\
+Examples:
+  # Found a group; the password of \"admin\" is printed once
+  pyql node --init --data /var/lib/pyql --advertise node1.example \\
+      --pg 0.0.0.0:5433 --http 0.0.0.0:8080 --peer 0.0.0.0:7433
+
+  # Add a node, with a token from GET /auth/token/join
+  pyql node --join http://node1.example:8080 --join-token TOKEN \\
+      --data /var/lib/pyql --advertise node2.example \\
+      --pg 0.0.0.0:5433 --http 0.0.0.0:8080 --peer 0.0.0.0:7433";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Node {
     #[command(flatten)]
     listen: Listen,

@@ -21,7 +21,16 @@ What this may cost:
   directories.
 ";
 
+const EXAMPLES: &str = "\
+Examples:
+  # See where the log ends, and what would become of each database
+  pyql recover --data /var/lib/pyql --dry-run
+
+  # Then, beside one survivor only
+  pyql recover --data /var/lib/pyql";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Recover {
     /// The data directory of the surviving node, which must be stopped
     #[arg(long, env = "PYQL_DATA")]

@@ -20,7 +20,18 @@ const HTTP: &str = "127.0.0.1:8080";
 /// A join that takes longer is reported as under way.
 const JOIN_PATIENCE: Duration = Duration::from_secs(5);
 
+const EXAMPLES: &str = "\
+Examples:
+  # Serve a SQLite file, without any node
+  pyql rest --db sqlite:shop.db --data state --user ann --password-file password
+
+  # Bring the tables of a PostgreSQL database to the data cluster \"shop\"
+  pyql rest --db postgres://ann@localhost/shop --data state \\
+      --http 0.0.0.0:8081 --advertise db1.example:8081 --action init \\
+      --cluster-svc node1.example:8080 --cluster shop --join-token TOKEN";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Rest {
     /// The database: sqlite:PATH, postgres://user:password@host:5432/name, or
     /// mysql://user:password@host:3306/name for MariaDB and MySQL. The

@@ -14,7 +14,17 @@ use crate::sandbox::{self, ADMIN, CLUSTER, DEMO};
 /// The maximum number of replicas of a sandbox.
 const REPLICAS_MAX: u32 = 9;
 
+const EXAMPLES: &str = "\
+Examples:
+  # With data that are removed at the end
+  pyql sandbox
+
+  # Keep the data, use other ports, and log statements of 100 ms or more
+  pyql sandbox --data sandbox --pg 127.0.0.1:6433 --http 127.0.0.1:9080 \\
+      --log-min-duration-statement 100";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Sandbox {
     #[command(flatten)]
     listen: Listen,

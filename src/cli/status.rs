@@ -16,7 +16,20 @@ use crate::runtime::Runtime;
 /// Clears the terminal and goes to its first line.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
+const EXAMPLES: &str = "\
+Examples:
+  # Follow a repair
+  pyql status --user admin --password-file admin-password --watch
+
+  # Ask whichever node answers, for a script
+  pyql status --url node1.example:8080,node2.example:8080 --json \\
+      --user admin --password-file admin-password
+
+  # Whether the node on this machine serves clients
+  pyql status --ready";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Status {
     /// The REST addresses of nodes, with commas in between. The first that answers
     /// is shown; all know the same

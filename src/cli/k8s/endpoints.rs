@@ -17,7 +17,14 @@ const NAME_MAX: usize = 46;
 /// The user of a side-car's database.
 const REPLICA_USER: &str = "pyql";
 
+const EXAMPLES: &str = "\
+Examples:
+  pyql k8s generate-pyql-rest --clusterid shop --tag main --clustername shop \\
+      --tables ALL --databases shop --dbtype postgres --dbhost db1.example \\
+      --dbport 5432 --dbuser ann --dbpassword PASSWORD --token TOKEN";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Endpoints {
     /// Names the objects of this data cluster in Kubernetes
     #[arg(long, value_parser = name_part)]

@@ -12,7 +12,17 @@ use super::run::print;
 use crate::error::{Error, Result, SqlState};
 use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Prepare a Kubernetes cluster for three nodes
+  pyql k8s generate-pvs 3
+  pyql k8s create-admin-secret PASSWORD
+
+  # Look at the objects instead of applying them
+  pyql k8s generate-pvs 3 --print";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct K8s {
     #[command(subcommand)]
     generator: Generator,
@@ -25,7 +35,9 @@ pub(super) struct K8s {
 enum Generator {
     /// Applies volumes in directories of the host, numbered from 00.
     #[command(alias = "generate_pvs")]
+    #[command(after_help = "Examples:\n  pyql k8s generate-pvs 3")]
     GeneratePvs {
+        /// The number of volumes
         #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
         count: u8,
         /// For replicas with a side-car, instead of nodes
@@ -34,13 +46,17 @@ enum Generator {
     },
     /// Applies the Secret with the password of "admin".
     #[command(alias = "create_admin_secret")]
+    #[command(after_help = "Examples:\n  pyql k8s create-admin-secret PASSWORD")]
     CreateAdminSecret {
+        /// The password of "admin"
         #[arg(env = "PYQL_CLUSTER_INIT_ADMIN_PW", hide_env_values = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         password: String,
     },
     /// Applies the Secret with an admin's join token, which pods then use instead of the password.
     #[command(alias = "create_secret_join_token")]
+    #[command(after_help = "Examples:\n  pyql k8s create-secret-join-token TOKEN")]
     CreateSecretJoinToken {
+        /// The token, from GET /auth/token/join
         #[arg(env = "PYQL_CLUSTER_JOIN_TOKEN", hide_env_values = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         token: String,
     },
