@@ -6,13 +6,14 @@ COPY .cargo .cargo
 COPY Cargo.toml Cargo.lock ./
 # Libraries have a layer of their own, which is used again when the source changes.
 RUN mkdir src && echo 'fn main() {}' > src/main.rs && touch src/lib.rs \
-    && cargo build --release --locked
+    && cargo build --release --locked --features otel
 COPY src src
 # Cargo compares the times of files, and those of the source may be older.
-RUN touch src/main.rs src/lib.rs && cargo build --release --locked \
+RUN touch src/main.rs src/lib.rs && cargo build --release --locked --features otel \
     && strip target/release/pyql
 
 FROM debian:bookworm-slim
+LABEL org.opencontainers.image.title=pyql org.opencontainers.image.licenses=MIT
 # /run/pyql is for passwords. New volumes take over the owners of these directories.
 RUN useradd --system --home-dir /var/lib/pyql --uid 900 pyql \
     && install -d -o pyql -g pyql -m 700 /var/lib/pyql /run/pyql
