@@ -17,6 +17,7 @@ mod copy;
 mod crash;
 mod damage;
 mod differential;
+mod docs;
 mod doctor;
 mod drivers;
 mod dump;
