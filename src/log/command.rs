@@ -44,6 +44,9 @@ pub enum Command {
         /// The request of another node's client for which it changes the catalog.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         request: Option<Relayed>,
+        /// When it was proposed, in microseconds since 1970. Earlier versions ignore it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        time: Option<i64>,
     },
     /// Writes of one data cluster, in order.
     Batch(Arc<Batch>),

@@ -118,6 +118,9 @@ pub struct LogEntry {
     pub term: Term,
     /// `None` for entries of Raft itself.
     pub command: Option<Arc<Command>>,
+    /// When a sequencer proposed it, by its clock, in microseconds since 1970. Earlier
+    /// versions do not tell.
+    pub time: Option<i64>,
     /// The transactions of the entry that have no effect: repetitions, refused
     /// ones and, as far as known when the entry was read, voided ones.
     pub skip: Vec<TransactionId>,
@@ -229,7 +232,8 @@ impl Log {
         request: Option<Relayed>,
     ) -> Result<Proposed> {
         self.check_tenure()?;
-        let proposal = Proposal::new(command, self.opening(), request);
+        let time = Some(self.runtime.unix_micros());
+        let proposal = Proposal::new(command, self.opening(), request, time);
         let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
         if proposal.size() > MAX_COMMAND_BYTES {
             return Err(Error::new(
@@ -355,6 +359,7 @@ impl Log {
             index: Index(entry.log_id.index),
             term: Term(entry.log_id.leader_id.term),
             command: state_machine::command(entry).cloned(),
+            time: state_machine::time(entry),
             skip,
             reverted,
         });
@@ -377,6 +382,7 @@ impl Log {
             index: Index(entry.log_id.index),
             term: Term(entry.log_id.leader_id.term),
             command: state_machine::command(&entry).cloned(),
+            time: state_machine::time(&entry),
             skip: Vec::new(),
             reverted: false,
         };

@@ -46,6 +46,8 @@ pub(super) struct Proposal {
     pub(super) opening: Option<Index>,
     /// The request for which it changes the catalog. Only a command with an opening has one.
     pub(super) request: Option<Relayed>,
+    /// When it was proposed. Only a command with an opening has a time.
+    pub(super) time: Option<i64>,
     encoded: Arc<[u8]>,
     /// Set as soon as an entry may exist. After a failure the proposal may then
     /// still take effect.
@@ -57,6 +59,7 @@ impl Proposal {
         command: Command,
         opening: Option<Index>,
         request: Option<Relayed>,
+        time: Option<i64>,
     ) -> Result<Proposal, CodecError> {
         let command = Arc::new(command);
         let encoded = match opening {
@@ -65,12 +68,14 @@ impl Proposal {
                 opening,
                 command: command.clone(),
                 request,
+                time,
             })?,
         };
         Ok(Proposal {
             command,
             opening,
             request: opening.and(request),
+            time: opening.and(time),
             encoded: encoded.into(),
             appended: Appended::default(),
         })
@@ -92,18 +97,20 @@ impl<'de> Deserialize<'de> for Proposal {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
         let encoded = serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec();
         let decoded = codec::decode_inner(&encoded).map_err(serde::de::Error::custom)?;
-        let (opening, request, command) = match decoded {
+        let (opening, request, time, command) = match decoded {
             Command::Under {
                 opening,
                 command,
                 request,
-            } => (Some(opening), request, command),
-            command => (None, None, Arc::new(command)),
+                time,
+            } => (Some(opening), request, time, command),
+            command => (None, None, None, Arc::new(command)),
         };
         Ok(Proposal {
             command,
             opening,
             request,
+            time,
             encoded: encoded.into(),
             appended: Appended::default(),
         })

@@ -90,7 +90,7 @@ impl StoppedLog {
         let entries = [
             entry(
                 1,
-                EntryPayload::Normal(Proposal::new(command, None, None).map_err(fatal)?),
+                EntryPayload::Normal(Proposal::new(command, None, None, None).map_err(fatal)?),
             ),
             entry(2, EntryPayload::Membership(alone)),
         ];

@@ -180,6 +180,14 @@ pub(super) fn command(entry: &Entry) -> Option<&Arc<Command>> {
     }
 }
 
+/// When an entry was proposed, if it tells.
+pub(super) fn time(entry: &Entry) -> Option<i64> {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.time,
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}
+
 fn failed(message: String) -> StorageError {
     StorageIOError::read_state_machine(AnyError::error(message)).into()
 }
