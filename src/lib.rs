@@ -44,8 +44,8 @@
 //! Files within a layer must not import each other in a circle, except for
 //! those listed in `tidy/circles.rs`:
 //!
-//! `cli → sandbox → node → rest → frontend → session → dispatch → leader →
-//! host → log → endpoint → system → engine → plan → auth → peer → catalog → types →
+//! `cli → sandbox → node → rest → frontend → backup → session → dispatch →
+//! leader → host → log → endpoint → system → engine → plan → auth → peer → catalog → types →
 //! limits → error → tls, metrics, runtime`
 //!
 //! The following always holds:
@@ -63,6 +63,8 @@
 //! - **applied index**: the index of the last log entry that a replica has
 //!   applied. The replica stores it in its own database, in the same
 //!   transaction as the rows.
+//! - **backup**: the definitions and rows of a data cluster at one index, in
+//!   numbered *parts* with checksums.
 //! - **chain**: a hash over everything that a replica has applied. It is equal
 //!   on all replicas with the same content.
 //! - **channel**: a connection for short calls of the leader to `pyql rest`.
@@ -114,6 +116,7 @@
 #![recursion_limit = "256"]
 
 pub mod auth;
+pub mod backup;
 pub mod catalog;
 pub mod cli;
 pub mod dispatch;

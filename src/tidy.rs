@@ -5,13 +5,14 @@ mod circles;
 use std::path::{Path, PathBuf};
 
 /// The layers from left to right: a module may name those right of it only.
-const LAYERS: [&str; 26] = [
+const LAYERS: [&str; 27] = [
     "simulation",
     "cli",
     "sandbox",
     "node",
     "rest",
     "frontend",
+    "backup",
     "session",
     "dispatch",
     "leader",
@@ -45,11 +46,12 @@ const EXCEPTIONS: [(&str, &str, &str); 2] = [
 const FILE_LINES_MAX: usize = 700;
 
 /// Crates and the only places that may name them.
-const CONFINED: [(&str, &[&str]); 7] = [
+const CONFINED: [(&str, &[&str]); 8] = [
     ("pgwire::", &["frontend/pg"]),
     ("openraft::", &["log", "runtime"]),
     ("rusqlite::", &["engine/sqlite", "system", "log/store"]),
     ("axum::", &["frontend/http", "frontend/peer", "rest"]),
+    ("rusty_s3::", &["cli/backup"]),
     ("sqlparser::", &["engine/existing/expression"]),
     ("mysql_async::", &["engine/mysql"]),
     ("tokio_postgres::", &["engine/postgres"]),

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::times::duration;
+use crate::dispatch::keeping::{KEPT_BYTES, KeptLog};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::pg::RESERVED_SESSIONS;
 use crate::leader::cluster::TRANSACTION_BYTES;
@@ -42,6 +44,13 @@ pub(super) struct Listen {
     /// the machine or container has
     #[arg(long, env = "PYQL_MEMORY", value_name = "BYTES")]
     memory: Option<usize>,
+    /// Keeps the log for this time, such as 12h or 2d, so that `pyql restore --at` can
+    /// reach the moments between two backups. Give all nodes the same
+    #[arg(long, env = "PYQL_KEEP_LOG", value_name = "DURATION", value_parser = duration)]
+    keep_log: Option<Duration>,
+    /// The size beyond which the oldest entries are deleted in spite of --keep-log
+    #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "BYTES", default_value_t = KEPT_BYTES)]
+    keep_log_bytes: u64,
     /// Logs each statement that takes at least so long, without its values
     #[arg(long, env = "PYQL_LOG_MIN_DURATION_STATEMENT", value_name = "MILLISECONDS",
         value_parser = clap::value_parser!(u64).range(..=i32::MAX as u64))]
@@ -64,6 +73,10 @@ impl Listen {
             replicas: 1,
             tls: self.tls_cert.zip(self.tls_key),
             transaction_bytes: self.transaction_memory,
+            kept_log: KeptLog {
+                age: self.keep_log.unwrap_or_default(),
+                bytes: self.keep_log_bytes,
+            },
             sessions: self.max_connections,
             authentication: Duration::from_secs(self.authentication_timeout),
             memory_bytes: self.memory,

@@ -1,6 +1,7 @@
 //! The command line: subcommands, their flags and environment variables.
 
 mod ask;
+mod backup;
 mod doctor;
 mod k8s;
 mod listen;
@@ -14,6 +15,7 @@ mod run;
 mod sandbox;
 mod secret;
 mod status;
+mod times;
 
 use std::process::ExitCode;
 
@@ -89,6 +91,10 @@ enum Command {
     /// alter or refuse of that database. It changes nothing. The exit code is 0 if nothing needs
     /// attention, and otherwise 1.
     Doctor(doctor::Doctor),
+    /// Copies a data cluster to a directory, to S3 or to standard output, while clients work.
+    Backup(backup::Backup),
+    /// Brings a backup back, under a new name or in place of a data cluster.
+    Restore(backup::Restore),
     /// Makes a stopped node the only one of its group, after most nodes were lost for good.
     ///
     /// Writes that only the lost nodes had are gone. Use --dry-run beside each survivor first, and
@@ -127,6 +133,8 @@ pub fn run() -> ExitCode {
                 Command::Rest(rest) => rest.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,
                 Command::Recover(recover) => recover.run(runtime).await,
+                Command::Backup(backup) => backup.run(runtime).await,
+                Command::Restore(restore) => restore.run(runtime).await,
                 Command::K8s(k8s) => k8s.run(),
                 Command::Status(status) => status.run(runtime).await,
                 Command::Completions(completions) => completions.run(Arguments::command()),

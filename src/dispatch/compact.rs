@@ -40,6 +40,7 @@ impl Dispatch {
         let Some(floor) = self.floor().await? else {
             return Ok(());
         };
+        let floor = self.keeping.lower(floor, &self.log, &self.runtime).await?;
         let entries = (floor.0 + 1).saturating_sub(self.log.first_index().0);
         let long = entries >= worthwhile.entries;
         if long || entries > 0 && self.log.size_up_to(floor).await? >= worthwhile.bytes {

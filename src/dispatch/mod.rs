@@ -21,6 +21,7 @@ mod following;
 mod handover;
 mod jobs;
 pub mod joining;
+pub mod keeping;
 mod live;
 pub mod members;
 mod nodes;
@@ -31,6 +32,7 @@ pub mod read;
 mod relations;
 mod repair;
 mod resting;
+pub mod restoring;
 mod run;
 pub mod seed;
 pub mod serving;
@@ -85,6 +87,7 @@ pub struct NodeParts {
     /// The other nodes; `None` if this one works alone.
     pub peers: Option<Arc<Peers>>,
     pub space: Arc<Space>,
+    pub kept_log: keeping::KeptLog,
     pub metrics: Arc<Metrics>,
     /// The log recognises transactions by their ids, so these are never used
     /// again in another term.
@@ -122,6 +125,7 @@ pub struct Dispatch {
     detoured: DashMap<(ClusterId, ReplicaId), Arc<Remote>>,
     system: Arc<System>,
     compaction: Recurring,
+    keeping: keeping::Keeping,
     presences: Arc<presence::Presences>,
     ids: Arc<TransactionIds>,
     space: Arc<Space>,
@@ -184,6 +188,7 @@ impl Dispatch {
         dispatch.start_tending();
         dispatch.start_resting();
         dispatch.start_comparing_nodes();
+        dispatch.drop_unfinished_restores();
         Ok(dispatch)
     }
 
@@ -205,6 +210,7 @@ impl Dispatch {
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
             compaction: Recurring::default(),
+            keeping: keeping::Keeping::new(parts.kept_log),
             seeds: DashMap::new(),
             detoured: DashMap::new(),
             presences: Arc::new(presence::Presences::new(

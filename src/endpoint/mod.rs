@@ -15,7 +15,7 @@ mod kept;
 pub mod line;
 pub mod message;
 mod point_reads;
-mod portion;
+pub mod portion;
 pub mod program;
 pub mod reads;
 pub mod remote;

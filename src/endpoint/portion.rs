@@ -60,7 +60,7 @@ pub(super) fn portion(request: &Apply) -> Portion<'_> {
 }
 
 /// Converts a delivery to the type that the engine uses.
-fn entry(delivery: &Delivery) -> Entry<'_> {
+pub fn entry(delivery: &Delivery) -> Entry<'_> {
     let content = match &delivery.content {
         DeliveryContent::Batch(batch) => transactions(batch, None),
         DeliveryContent::Pieced(batch, pieces) => transactions(batch, Some(&**pieces)),

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::dispatch::keeping::KeptLog;
 use crate::error::{Error, SqlState};
 use crate::peer::joining::Login;
 use crate::tls::TlsError;
@@ -21,6 +22,8 @@ pub struct NodeConfig {
     /// The approximate number of bytes that an open transaction keeps in
     /// memory.
     pub transaction_bytes: usize,
+    /// The log that is kept for restores, while this node leads.
+    pub kept_log: KeptLog,
     /// `max_connections`: the maximum number of sessions of PostgreSQL clients.
     pub sessions: usize,
     /// `authentication_timeout`: the time limit for PostgreSQL clients to log

@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::catalog::TokenKey;
+use crate::dispatch::restoring::restores_in;
 use crate::dispatch::serving::Serving;
 use crate::dispatch::{Dispatch, NodeParts};
 use crate::endpoint::embedded::found;
@@ -285,6 +286,7 @@ fn parts(
 ) -> NodeParts {
     let scratch = config.data.join("scratch");
     Scratch::clear(&scratch);
+    let _ = runtime.disk().remove_directory(&restores_in(&scratch));
     let replicas = config.data.join("replicas");
     let mut limits = NodeLimits::new(config.memory_bytes, &config.data);
     limits.slow_statement = config.slow_statement;
@@ -297,6 +299,7 @@ fn parts(
             transaction_bytes: config.transaction_bytes,
             limits: Arc::new(limits),
         }),
+        kept_log: config.kept_log,
         metrics: Arc::default(),
         ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
         shutdown: CancellationToken::new(),

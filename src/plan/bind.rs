@@ -88,12 +88,12 @@ mod typed_value;
 mod typename;
 mod update;
 mod user_aggregate;
-mod user_type;
+pub mod user_type;
 mod utility;
 mod variable;
 mod variadic;
 mod view;
-mod volatility;
+pub mod volatility;
 mod window;
 
 use std::collections::{BTreeMap, HashMap};

@@ -19,6 +19,27 @@ const WITHOUT_DEFAULT: [&str; 8] = [
     "transaction_read_only",
 ];
 
+/// Checks a default that does not come from a statement, and returns the change that sets it.
+pub fn checked_default(name: &str, value: &str) -> Result<DefaultChange> {
+    let name = usual_name(name);
+    refuse_without_default(&name)?;
+    SessionVariables::default().set(&name, Some(value))?;
+    Ok(DefaultChange::Set(name, value.to_owned()))
+}
+
+fn usual_name(name: &str) -> String {
+    find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned())
+}
+
+fn refuse_without_default(name: &str) -> Result<()> {
+    match WITHOUT_DEFAULT.contains(&name) {
+        true => Err(Error::unsupported(format!(
+            "a default for the setting {name}"
+        ))),
+        false => Ok(()),
+    }
+}
+
 impl Session {
     /// Fails with 42501 unless the user may change the defaults of these sessions.
     pub(super) fn sessions_named(
@@ -54,17 +75,11 @@ impl Session {
         name: Option<&str>,
         value: &NewDefault,
     ) -> Result<()> {
-        let name =
-            name.map(|name| find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned()));
-        let change = match (name, value) {
+        let change = match (name.map(usual_name), value) {
             (None, _) => DefaultChange::ResetAll,
             (Some(name), NewDefault::Reset) => DefaultChange::Reset(name),
-            (Some(name), _) if WITHOUT_DEFAULT.contains(&name.as_str()) => {
-                return Err(Error::unsupported(format!(
-                    "a default for the setting {name}"
-                )));
-            }
             (Some(name), value) => {
+                refuse_without_default(&name)?;
                 let value = match value {
                     NewDefault::Values(values) => SessionVariables::joined(&name, values)?,
                     _ => self.variables.get(&name)?,

@@ -102,6 +102,7 @@ use cancel::Cancel;
 pub use cancel::Canceller;
 use counting::Counting;
 use cursor::{Budget, Cursor};
+pub use defaults::checked_default;
 use effects::{LockStep, OwnEffects};
 pub use following::SessionState;
 use monitor::Observer;

@@ -101,6 +101,7 @@ impl Process {
                 transaction_bytes: TRANSACTION_BYTES,
                 limits: Arc::new(NodeLimits::new(None, data)),
             }),
+            kept_log: Default::default(),
             metrics: Arc::default(),
             ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
             shutdown: CancellationToken::new(),

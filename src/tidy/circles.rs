@@ -26,6 +26,7 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
                 "engine/sqlite/apply/mod.rs",
                 "engine/sqlite/apply/deferred.rs",
             ),
+            ("frontend/http/mod.rs", "frontend/http/backups.rs"),
             ("frontend/http/mod.rs", "frontend/http/checkup.rs"),
             ("frontend/http/mod.rs", "frontend/http/clusters.rs"),
             ("frontend/http/mod.rs", "frontend/http/console/mod.rs"),

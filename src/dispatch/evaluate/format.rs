@@ -19,11 +19,7 @@ use crate::types::packed::Kind;
 
 const EXCLUSION: (u32, &str) = (FORMAT_EXCLUSION, "exclusion constraints");
 
-pub(super) fn check_format(
-    changes: &[SchemaChange],
-    schema: &Schema,
-    catalog: &Catalog,
-) -> Result<()> {
+pub fn check_format(changes: &[SchemaChange], schema: &Schema, catalog: &Catalog) -> Result<()> {
     let mut contents = Contents::default();
     for change in changes.iter().filter(|it| !it.is_temporary()) {
         if let Some((format, feature)) = feature_of(change, schema) {

@@ -33,7 +33,7 @@ mod evaluator;
 mod exclusion;
 mod existing;
 mod fired;
-mod format;
+pub mod format;
 mod found;
 mod insert;
 mod locking;

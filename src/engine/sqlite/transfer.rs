@@ -180,6 +180,18 @@ impl Source {
         Ok(read)
     }
 
+    /// The number of rows in the tables of a schema.
+    pub fn count(&self, schema: &Schema) -> Result<u64, StorageError> {
+        super::copy::count_rows(&self.connection, schema)
+    }
+
+    /// The name of a table with a row that violates a foreign key, if there is one.
+    pub fn table_with_orphan(&self) -> Result<Option<String>, StorageError> {
+        let mut statement = self.connection.prepare("PRAGMA foreign_key_check")?;
+        let mut tables = statement.query_map([], |row| row.get(0))?;
+        Ok(tables.next().transpose()?)
+    }
+
     /// The stored outcomes of entries after an index: a page of them, with their
     /// indexes. There are none at the end.
     pub fn outcomes(&mut self, after: Index) -> Result<Vec<(Index, Vec<u8>)>, StorageError> {

@@ -14,6 +14,7 @@
 //! Not handled: posting jobs, pausing tables, and access to the keys that sign
 //! tokens, which never leave a node.
 
+mod backups;
 pub mod body;
 pub mod checkup;
 mod clusters;
@@ -48,6 +49,7 @@ use axum::{Router, middleware};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
+use crate::backup::Backups;
 use crate::dispatch::{Dispatch, Quorum};
 use credentials::Passwords;
 pub use front::Front;
@@ -61,6 +63,7 @@ const QUORUM_AGE: Duration = Duration::from_secs(1);
 /// The state that all requests of a term share.
 pub(super) struct Http {
     dispatch: Arc<Dispatch>,
+    backups: Backups,
     passwords: Passwords,
     /// Signs this process's own service token. No other process has this key.
     local_key: [u8; 32],
@@ -72,6 +75,7 @@ pub(super) struct Http {
 impl Http {
     fn new(dispatch: Arc<Dispatch>, local_key: [u8; 32]) -> Arc<Http> {
         Arc::new(Http {
+            backups: Backups::new(dispatch.clone()),
             dispatch,
             passwords: Passwords::new(rand::random()),
             local_key,
@@ -114,6 +118,7 @@ fn routes() -> Router<Arc<Http>> {
         .merge(system::routes())
         .merge(status::routes())
         .merge(console::routes())
+        .merge(backups::routes())
 }
 
 /// Serves clients until the node stops. Running requests may then finish.

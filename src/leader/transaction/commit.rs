@@ -82,6 +82,13 @@ impl OpenTransaction {
         Ok(Some(index))
     }
 
+    /// Logs changes that the caller has put together under the claims of this transaction.
+    pub async fn commit_order(mut self, order: Order, cancel: &CancellationToken) -> Result<()> {
+        self.submitted = true;
+        let decided = submit(&self.cluster, Held::Of(self.owner), order, cancel).await;
+        decided.map(drop).map_err(Refused::into_error)
+    }
+
     /// Takes the rows for PREPARE TRANSACTION; `None` if they are not all in memory. Fails with 0A000 if
     /// the claims alone would not ensure that they can be committed later.
     pub fn take_writes_to_prepare(&mut self) -> Result<Option<Vec<Write>>> {

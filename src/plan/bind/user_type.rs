@@ -207,7 +207,7 @@ impl Definer<'_> {
 
     pub(super) fn put_types(&mut self, types: Vec<UserType>) -> Result<()> {
         for ty in types.iter().map(UserType::ty) {
-            if !fits(&ty, DEPTH_MAX, &mut { PARTS_MAX }) {
+            if !is_small_enough(&ty) {
                 let message = format!("type {ty} is too large or too deeply nested");
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
             }
@@ -279,6 +279,11 @@ fn duplicate_type(name: &str) -> Error {
         SqlState::DUPLICATE_OBJECT,
         format!("type \"{name}\" already exists"),
     )
+}
+
+/// Whether a type may be defined, as far as its depth and the number of its parts go.
+pub fn is_small_enough(ty: &Type) -> bool {
+    fits(ty, DEPTH_MAX, &mut { PARTS_MAX })
 }
 
 /// Whether a type has at most this depth, and at most as many parts as are `left`.

@@ -18,7 +18,7 @@ pub(super) fn is_declared_immutable(expression: &Expression, schema: &Schema) ->
 
 /// Whether all sessions and replicas compute the same value. That also holds for some stable
 /// functions, which users wrap in immutable ones in order to index them.
-pub(super) fn is_same_everywhere(expression: &Expression) -> bool {
+pub fn is_same_everywhere(expression: &Expression) -> bool {
     is_immutable_but(expression, |call| {
         let ExpressionKind::Call {
             function,

@@ -1,0 +1,207 @@
+//! The schema changes that empty a data cluster, and those that create the objects of a schema.
+
+use std::sync::Arc;
+
+use crate::catalog::change::{Remark, SchemaChange};
+use crate::catalog::partition::Partitioning;
+use crate::catalog::properties::Properties;
+use crate::catalog::rights::RightsChange;
+use crate::catalog::schema::{Namespace, Schema, Table};
+
+/// The changes after which a schema is like that of a new data cluster.
+pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
+    // Later changes of the same entry may create objects with the same ids, so nothing is left
+    // to the removal of orphans.
+    let (empty, mut changes) = (Schema::empty(), Vec::new());
+    let remark = |on, remark| SchemaChange::Comment { on, remark };
+    changes.extend(
+        schema
+            .comments
+            .keys()
+            .map(|on| remark(*on, Remark::Text(None))),
+    );
+    let usual = || Remark::Properties(Properties::default());
+    changes.extend(schema.properties.keys().map(|on| remark(*on, usual())));
+    let initial = |oid: &u32| RightsChange::Put(*oid, Box::new(empty.rights_of(*oid).clone()));
+    let defaults = schema
+        .default_grants
+        .keys()
+        .map(|id| RightsChange::Defaults(*id, None));
+    changes.extend(
+        schema
+            .rights
+            .keys()
+            .map(initial)
+            .chain(defaults)
+            .map(SchemaChange::Rights),
+    );
+    changes.extend(schema.views.keys().map(|id| SchemaChange::DropView(*id)));
+    changes.extend(
+        schema
+            .sequences
+            .keys()
+            .map(|id| SchemaChange::DropSequence(*id)),
+    );
+    // Engines drop a table whatever refers to it, and to drop a foreign key they would copy it.
+    changes.extend(schema.tables.keys().map(|id| SchemaChange::DropTable(*id)));
+    changes.extend(
+        schema
+            .routines
+            .keys()
+            .map(|id| SchemaChange::DropRoutine(*id)),
+    );
+    changes.extend(schema.types.keys().map(|id| SchemaChange::DropType(*id)));
+    changes.extend(
+        schema
+            .extensions
+            .keys()
+            .map(|name| SchemaChange::Extension {
+                name: name.clone(),
+                state: None,
+            }),
+    );
+    changes.extend(
+        schema
+            .created_namespaces
+            .iter()
+            .map(|it| SchemaChange::DropNamespace(*it)),
+    );
+    let public = SchemaChange::CreateNamespace(Namespace::Public);
+    changes.extend(schema.is_public_dropped.then_some(public));
+    changes
+}
+
+/// The changes that create the tables, without the constraints that the order or the age of
+/// rows may violate.
+pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
+    // All fields are named, so that a new one is not forgotten here and in `renumber`.
+    let Schema {
+        created_namespaces,
+        is_public_dropped,
+        extensions,
+        types,
+        routines,
+        sequences,
+        tables,
+        // See `after_rows`.
+        views: _,
+        triggers: _,
+        disabled_triggers: _,
+        partitioning: _,
+        comments: _,
+        properties: _,
+        rights: _,
+        default_grants: _,
+        // These are no objects.
+        version: _,
+        next_object: _,
+        next_temporary: _,
+        extends: _,
+        arrivals: _,
+    } = schema;
+    let mut changes = Vec::from_iter(
+        created_namespaces
+            .iter()
+            .map(|it| SchemaChange::CreateNamespace(*it)),
+    );
+    changes.extend(is_public_dropped.then_some(SchemaChange::DropNamespace(Namespace::Public)));
+    changes.extend(extensions.iter().map(|(name, it)| SchemaChange::Extension {
+        name: name.clone(),
+        state: Some(it.clone()),
+    }));
+    changes.push(SchemaChange::PutTypes(types.values().map(owned).collect()));
+    changes.extend(
+        routines
+            .values()
+            .map(|it| SchemaChange::PutRoutine(Box::new(owned(it)))),
+    );
+    changes.extend(
+        sequences
+            .values()
+            .map(|it| SchemaChange::CreateSequence(owned(it))),
+    );
+    changes.extend(tables.values().map(|it| {
+        SchemaChange::CreateTable(Table {
+            foreign_keys: Vec::new(),
+            checks: Vec::new(),
+            ..owned(it)
+        })
+    }));
+    changes
+}
+
+/// The changes that create all other objects.
+pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
+    let mut changes = Vec::new();
+    for it in schema.tables.values() {
+        let (table, keys, checks) = (it.id, it.foreign_keys.iter(), it.checks.iter());
+        changes.extend(
+            keys.cloned()
+                .map(|key| SchemaChange::AddForeignKey { table, key }),
+        );
+        changes.extend(
+            checks
+                .cloned()
+                .map(|check| SchemaChange::AddCheck { table, check }),
+        );
+        let disabled = SchemaChange::SetTriggers {
+            table,
+            enabled: false,
+        };
+        changes.extend(
+            schema
+                .disabled_triggers
+                .contains(&table)
+                .then_some(disabled),
+        );
+    }
+    changes.extend(
+        schema
+            .views
+            .values()
+            .map(|it| SchemaChange::PutView(Box::new(owned(it)))),
+    );
+    changes.extend(
+        schema
+            .triggers
+            .iter()
+            .map(|(table, it)| SchemaChange::PutTriggers {
+                table: *table,
+                triggers: it.iter().map(owned).collect(),
+            }),
+    );
+    changes.extend(
+        schema
+            .partitioning
+            .iter()
+            .map(|(table, it)| SchemaChange::PutPartitioning {
+                table: *table,
+                partitioning: Partitioning::clone(it),
+            }),
+    );
+    let texts = schema
+        .comments
+        .iter()
+        .map(|(on, it)| (*on, Remark::Text(Some(it.clone()))));
+    let properties = schema
+        .properties
+        .iter()
+        .map(|(on, it)| (*on, Remark::Properties(it.clone())));
+    changes.extend(
+        texts
+            .chain(properties)
+            .map(|(on, remark)| SchemaChange::Comment { on, remark }),
+    );
+    let rights = schema
+        .rights
+        .iter()
+        .map(|(oid, it)| RightsChange::Put(*oid, Box::new(owned(it))));
+    let defaults = schema.default_grants.iter();
+    let defaults = defaults.map(|(id, it)| RightsChange::Defaults(*id, Some(it.clone())));
+    changes.extend(rights.chain(defaults).map(SchemaChange::Rights));
+    changes
+}
+
+pub(super) fn owned<T: Clone>(shared: &Arc<T>) -> T {
+    T::clone(shared)
+}

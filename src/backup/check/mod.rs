@@ -1,0 +1,298 @@
+//! Checks the schema of a backup, which anybody may have written.
+//!
+//! The rest of the program relies on what DDL statements ensure: that ids are unique and
+//! refer to something, that nothing depends on itself, and that stored texts can be bound.
+
+mod tables;
+mod types;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::changes::{after_rows, before_rows};
+use super::format::{DAMAGED, damaged};
+use crate::catalog::extension::AVAILABLE;
+use crate::catalog::privilege::Role;
+use crate::catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Schema, Table, View};
+use crate::engine::sqlite::apply::constant_context;
+use crate::engine::sqlite::schema::check_storable;
+use crate::error::{Error, Kind, Result, SqlState};
+use crate::limits::scope;
+use crate::plan::bind::volatility::is_same_everywhere;
+use crate::plan::bind::{self, Binding, table_expression};
+use crate::plan::constraints::Rules;
+use crate::plan::context::Context;
+use crate::plan::parse::{parse, parse_expression, parse_query};
+use crate::types::hstore;
+use crate::types::id::TableId;
+use types::{check_name, check_user_type, expect};
+
+/// The ids of stored objects are less than this.
+pub(super) const IDS_END: u32 = 1 << 28;
+
+/// Returns the schema as a restore creates it. Fails with XX001 if no statements could have
+/// made it.
+pub(super) fn checked(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
+    check(given, system).map_err(|error| match error.state().class() {
+        // Limits of memory and time say nothing about the backup.
+        [b'5', b'3' | b'7'] => error,
+        _ if error.state() == DAMAGED => error,
+        _ => damaged(error.message()),
+    })
+}
+
+fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
+    check_ids(given)?;
+    let mut schema = Schema::empty().apply(&[before_rows(given), after_rows(given)].concat())?;
+    schema.version = given.version;
+    expect(
+        given.version.0 < 1 << 62,
+        "the schema",
+        "has a wrong version",
+    )?;
+    check_names(&schema)?;
+    schema
+        .types
+        .values()
+        .try_for_each(|it| check_user_type(it, &schema))?;
+    tables::check(&schema)?;
+    check_storable(&Schema::empty(), &schema)?;
+    check_routines(&schema)?;
+    check_rights(&schema)?;
+    check_view_order(&schema)?;
+    let schema = Arc::new(schema);
+    let context = Arc::new(Context {
+        system: system.clone(),
+        limits: scope::limits().unwrap_or_default(),
+        ..constant_context(&schema)
+    });
+    for table in schema.tables.values() {
+        check_expressions(table, &context)?;
+    }
+    for view in schema.views.values() {
+        check_view(view, &context)?;
+    }
+    Ok(schema)
+}
+
+fn check_ids(schema: &Schema) -> Result<()> {
+    let mut ids: Vec<u32> = schema
+        .created_namespaces
+        .iter()
+        .map(Namespace::oid)
+        .collect();
+    for table in schema.tables.values() {
+        ids.extend(table.objects().map(|it| it.0).chain([table.id.0]));
+    }
+    for view in schema.views.values() {
+        ids.extend(
+            view.heading()
+                .map(|_| view.id.0)
+                .into_iter()
+                .chain([view.rule.0]),
+        );
+    }
+    // The type `hstore` has the same id everywhere.
+    for ty in schema
+        .types
+        .values()
+        .filter(|it| it.id().0 != hstore::OID || !it.ty().is_hstore())
+    {
+        let labels = ty.defined.labels().iter().map(|it| it.oid);
+        ids.extend(
+            labels
+                .chain(ty.checks.iter().map(|it| it.id.0))
+                .chain([ty.id().0]),
+        );
+        ids.extend(ty.ty().is_composite().then(|| ty.id().0.saturating_add(2)));
+    }
+    ids.extend(schema.extensions.values().map(|it| it.id.0));
+    ids.extend(schema.sequences.values().map(|it| it.id.0));
+    ids.extend(schema.routines.values().map(|it| it.id.0));
+    ids.extend(schema.triggers.values().flatten().map(|it| it.id.0));
+    ids.extend(
+        schema
+            .rights
+            .values()
+            .flat_map(|it| &it.policies)
+            .map(|it| it.id.0),
+    );
+    ids.extend(schema.default_grants.keys().map(|it| it.0));
+    let mut seen = HashSet::new();
+    let is_wrong = |id: &u32| !(FIRST_USER_OID..IDS_END).contains(id) || !seen.insert(*id);
+    let wrong = ids.into_iter().find(is_wrong);
+    wrong.map_or(Ok(()), |id| {
+        Err(damaged(format!("an object cannot have the id {id}")))
+    })
+}
+
+fn check_names(schema: &Schema) -> Result<()> {
+    let mut names = HashSet::new();
+    for namespace in schema.namespaces() {
+        let name = namespace.name();
+        check_name(name)?;
+        let is_created = matches!(namespace, Namespace::Created { .. });
+        let is_reserved = is_created && (name.starts_with("pg_") || name == "public");
+        expect(
+            !is_reserved && names.insert(name.to_owned()),
+            name,
+            "is no name for a schema",
+        )?;
+    }
+    let known: HashSet<Namespace> = schema.namespaces().filter(|it| !it.is_system()).collect();
+    let check = |name: &str, namespace: &Namespace| {
+        check_name(name)?;
+        expect(known.contains(namespace), name, "is in an unknown schema")
+    };
+    let (hidden, mut names) = (
+        schema.sequences.values().filter(|it| it.hidden),
+        HashSet::new(),
+    );
+    let hidden: HashSet<u32> = hidden.map(|it| it.id.0).collect();
+    for it in schema.relations().filter(|it| !hidden.contains(&it.oid)) {
+        check(it.name, it.namespace)?;
+        expect(
+            names.insert((it.namespace, it.name)),
+            it.name,
+            "is there twice",
+        )?;
+    }
+    schema
+        .types
+        .values()
+        .try_for_each(|it| check(&it.defined.name, &it.namespace))?;
+    schema
+        .routines
+        .values()
+        .try_for_each(|it| check(&it.name, &it.namespace))?;
+    schema.extensions.keys().try_for_each(|name| {
+        expect(
+            AVAILABLE.iter().any(|it| it.name == name),
+            name,
+            "is no known extension",
+        )
+    })
+}
+
+fn check_routines(schema: &Schema) -> Result<()> {
+    let is_function = |id| {
+        schema
+            .routines
+            .get(&id)
+            .is_some_and(|it| it.aggregate.is_none())
+    };
+    for routine in schema.routines.values() {
+        expect(
+            routine.callees().all(is_function),
+            &routine.name,
+            "calls an unknown function",
+        )?;
+        for default in routine
+            .parameters
+            .iter()
+            .filter_map(|it| it.default.as_ref())
+        {
+            parse_expression(default)?;
+        }
+    }
+    for (table, triggers) in &schema.triggers {
+        for it in triggers {
+            let exists = it.calls_built_in() || is_function(it.routine);
+            let is_whole = exists && schema.heading(*table).is_some();
+            expect(is_whole, &it.name, "lacks its table or function")?;
+        }
+    }
+    Ok(())
+}
+
+fn check_rights(schema: &Schema) -> Result<()> {
+    let of_defaults = schema.default_grants.values().filter_map(|it| it.owner);
+    let mut owners = schema
+        .rights
+        .values()
+        .filter_map(|it| it.owner)
+        .chain(of_defaults);
+    let can_own = |it| matches!(it, Role::User(_) | Role::DatabaseOwner);
+    expect(owners.all(can_own), "an object", "has no proper owner")?;
+    let policies = schema.rights.values().flat_map(|it| &it.policies);
+    policies
+        .flat_map(|it| it.conditions())
+        .try_for_each(|it| parse_query(&it.query).map(drop))
+}
+
+/// Fails if a view is recorded to depend on itself.
+fn check_view_order(schema: &Schema) -> Result<()> {
+    let mut left: BTreeSet<TableId> = schema.views.keys().copied().collect();
+    while !left.is_empty() {
+        scope::check()?;
+        let before = left.len();
+        for view in schema.views.values() {
+            let base = view.base.iter().map(|it| it.relation);
+            if !view
+                .uses
+                .keys()
+                .map(|it| TableId(*it))
+                .chain(base)
+                .any(|it| left.contains(&it))
+            {
+                left.remove(&view.id);
+            }
+        }
+        expect(left.len() < before, "a view", "depends on itself")?;
+    }
+    Ok(())
+}
+
+fn binding(context: &Context) -> Binding<'_> {
+    Binding {
+        schema: &context.schema,
+        system: &context.system,
+        context,
+    }
+}
+
+fn check_expressions(table: &Arc<Table>, context: &Arc<Context>) -> Result<()> {
+    scope::check()?;
+    for default in table.columns.iter().filter_map(|it| it.default.as_ref()) {
+        parse_expression(default)?;
+    }
+    for index in &table.indexes {
+        let keys = index.columns.iter().filter_map(|it| match &it.key {
+            IndexKey::Expression(text, _) => Some(text),
+            IndexKey::Column(_) => None,
+        });
+        for text in keys.chain(&index.predicate) {
+            let (expression, _) = table_expression(text, table, &binding(context))?;
+            let is_fit = !index.unique || is_same_everywhere(&expression);
+            expect(is_fit, &index.name, "has keys that replicas cannot compute")?;
+        }
+    }
+    let has_entry_limit = Arc::new(AtomicBool::new(false));
+    Rules::compile(&context.schema, table, context, None, &has_entry_limit).map(drop)
+}
+
+fn check_view(view: &View, context: &Context) -> Result<()> {
+    let heading = context
+        .schema
+        .heading(view.id)
+        .filter(|it| it.id == view.id);
+    let heading = heading.ok_or_else(|| damaged("a view lacks its columns"))?;
+    parse_query(&view.query)?;
+    let [statement] = &parse(&view.query)?[..] else {
+        return Err(damaged(format!("{} has several queries", heading.name)));
+    };
+    match bind::plan(statement, &binding(context), &[]) {
+        Ok(plan) => {
+            let fits = plan.columns.len() == heading.visible().count();
+            expect(fits, &heading.name, "has other columns than its query")
+        }
+        Err(error) if is_fatal(&error) => Err(error),
+        // A query may need a session, or a materialized view that is not populated.
+        Err(_) => scope::check(),
+    }
+}
+
+fn is_fatal(error: &Error) -> bool {
+    error.state() == SqlState::STATEMENT_TOO_COMPLEX || error.kind() == Kind::Internal
+}

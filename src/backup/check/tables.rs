@@ -1,0 +1,208 @@
+//! Checks the columns, keys, sequences and partitions in a backup.
+
+use std::collections::HashSet;
+
+use super::types::{check_name, expect, is_valid};
+use crate::catalog::partition::{Bound, KeyPart, Limit, PartitionKey, Strategy};
+use crate::catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use crate::error::Result;
+use crate::types::encode::row_hash;
+use crate::types::id::ColumnId;
+use crate::types::settings::Io;
+use crate::types::{Type, Value, text};
+
+/// The maximum number of columns of a view, and so of a table with its hidden key.
+const COLUMNS_MAX: usize = 1664;
+
+/// The maximum number of levels of partitions.
+const LEVELS_MAX: usize = 1000;
+
+pub(super) fn check(schema: &Schema) -> Result<()> {
+    for view in schema.view_headings() {
+        check_columns(view, schema)?;
+        let is_plain = view.objects().next().is_none() && view.key == PrimaryKey::None;
+        expect(is_plain, &view.name, "is a view with constraints")?;
+    }
+    for table in schema.tables.values() {
+        check_columns(table, schema)?;
+        let is_storable = table.columns.iter().all(|it| it.ty.is_storable());
+        expect(is_storable, &table.name, "has a type that cannot be stored")?;
+        expect(has_key(table, schema), &table.name, "has no proper key")?;
+        for index in &table.indexes {
+            expect(
+                is_index_of(index, table, schema),
+                &index.name,
+                "has unknown columns",
+            )?;
+        }
+        for key in &table.foreign_keys {
+            let parent = schema.table(key.parent);
+            let is_whole = parent.is_some_and(|it| has_all(it, &key.parent_columns))
+                && has_all(table, &key.columns)
+                && has_all(table, &key.delete_columns)
+                && key.columns.len() == key.parent_columns.len()
+                && !key.columns.is_empty();
+            expect(is_whole, &key.name, "has unknown columns")?;
+        }
+    }
+    for sequence in schema.sequences.values() {
+        expect(
+            is_sequence(sequence, schema),
+            &sequence.name,
+            "is no valid sequence",
+        )?;
+    }
+    for id in schema.partitioning.keys() {
+        let is_whole = schema.lineage(*id).nth(LEVELS_MAX).is_none()
+            && schema
+                .table(*id)
+                .is_some_and(|it| is_in_partitions(it, schema));
+        expect(
+            is_whole,
+            "a partitioned table",
+            "does not fit its partitions",
+        )?;
+    }
+    Ok(())
+}
+
+fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
+    expect(
+        table.columns.len() <= COLUMNS_MAX,
+        &table.name,
+        "has too many columns",
+    )?;
+    let mut ids = HashSet::new();
+    for (place, column) in table.columns.iter().enumerate() {
+        check_name(&column.name)?;
+        let is_key = matches!(table.key, PrimaryKey::Hidden { column: id, .. } if id == column.id);
+        let mut identity = column.identity.iter();
+        let is_whole = ids.insert(column.id)
+            && column.id.0 < table.next_column
+            && column.hidden == is_key
+            && (!is_key || place + 1 == table.columns.len() && column.ty == Type::Int8)
+            && identity.all(|it| schema.sequences.contains_key(&it.sequence))
+            && is_valid(&column.ty, schema)
+            && is_valid(column.declared(), schema)
+            && column.declared().base() == column.ty;
+        let name = format!("column {} of {}", column.name, table.name);
+        expect(is_whole, &name, "is not valid")?;
+    }
+    Ok(())
+}
+
+fn has_all(table: &Table, columns: &[ColumnId]) -> bool {
+    columns.iter().all(|it| table.column(*it).is_some())
+}
+
+fn has_key(table: &Table, schema: &Schema) -> bool {
+    match &table.key {
+        PrimaryKey::Declared {
+            columns, include, ..
+        } => {
+            let is_fit = |id: &ColumnId| {
+                table
+                    .column(*id)
+                    .is_some_and(|it| it.not_null && !it.ty.lacks_order())
+            };
+            let distinct = HashSet::<&ColumnId>::from_iter(columns).len();
+            distinct == columns.len().max(1)
+                && columns.iter().all(is_fit)
+                && has_all(table, include)
+        }
+        PrimaryKey::Hidden { column, sequence } => {
+            has_all(table, &[*column]) && schema.sequences.contains_key(sequence)
+        }
+        PrimaryKey::None => false,
+    }
+}
+
+fn is_index_of(index: &Index, table: &Table, schema: &Schema) -> bool {
+    let (options, count) = (&index.options, index.columns.len());
+    let lengths = [
+        options.classes.len(),
+        options.collations.len(),
+        options.operators.len(),
+    ];
+    count > 0
+        && lengths.iter().all(|it| [0, count].contains(it))
+        && has_all(table, &options.include)
+        && index.columns.iter().all(|it| match &it.key {
+            IndexKey::Column(id) => has_all(table, &[*id]),
+            IndexKey::Expression(_, ty) => is_valid(ty, schema),
+        })
+}
+
+fn is_sequence(it: &Sequence, schema: &Schema) -> bool {
+    let has_owner = |(table, column)| {
+        schema
+            .heading(table)
+            .is_some_and(|it| has_all(it, &[column]))
+    };
+    let end = match it.ty {
+        Type::Int2 => i16::MAX.into(),
+        Type::Int4 => i32::MAX.into(),
+        _ => i64::MAX,
+    };
+    it.ty.is_integer()
+        && it.increment != 0
+        && [!end, it.min, it.start, it.max, end].is_sorted()
+        && it.owner.is_none_or(has_owner)
+}
+
+/// Whether a table has a valid partition key, and the columns and a bound of its parent, as far
+/// as it has these.
+fn is_in_partitions(table: &Table, schema: &Schema) -> bool {
+    let own = schema.partition_key(table.id);
+    if own.is_some_and(|key| key_types(key, table, schema).is_none()) {
+        return false;
+    }
+    let Some((parent, bound)) = schema.partition_parent(table.id) else {
+        return true;
+    };
+    let Some((parent, key)) = schema.table(parent).zip(schema.partition_key(parent)) else {
+        return false;
+    };
+    let has_column =
+        |name: &str, ty: &Type| table.column_named(name).is_some_and(|it| it.1.ty == *ty);
+    table.visible().count() == parent.visible().count()
+        && parent.visible().all(|(_, it)| has_column(&it.name, &it.ty))
+        && key_types(key, parent, schema).is_some_and(|it| is_bound(bound, key.strategy, &it))
+}
+
+fn key_types<'a>(
+    key: &'a PartitionKey,
+    table: &'a Table,
+    schema: &Schema,
+) -> Option<Vec<&'a Type>> {
+    let types = key.parts.iter().map(|part| match part {
+        KeyPart::Column(id) => table.column(*id).map(|it| &it.ty),
+        KeyPart::Expression(_, ty) => is_valid(ty, schema).then_some(ty),
+    });
+    types
+        .collect::<Option<Vec<_>>>()
+        .filter(|it| !it.is_empty())
+}
+
+fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
+    let are_limits = |limits: &[Limit]| {
+        let mut pairs = limits.iter().zip(types);
+        limits.len() == types.len()
+            && pairs.all(|(it, ty)| !matches!(it, Limit::Value(value) if !has_type(value, ty)))
+    };
+    match (bound, strategy, types) {
+        (Bound::Default, Strategy::List | Strategy::Range, _) => true,
+        (Bound::List(values), Strategy::List, [ty]) => {
+            !values.is_empty() && values.iter().all(|it| it.is_null() || has_type(it, ty))
+        }
+        (Bound::Range(from, to), Strategy::Range, _) => are_limits(from) && are_limits(to),
+        (Bound::Hash { modulus, remainder }, Strategy::Hash, _) => remainder < modulus,
+        _ => false,
+    }
+}
+
+/// Whether a value is one that its text stands for.
+fn has_type(value: &Value, ty: &Type) -> bool {
+    let read = text::input(&text::to_text(value, ty, Io::stored()), ty, Io::stored());
+    read.is_ok_and(|it| row_hash(&[it]) == row_hash(std::slice::from_ref(value)))
+}

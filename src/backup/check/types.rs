@@ -1,0 +1,96 @@
+//! Checks the names and types in a backup.
+
+use crate::backup::format::damaged;
+use crate::catalog::schema::Schema;
+use crate::catalog::user_type::UserType;
+use crate::error::Result;
+use crate::plan::bind::user_type::is_small_enough;
+use crate::plan::parse::{parse_expression, parse_type};
+use crate::types::id::ObjectId;
+use crate::types::packed::{Kind, bits};
+use crate::types::ty::{Defined, Shape};
+use crate::types::{Type, label};
+
+/// The maximum length of a name in bytes.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The maximum length of `varchar` and `char`.
+const CHARACTERS_MAX: u32 = 10_485_760;
+
+/// Fails with a sentence about an object unless something holds.
+pub(super) fn expect(holds: bool, name: &str, otherwise: &str) -> Result<()> {
+    match holds {
+        true => Ok(()),
+        false => Err(damaged(format!("{name} {otherwise}"))),
+    }
+}
+
+pub(super) fn check_name(name: &str) -> Result<()> {
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
+    expect(is_valid, "an object", "has an invalid name")
+}
+
+pub(super) fn check_user_type(ty: &UserType, schema: &Schema) -> Result<()> {
+    expect(
+        is_small_enough(&ty.ty()) && is_valid(&ty.ty(), schema),
+        &ty.defined.name,
+        "is no valid type",
+    )?;
+    for text in ty.checks.iter().map(|it| &it.expression).chain(&ty.default) {
+        parse_expression(text)?;
+    }
+    Ok(())
+}
+
+/// Whether the modifiers of a type are in their ranges, and its definitions are the schema's.
+pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
+    match ty {
+        Type::Varchar(Some(length)) | Type::Char(Some(length)) => {
+            (1..=CHARACTERS_MAX).contains(length)
+        }
+        Type::Numeric(Some((precision, scale))) => {
+            (1..=1000).contains(precision) && (-1000..=1000).contains(scale)
+        }
+        Type::Time(Some(digits))
+        | Type::Timetz(Some(digits))
+        | Type::Timestamp(Some(digits))
+        | Type::Timestamptz(Some(digits))
+        | Type::Interval(Some(digits)) => *digits <= 6,
+        Type::Packed(kind, Some(length)) => {
+            matches!(kind, Kind::Bit | Kind::Varbit)
+                && (1..=bits::LENGTH_MAX).contains(&(*length as usize))
+        }
+        Type::Array(element) => !matches!(**element, Type::Array(_)) && is_valid(element, schema),
+        Type::Row(fields) => fields.iter().all(|it| is_valid(&it.1, schema)),
+        Type::Defined(defined) => is_defined(defined, schema),
+        _ => true,
+    }
+}
+
+fn is_defined(defined: &Defined, schema: &Schema) -> bool {
+    let known = schema.types.get(&ObjectId(defined.oid));
+    let is_same = known.is_some_and(|it| it.defined.shape == defined.shape);
+    let is_well_formed = match &defined.shape {
+        // The copy in an array has the base of the type that the domain is over.
+        Shape::Domain(over) => {
+            known.is_some_and(|it| it.ty().base() == over.base()) && is_valid(over, schema)
+        }
+        Shape::Composite { fields, attributes } => {
+            let mut domains = attributes.iter().filter_map(|it| it.domain.as_ref());
+            is_same
+                && fields.len() == attributes.len()
+                && fields.iter().all(|it| is_valid(&it.1, schema))
+                && domains.all(|it| is_valid(it, schema))
+        }
+        Shape::Enum(labels) => {
+            let is_rank = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+            is_same
+                && labels.is_sorted_by(|one, next| one.value < next.value)
+                && labels
+                    .iter()
+                    .all(|it| is_rank(label::rank(&it.value)) && !it.value.contains('\0'))
+        }
+        Shape::Citext | Shape::Hstore => is_same,
+    };
+    is_well_formed && parse_type(&defined.stored_name).is_ok()
+}

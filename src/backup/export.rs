@@ -1,0 +1,304 @@
+//! Makes a backup: copies a replica, and reads the parts from the copy.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::check::checked;
+use super::format::{Definitions, Head, Header, Kind, encode};
+use super::history;
+use super::job::{Call, Calls, Job, wrong_call};
+use super::rights::check_reader;
+use super::rows::{self, failed, key_of};
+use crate::catalog::defaults::Sessions;
+use crate::catalog::privilege::Role;
+use crate::catalog::schema::{Schema, Table};
+use crate::catalog::{Catalog, Cluster, Counters, Place, Replica, ReplicaState};
+use crate::endpoint::CopySource;
+use crate::engine::sqlite::copy::discard;
+use crate::engine::sqlite::transfer::Source;
+use crate::error::{Error, Result};
+use crate::leader::cluster::DataCluster;
+use crate::leader::refused::dropped;
+use crate::types::Row;
+use crate::types::id::{Index, UserId};
+
+/// The size of the rows in a part before compression. The last page may exceed it.
+const PART_BYTES: usize = 4 << 20;
+
+/// The time limit for the replicas in sync to apply an entry.
+const STABLE_MAX: Duration = Duration::from_secs(60);
+
+/// The time limit for copying a replica; then another one is tried.
+const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The number of the first part with rows.
+const FIRST_ROWS: u32 = 2;
+
+/// Answers the calls of a backup until its job is to end.
+pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> {
+    let cluster = job.dispatch.cluster_named(name, &*job.user()?)?;
+    if cluster.is_system() {
+        return Err(Error::unsupported("a backup of the system's own database"));
+    }
+    let schema = cluster.definition()?.schema.without_arrivals();
+    check_reader(&job.dispatch.catalog(), cluster.id, &*job.user()?, &schema)?;
+    let (file, head, definitions) = snapshot(job, &cluster).await?;
+    let (id, schema) = (job.id, definitions.schema.clone());
+    let export = job.work(move || Export::open(id, file, head, definitions));
+    let export = Arc::new(Mutex::new(export.await?));
+    // Such a backup is still better than none, but nobody should rely on it.
+    let (own, system) = (schema.clone(), job.dispatch.system().schema().clone());
+    if let Err(error) = job.work(move || checked(&own, &system)).await {
+        let note = format!(
+            "this version could not restore the backup: {}",
+            error.message()
+        );
+        job.update(|it| it.notes.push(note));
+    }
+    while let Some((call, reply)) = job.next_call(calls).await {
+        let part = async {
+            let (Call::Read(number), export) = (call, export.clone()) else {
+                return Err(wrong_call());
+            };
+            check_reader(&job.dispatch.catalog(), cluster.id, &*job.user()?, &schema)?;
+            job.work(move || export.lock().part(number)).await
+        };
+        let _ = reply.send(part.await);
+    }
+    Ok(())
+}
+
+/// The file with a copy, which is deleted when this is dropped.
+struct CopyFile(PathBuf);
+
+impl Drop for CopyFile {
+    fn drop(&mut self) {
+        discard(&self.0);
+    }
+}
+
+/// Copies the data cluster with all writes that were acknowledged before.
+async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, Definitions)> {
+    job.dispatch.prove_leadership().await?;
+    cluster.replicas.rest.note_use();
+    let (mut time, state) = (cluster.runtime.unix_micros(), cluster.log.state());
+    let _hold = job.dispatch.hold_log(state.applied);
+    let catalog = &state.catalog;
+    let before = catalog.cluster(cluster.id).ok_or_else(dropped)?;
+    wait_until_stable(cluster, before.last_write).await?;
+    let (file, copy) = copy_any(job, cluster, before).await?;
+    // The positions of sequences are not in the replicas, and may have moved since.
+    let mut counters = before.counters.clone();
+    history::scan(&cluster.log, state.applied, copy.index, |entry| {
+        if let Some(moved) = history::counters(entry, cluster.id) {
+            counters.extend(moved.iter().copied());
+            time = time.max(entry.time.unwrap_or(time));
+        }
+    })
+    .await?;
+    let schema = copy.schema.without_arrivals();
+    let head = Head {
+        format: catalog.common_format(),
+        group: cluster.log.group(),
+        epoch: catalog.epoch.map_or(0, |it| it.number),
+        cluster: cluster.id,
+        name: before.name.clone(),
+        owner: name_of(catalog, before.owner).unwrap_or_default(),
+        index: copy.index.max(state.applied),
+        time,
+        rows: 0,
+        lacks_arrivals: schema.tables.len() != copy.schema.tables.len(),
+    };
+    Ok((
+        file,
+        head,
+        definitions(&job.dispatch.catalog(), before, schema, counters),
+    ))
+}
+
+fn definitions(
+    catalog: &Catalog,
+    cluster: &Cluster,
+    schema: Schema,
+    mut counters: Counters,
+) -> Definitions {
+    counters.retain(|id, _| schema.sequences.contains_key(id));
+    let name = |id: &UserId| name_of(catalog, *id);
+    let roles = schema.named_roles().filter_map(|role| match role {
+        Role::User(id) => Some((id, name(&id)?)),
+        _ => None,
+    });
+    let sessions = Sessions {
+        cluster: Some(cluster.id),
+        user: None,
+    };
+    let granted = cluster.granted.iter();
+    Definitions {
+        counters,
+        roles: roles.collect(),
+        settings: catalog.defaults_of(sessions).to_vec(),
+        sharers: cluster.access.iter().filter_map(name).collect(),
+        granted: granted
+            .filter_map(|(id, it)| Some((name(id)?, *it)))
+            .collect(),
+        schema: Arc::new(schema),
+    }
+}
+
+fn name_of(catalog: &Catalog, user: UserId) -> Option<String> {
+    catalog.principal(user).map(|it| it.name.clone())
+}
+
+/// Copies a replica in sync, if possible one of this node.
+async fn copy_any(
+    job: &Job,
+    cluster: &DataCluster,
+    before: &Cluster,
+) -> Result<(CopyFile, CopySource)> {
+    let mut sources: Vec<&Replica> = before.in_sync().collect();
+    let here = Place::Embedded(job.dispatch.node());
+    sources.sort_by_key(|it| (it.place != here, it.place.is_remote()));
+    let mut copied = Err(Error::unavailable("no replica is in sync"));
+    for replica in sources {
+        if copied.is_err() && !job.cancel.is_cancelled() {
+            copied = copy(job, cluster, replica, before.last_write).await;
+        }
+    }
+    copied
+}
+
+async fn copy(
+    job: &Job,
+    cluster: &DataCluster,
+    replica: &Replica,
+    at_least: Index,
+) -> Result<(CopyFile, CopySource)> {
+    let unusable = |reason: &dyn std::fmt::Display| {
+        Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
+    };
+    let member = cluster.replicas.member(replica.id);
+    let member = member.ok_or_else(|| unusable(&"it is not served yet"))?;
+    let copying = member.endpoint.copy_out(job.begin("copying", "rows"));
+    let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
+    let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
+    let copy = copied.map_err(|fault| unusable(&fault))?;
+    let file = CopyFile(copy.path.clone());
+    member
+        .endpoint
+        .check()
+        .await
+        .map_err(|fault| unusable(&fault))?;
+    // The replica may have been ahead of the others, and lose the vote on its last entries.
+    wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
+    let now = cluster.replicas.replica(replica.id);
+    let has_stayed = now.is_some_and(|it| {
+        it.state == ReplicaState::InSync
+            && (it.since == replica.since || replica.incarnation.is_none())
+    });
+    match has_stayed && copy.index >= at_least && !member.damaged.load(Ordering::Relaxed) {
+        true => Ok((file, copy)),
+        false => Err(unusable(&"it has not stayed in sync")),
+    }
+}
+
+async fn wait_until_stable(cluster: &DataCluster, index: Index) -> Result<()> {
+    let mut stable = cluster.replicas.stable_watch();
+    let reached = async { stable.wait_for(|it| *it >= index).await.is_ok() };
+    match cluster.runtime.timeout(STABLE_MAX, reached).await {
+        Ok(true) => Ok(()),
+        _ => Err(Error::unavailable("the replicas do not apply the log")),
+    }
+}
+
+/// The parts of a backup. Each can be read again, and is the same then.
+struct Export {
+    id: Uuid,
+    head: Head,
+    definitions: Definitions,
+    tables: Vec<Arc<Table>>,
+    source: Source,
+    /// Where the parts with rows begin, up to the first one that was not read yet.
+    starts: Vec<Start>,
+    _file: CopyFile,
+}
+
+#[derive(Clone, Default)]
+struct Start {
+    /// The place of the table in [`Export::tables`].
+    table: usize,
+    /// The key of the row before.
+    after: Option<Row>,
+    /// The number of rows in earlier parts.
+    rows: u64,
+}
+
+impl Export {
+    fn open(id: Uuid, file: CopyFile, head: Head, definitions: Definitions) -> Result<Export> {
+        let source = Source::open(&file.0).map_err(failed)?;
+        let rows = source.count(&definitions.schema).map_err(failed)?;
+        Ok(Export {
+            id,
+            head: Head { rows, ..head },
+            tables: definitions.schema.tables.values().cloned().collect(),
+            definitions,
+            source,
+            starts: vec![Start::default()],
+            _file: file,
+        })
+    }
+
+    fn part(&mut self, number: u32) -> Result<Vec<u8>> {
+        let (kind, content, rows) = match number {
+            0 => (Kind::Head, encode(&self.head)?, 0),
+            1 => (Kind::Definitions, encode(&self.definitions)?, 0),
+            _ => {
+                let place = (number - FIRST_ROWS) as usize;
+                let mut next = self.starts.get(place).ok_or_else(wrong_call)?.clone();
+                let content = self.rows(&mut next)?;
+                let rows = next.rows;
+                if content.is_none() && rows != self.head.rows {
+                    return Err(Error::internal(
+                        "the copy has not all rows that were counted",
+                    ));
+                }
+                if content.is_some() && self.starts.len() == place + 1 {
+                    self.starts.push(next);
+                }
+                content.map_or((Kind::End, Vec::new(), rows), |it| (Kind::Rows, it, rows))
+            }
+        };
+        let header = Header {
+            backup: self.id,
+            number,
+            kind,
+            rows,
+        };
+        header.seal(&content)
+    }
+
+    /// Reads the next rows of one table, and moves `at` past them. `None` after the last.
+    fn rows(&mut self, at: &mut Start) -> Result<Option<Vec<u8>>> {
+        let before = at.rows;
+        while let Some(table) = self.tables.get(at.table) {
+            let mut content = rows::begin(table);
+            while content.len() < PART_BYTES {
+                let page = self.source.rows(table, at.after.take()).map_err(failed)?;
+                let Some(last) = page.last() else {
+                    at.table += 1;
+                    break;
+                };
+                (at.after, at.rows) = (Some(key_of(table, last)), at.rows + page.len() as u64);
+                rows::append(table, &page, &mut content);
+            }
+            if at.rows > before {
+                return Ok(Some(content));
+            }
+        }
+        Ok(None)
+    }
+}

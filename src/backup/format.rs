@@ -1,0 +1,237 @@
+//! The parts of a backup: its [`Head`], its [`Definitions`], rows, and an end.
+//!
+//! A part consists of these fields, with numbers in big-endian order:
+//!
+//! | bytes | |
+//! |---|---|
+//! | 8 | `PYQLBAK` and the version, `1` |
+//! | 16 | the id of the backup |
+//! | 4 | the number of the part, from 0 |
+//! | 1 | its [`Kind`] |
+//! | 8 | the number of rows in this part and all before it |
+//! | 4 | the length of the next field |
+//! | | the content, compressed by DEFLATE (RFC 1951) |
+//! | 32 | the SHA-256 of all other fields |
+//!
+//! The head and the definitions are MessagePack with named fields.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::sync::Arc;
+
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use crate::catalog::Counters;
+use crate::catalog::privilege::Privileges;
+use crate::catalog::schema::Schema;
+use crate::error::{Error, Result, SqlState};
+use crate::types::datetime::UNIX_EPOCH;
+use crate::types::id::{ClusterId, Index, UserId};
+use crate::types::settings::Io;
+use crate::types::{Type, Value, text};
+
+/// The state of the errors for backups that cannot be used.
+pub const DAMAGED: SqlState = SqlState::DATA_CORRUPTED;
+
+const MAGIC: &[u8; 8] = b"PYQLBAK1";
+
+/// The length of the fields before the content.
+pub const HEADER_BYTES: usize = 41;
+const CHECKSUM_BYTES: usize = 32;
+
+/// The maximum length of a part, which is that of a request's body.
+pub const PART_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum nesting of the definitions. A level of composite types takes six.
+const DEPTH_MAX: usize = 512;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    Head = b'H',
+    Definitions = b'D',
+    Rows = b'R',
+    End = b'E',
+}
+
+/// The fields of a part that tell its place.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Header {
+    pub backup: Uuid,
+    pub number: u32,
+    pub kind: Kind,
+    pub rows: u64,
+}
+
+/// A part whose checksum is right.
+pub struct Part<'a> {
+    pub header: Header,
+    compressed: &'a [u8],
+}
+
+/// What a backup is of.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Head {
+    /// The format of the nodes that made it; see [`crate::catalog::group`].
+    pub format: u32,
+    pub group: Uuid,
+    /// The number of recoveries of the group.
+    pub epoch: u64,
+    pub cluster: ClusterId,
+    pub name: String,
+    pub owner: String,
+    /// The backup has the effects of the log up to this entry.
+    pub index: Index,
+    /// Its moment, in microseconds since 1970.
+    pub time: i64,
+    pub rows: u64,
+    /// Whether it leaves out tables that a database was bringing, to which the log refers.
+    pub lacks_arrivals: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Definitions {
+    pub schema: Arc<Schema>,
+    pub counters: Counters,
+    /// The names of the roles that the schema names.
+    pub roles: BTreeMap<UserId, String>,
+    /// The defaults of ALTER DATABASE.
+    pub settings: Vec<(String, String)>,
+    /// The users with whom the data cluster was shared, and the privileges on it.
+    pub sharers: Vec<String>,
+    pub granted: Vec<(String, Privileges)>,
+}
+
+impl Kind {
+    const ALL: [Kind; 4] = [Kind::Head, Kind::Definitions, Kind::Rows, Kind::End];
+
+    /// The maximum length of the content before compression. The definitions must fit in a
+    /// log entry, and the text of a row may be several times as long as the row.
+    fn bytes_max(self) -> usize {
+        match self {
+            Kind::Head => 64 << 10,
+            Kind::Definitions => 7 << 20,
+            Kind::Rows => 64 << 20,
+            Kind::End => 0,
+        }
+    }
+}
+
+impl Header {
+    /// Returns the part with this content. Fails with 54000 if it could not be restored.
+    pub fn seal(&self, content: &[u8]) -> Result<Vec<u8>> {
+        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(3));
+        let compressed = encoder.write_all(content).and_then(|()| encoder.finish());
+        let compressed = compressed.map_err(|error| Error::internal(error.to_string()))?;
+        let length = HEADER_BYTES + compressed.len() + CHECKSUM_BYTES;
+        if content.len() > self.kind.bytes_max() || length > PART_BYTES_MAX {
+            let message = "the definitions or a row are too large for a backup";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut part = [
+            &MAGIC[..],
+            self.backup.as_bytes(),
+            &self.number.to_be_bytes(),
+            &[self.kind as u8],
+            &self.rows.to_be_bytes(),
+            &(compressed.len() as u32).to_be_bytes(),
+            &compressed,
+        ]
+        .concat();
+        part.extend_from_slice(&Sha256::digest(&part));
+        Ok(part)
+    }
+
+    /// Reads the first bytes of a part, and returns its length too. Nothing is verified yet.
+    pub fn parse(mut bytes: &[u8]) -> Result<(Header, usize)> {
+        let input = &mut bytes;
+        if take(input)? != *MAGIC {
+            return Err(damaged(
+                "a part does not begin like those that this version writes",
+            ));
+        }
+        let (backup, number, [kind]) = (take(input)?, take(input)?, take(input)?);
+        let kind = Kind::ALL.into_iter().find(|it| *it as u8 == kind);
+        let header = Header {
+            backup: Uuid::from_bytes(backup),
+            number: u32::from_be_bytes(number),
+            kind: kind.ok_or_else(|| damaged("a part is of an unknown kind"))?,
+            rows: u64::from_be_bytes(take(input)?),
+        };
+        match HEADER_BYTES + u32::from_be_bytes(take(input)?) as usize + CHECKSUM_BYTES {
+            length @ ..=PART_BYTES_MAX => Ok((header, length)),
+            _ => Err(damaged("a part is too long")),
+        }
+    }
+}
+
+impl Part<'_> {
+    pub fn open(bytes: &[u8]) -> Result<Part<'_>> {
+        let (header, length) = Header::parse(bytes)?;
+        let number = header.number;
+        if bytes.len() != length {
+            return Err(damaged(format!("part {number} has the wrong length")));
+        }
+        let (checked, checksum) = bytes.split_at(length - CHECKSUM_BYTES);
+        if Sha256::digest(checked)[..] != *checksum {
+            return Err(damaged(format!("part {number} has the wrong checksum")));
+        }
+        let compressed = &checked[HEADER_BYTES..];
+        Ok(Part { header, compressed })
+    }
+
+    pub fn content(&self) -> Result<Vec<u8>> {
+        let (most, mut content) = (self.header.kind.bytes_max(), Vec::new());
+        let mut decoder = DeflateDecoder::new(self.compressed).take(most as u64 + 1);
+        match decoder.read_to_end(&mut content) {
+            Ok(length) if length <= most => Ok(content),
+            Ok(_) => Err(damaged("the content of a part is too long")),
+            Err(error) => Err(damaged(error)),
+        }
+    }
+
+    pub fn head(&self) -> Result<Head> {
+        match self.header.kind {
+            Kind::Head if self.header.number == 0 => self.decode(),
+            _ => Err(damaged("its first part is missing")),
+        }
+    }
+
+    pub(super) fn decode<T: DeserializeOwned>(&self) -> Result<T> {
+        let content = self.content()?;
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(&content);
+        decoder.set_max_depth(DEPTH_MAX);
+        T::deserialize(&mut decoder).map_err(damaged)
+    }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
+    rmp_serde::to_vec_named(value).map_err(|error| Error::internal(error.to_string()))
+}
+
+/// Takes bytes from the beginning of the input.
+pub(super) fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N]> {
+    let (bytes, rest) = input.split_first_chunk().ok_or_else(cut_off)?;
+    *input = rest;
+    Ok(*bytes)
+}
+
+pub fn cut_off() -> Error {
+    damaged("it ends too early")
+}
+
+pub fn damaged(reason: impl std::fmt::Display) -> Error {
+    Error::new(DAMAGED, format!("the backup is damaged: {reason}"))
+}
+
+/// Prints microseconds since 1970 as a timestamp in UTC.
+pub fn shown_time(micros: i64) -> String {
+    let time = Value::Timestamptz(micros.clamp(0, 1 << 57) + UNIX_EPOCH);
+    text::to_text(&time, &Type::TIMESTAMPTZ, Io::stored())
+}

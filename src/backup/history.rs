@@ -1,0 +1,146 @@
+//! Reads from the log what has happened to a data cluster after a backup.
+
+use std::collections::BTreeSet;
+
+use super::format::{Head, shown_time};
+use crate::catalog::Counter;
+use crate::endpoint::Delivery;
+use crate::error::{Error, Result, SqlState};
+use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
+use crate::log::command::Command;
+use crate::log::{Log, LogEntry};
+use crate::types::id::{ClusterId, Index, ObjectId, TransactionId};
+
+/// The entries that lead from a backup to a later moment.
+pub(super) struct History {
+    cluster: ClusterId,
+    /// The last entry of the data cluster up to that moment.
+    pub(super) end: Index,
+    /// The catalog forgets these when a data cluster is dropped.
+    voided: BTreeSet<(Index, TransactionId)>,
+}
+
+/// Fails with 55000 unless the log of this group leads from a backup to a moment. Returns
+/// the index after which its entries are needed.
+pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<Index> {
+    let (state, made) = (log.state(), shown_time(head.time));
+    // A recovery may have lost the last entries of the epoch before.
+    let is_in_log = state.catalog.epoch.map_or(head.epoch == 0, |it| {
+        head.epoch == it.number || head.epoch == it.number - 1 && head.index <= it.after
+    });
+    let last_write = state.catalog.cluster(head.cluster).map(|it| it.last_write);
+    let is_unchanged = last_write.is_some_and(|it| it <= head.index);
+    Err(match () {
+        () if at < head.time => unreachable(format!("the backup is of a later moment, {made}")),
+        () if at > now => unreachable(format!("it is only {} on the leader", shown_time(now))),
+        () if head.group != log.group() || !is_in_log || head.index > state.applied => {
+            unreachable("the backup was not made from the log of this group of nodes")
+        }
+        () if head.lacks_arrivals => {
+            unreachable("the backup was made while a database was bringing tables")
+        }
+        () if is_unchanged => return Ok(state.applied),
+        () if head.index.0 + 1 < log.first_index().0 => unreachable(format!(
+            "the log does not reach back to the backup of {made}"
+        ))
+        .detail(format!(
+            "The backup ends with entry {}, and the log begins with entry {}.",
+            head.index,
+            log.first_index()
+        ))
+        .hint("Nodes that run with --keep-log keep the log for longer."),
+        () => return Ok(head.index),
+    })
+}
+
+impl History {
+    pub(super) async fn find(log: &Log, head: &Head, at: i64) -> Result<History> {
+        let mut history = History {
+            cluster: head.cluster,
+            end: head.index,
+            voided: BTreeSet::new(),
+        };
+        let (mut is_past, mut lacks_time) = (false, false);
+        scan(log, head.index, log.state().applied, |entry| {
+            if let Some(Command::Void {
+                index, transaction, ..
+            }) = entry.command.as_deref()
+            {
+                history.voided.insert((*index, *transaction));
+            }
+            if !is_past && counters(entry, head.cluster).is_some() {
+                lacks_time |= entry.time.is_none();
+                is_past = entry.time.is_some_and(|it| it > at);
+                history.end = if is_past { history.end } else { entry.index };
+            }
+        })
+        .await?;
+        match lacks_time {
+            true => Err(unreachable(
+                "an earlier version has logged writes without their time",
+            )),
+            false => Ok(history),
+        }
+    }
+
+    /// What a replica applies of an entry.
+    pub(super) fn delivery(&self, log: &Log, mut entry: LogEntry) -> Option<Delivery> {
+        let is_voided = |id| self.voided.contains(&(entry.index, id));
+        match entry.command.as_deref()? {
+            Command::Schema(change) => entry.reverted |= is_voided(change.id),
+            Command::Batch(batch) => {
+                let ids = || batch.transactions.iter().map(|it| it.id);
+                entry.skip.extend(ids().filter(|id| is_voided(*id)));
+                // Such a batch may be for another version of the schema.
+                if ids().all(|id| entry.skip.contains(&id)) {
+                    return None;
+                }
+            }
+            _ => {}
+        }
+        delivery(log, self.cluster, entry)
+    }
+}
+
+/// The next entries after an index, up to `end`; none if that is reached.
+pub(super) async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> {
+    if after >= end {
+        return Ok(Vec::new());
+    }
+    let mut entries = log.entries(Index(after.0 + 1), DELIVERY_BYTES_MAX).await?;
+    entries.retain(|it| it.index <= end);
+    match entries.is_empty() {
+        true => Err(Error::internal(format!("the log ends before entry {end}"))),
+        false => Ok(entries),
+    }
+}
+
+/// Visits the entries after an index, up to `end`.
+pub(super) async fn scan(
+    log: &Log,
+    mut after: Index,
+    end: Index,
+    mut visit: impl FnMut(&LogEntry),
+) -> Result<()> {
+    while let entries = page(log, after, end).await?
+        && let Some(last) = entries.last()
+    {
+        after = last.index;
+        entries.iter().for_each(&mut visit);
+    }
+    Ok(())
+}
+
+/// The sequences that an entry moves; `None` unless it changes this data cluster.
+pub(super) fn counters(entry: &LogEntry, cluster: ClusterId) -> Option<&[(ObjectId, Counter)]> {
+    match entry.command.as_deref()? {
+        Command::Batch(batch) if batch.cluster == cluster => Some(&batch.counters),
+        Command::Schema(change) if change.cluster == cluster => Some(&change.counters),
+        _ => None,
+    }
+}
+
+fn unreachable(reason: impl std::fmt::Display) -> Error {
+    let message = format!("cannot restore to that moment: {reason}");
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

@@ -1,0 +1,177 @@
+//! The steps of a restore: it receives the parts, applies the log if it is to, and loads.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::check::checked;
+use super::format::{Definitions, Head, Kind, Part};
+use super::history::{self, History, check_reach};
+use super::job::{Call, Calls, Job, no_job, wrong_call};
+use super::load::{Staged, load};
+use super::message::{Failure, Restore};
+use super::reader::Reader;
+use super::rights::{Target, with_own_roles};
+use super::stage::Stage;
+use crate::catalog::Counters;
+use crate::dispatch::keeping::LogHold;
+use crate::error::Result;
+
+type Shared = Arc<Mutex<Stage>>;
+
+/// Answers the calls of a restore until it is done. If loading fails, it can be tried again.
+pub(super) async fn run(job: &Job, restore: &Restore, calls: &mut Calls) -> Result<()> {
+    Target::find(&job.dispatch.catalog(), &*job.user()?, restore)?;
+    let (stage, mut hold) = receive(job, restore, calls).await?;
+    let mut staged = None;
+    loop {
+        let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
+        if !matches!(call, Call::Finish) {
+            // The last part may come twice.
+            let is_repeated = matches!(call, Call::Write(_));
+            let _ = reply.send(is_repeated.then(Vec::new).ok_or_else(wrong_call));
+            continue;
+        }
+        job.begin("checking", "");
+        let _ = reply.send(Ok(Vec::new()));
+        let ready = match staged.take() {
+            Some(ready) => ready,
+            None => complete(job, restore, &stage).await?,
+        };
+        drop(hold.take());
+        match load(job, restore, staged.insert(ready)).await {
+            Ok(()) => return Ok(()),
+            Err(error) => job.update(|it| it.failure = Some(Failure::from(&error))),
+        }
+    }
+}
+
+/// Receives all parts, and keeps the log that is to be applied to them.
+async fn receive(
+    job: &Job,
+    restore: &Restore,
+    calls: &mut Calls,
+) -> Result<(Shared, Option<LogHold>)> {
+    let mut begun: Option<(Shared, Option<LogHold>)> = None;
+    loop {
+        let (call, reply) = job.next_call(calls).await.ok_or_else(no_job)?;
+        let Call::Write(bytes) = call else {
+            let _ = reply.send(Err(wrong_call()));
+            continue;
+        };
+        let added = match begun.take() {
+            None => begin(job, restore, bytes).await,
+            Some(begun) => add(job, restore, &begun.0, bytes).await.map(|()| begun),
+        };
+        let last = added.as_ref().map(|it| it.0.lock().reader.last);
+        if let Ok(last) = last {
+            job.update(|it| it.parts = last.number + 1);
+        }
+        let _ = reply.send(last.map(|_| Vec::new()).map_err(Clone::clone));
+        match last.is_ok_and(|it| it.kind == Kind::End) {
+            true => return added,
+            false => begun = Some(added?),
+        }
+    }
+}
+
+async fn begin(job: &Job, restore: &Restore, bytes: Vec<u8>) -> Result<(Shared, Option<LogHold>)> {
+    let (dispatch, limits) = (job.dispatch.clone(), job.limits.clone());
+    let stage = job.work(move || {
+        let reader = Reader::new(&Part::open(&bytes)?, dispatch.system().schema().clone())?;
+        Stage::new(
+            reader,
+            &dispatch.restores_directory(),
+            dispatch.runtime(),
+            &limits,
+        )
+    });
+    let mut stage = stage.await?;
+    let (head, now) = (&mut stage.reader.head, job.dispatch.runtime().unix_micros());
+    let hold = restore.at.map(|_| job.dispatch.hold_log(head.index));
+    if let Some(at) = restore.at {
+        head.index = check_reach(&job.dispatch.log, head, at, now)?;
+    }
+    Ok((Arc::new(Mutex::new(stage)), hold))
+}
+
+/// Adds a part, unless it was received before.
+async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Result<()> {
+    let own = stage.clone();
+    let added = job.work(move || {
+        let (part, mut stage) = (Part::open(&bytes)?, own.lock());
+        let last = stage.reader.last;
+        if part.header.backup != last.backup || part.header.number > last.number {
+            stage.add(&part)?;
+        }
+        Ok(part.header.kind)
+    });
+    // Refuse now what would be refused after all rows have come.
+    if added.await? == Kind::Definitions && restore.at.is_none() {
+        let (catalog, user) = (job.dispatch.catalog(), job.user()?);
+        let owner = Target::find(&catalog, &user, restore)?.owner();
+        with_own_roles(
+            stage.lock().definitions()?,
+            &catalog,
+            (&user, owner),
+            restore,
+        )?;
+    }
+    Ok(())
+}
+
+/// Checks the rows, and brings them to the moment that is wanted.
+async fn complete(job: &Job, restore: &Restore, stage: &Shared) -> Result<Staged> {
+    let own = stage.clone();
+    job.work(move || own.lock().complete()).await?;
+    let (head, mut definitions) = {
+        let stage = stage.lock();
+        (stage.reader.head.clone(), stage.definitions()?.clone())
+    };
+    if let Some(at) = restore.at {
+        replay(job, stage, (&head, at), &mut definitions.counters).await?;
+    }
+    let (stage, system) = (stage.clone(), job.dispatch.system().schema().clone());
+    job.work(move || {
+        let source = stage.lock().open()?;
+        let schema = match source.schema.version == definitions.schema.version {
+            true => definitions.schema.clone(),
+            false => checked(&source.schema.without_arrivals(), &system)?,
+        };
+        Staged::new(
+            source,
+            Definitions {
+                schema,
+                ..definitions
+            },
+        )
+    })
+    .await
+}
+
+async fn replay(
+    job: &Job,
+    stage: &Shared,
+    (head, at): (&Head, i64),
+    counters: &mut Counters,
+) -> Result<()> {
+    let (log, told) = (&job.dispatch.log, job.begin("applying the log", "entries"));
+    let (history, mut after) = (History::find(log, head, at).await?, head.index);
+    while let entries = history::page(log, after, history.end).await?
+        && let Some(last) = entries.last().map(|it| it.index)
+    {
+        let moved = entries
+            .iter()
+            .filter_map(|it| history::counters(it, head.cluster));
+        counters.extend(moved.flatten().copied());
+        let deliveries = entries
+            .into_iter()
+            .filter_map(|it| history.delivery(log, it));
+        let (deliveries, stage) = (Vec::from_iter(deliveries), stage.clone());
+        job.work(move || stage.lock().apply(&deliveries, last))
+            .await?;
+        after = last;
+        told.set(after.0 - head.index.0, history.end.0 - head.index.0);
+    }
+    Ok(())
+}

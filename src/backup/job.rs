@@ -1,0 +1,218 @@
+//! A running backup or restore: its progress, and the calls of its client.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::message::{Failure, NO_JOB, Progress, Request, State};
+use crate::auth::rights::is_admin;
+use crate::catalog::User;
+use crate::dispatch::Dispatch;
+use crate::endpoint::Copied;
+use crate::error::{Error, Result, SqlState};
+use crate::limits::Limits;
+use crate::runtime::Instant;
+use crate::types::id::UserId;
+
+/// A job that waits for its client ends after this time.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+
+/// A restore stops loading if its client has not asked for the progress for this time.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// The maximum number of notes of a restore.
+const NOTES_MAX: usize = 100;
+
+pub enum Call {
+    /// Returns the part of a backup with this number.
+    Read(u32),
+    /// Adds a part to a restore.
+    Write(Vec<u8>),
+    /// Begins to load a restore that has all parts.
+    Finish,
+}
+
+pub(super) type Reply = oneshot::Sender<Result<Vec<u8>>>;
+pub(super) type Calls = mpsc::Receiver<(Call, Reply)>;
+
+pub struct Job {
+    pub(super) id: Uuid,
+    pub(super) user: UserId,
+    pub(super) request: Request,
+    pub(super) dispatch: Arc<Dispatch>,
+    pub(super) limits: Arc<Limits>,
+    /// Ends the job at its next step.
+    pub cancel: CancellationToken,
+    calls: mpsc::Sender<(Call, Reply)>,
+    /// The progress, and the counter of its phase.
+    progress: Mutex<(Progress, Arc<Copied>)>,
+    /// The time of the client's last request.
+    touched: Mutex<Instant>,
+    touches: Notify,
+}
+
+impl Job {
+    pub(super) fn new(
+        dispatch: &Arc<Dispatch>,
+        user: &User,
+        id: Uuid,
+        request: Request,
+    ) -> (Arc<Job>, Calls) {
+        let (cancel, (sender, calls)) = (dispatch.ended().child_token(), mpsc::channel(1));
+        let token = cancel.clone();
+        let limits = Limits::new(dispatch.limits().clone(), move || token.is_cancelled());
+        if is_admin(user) {
+            limits.set(limits.statement_bytes(), None);
+        }
+        let progress = Progress {
+            request: request.clone(),
+            state: State::Working,
+            phase: "starting".to_owned(),
+            unit: String::new(),
+            done: 0,
+            total: 0,
+            parts: 0,
+            failure: None,
+            notes: Vec::new(),
+        };
+        let job = Job {
+            id,
+            user: user.id,
+            request,
+            dispatch: dispatch.clone(),
+            limits: Arc::new(limits.of_user(&user.name)),
+            cancel,
+            calls: sender,
+            progress: Mutex::new((progress, Arc::default())),
+            touched: Mutex::new(dispatch.runtime().now()),
+            touches: Notify::new(),
+        };
+        (Arc::new(job), calls)
+    }
+
+    pub fn progress(&self) -> Progress {
+        let (mut progress, counter) = self.progress.lock().clone();
+        (progress.done, progress.total) = counter.get();
+        progress
+    }
+
+    /// Passes a call to the task of the job, and waits for the result.
+    pub async fn call(&self, call: Call) -> Result<Vec<u8>> {
+        let (reply, result) = oneshot::channel();
+        self.calls.send((call, reply)).await.map_err(|_| no_job())?;
+        result.await.map_err(|_| no_job())?
+    }
+
+    /// The user as the catalog has it now.
+    pub(super) fn user(&self) -> Result<Arc<User>> {
+        let user = self.dispatch.catalog().users.get(&self.user).cloned();
+        let state = SqlState::INVALID_AUTHORIZATION_SPECIFICATION;
+        user.ok_or_else(|| Error::new(state, "the user was dropped"))
+    }
+
+    pub(super) fn touch(&self) {
+        *self.touched.lock() = self.dispatch.runtime().now();
+        self.touches.notify_waiters();
+    }
+
+    /// The time since the client's last request.
+    pub(super) fn silence(&self) -> Duration {
+        let touched = *self.touched.lock();
+        self.dispatch.runtime().now().since(touched)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.cancel.is_cancelled() || self.progress.lock().0.state == State::Ended
+    }
+
+    /// Fails if the client has gone.
+    pub(super) fn check_client(&self) -> Result<()> {
+        match self.cancel.is_cancelled() || self.silence() > SILENCE_MAX {
+            true => Err(client_has_gone()),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits for the client's next request, which shows that it is still there.
+    pub(super) async fn confirm_client(&self) -> Result<()> {
+        let touched = self.cancel.run_until_cancelled(self.touches.notified());
+        let touched = self.dispatch.runtime().timeout(SILENCE_MAX, touched).await;
+        touched.ok().flatten().ok_or_else(client_has_gone)
+    }
+
+    /// Begins a phase of work, and returns its counter.
+    pub(super) fn begin(&self, phase: &str, unit: &str) -> Arc<Copied> {
+        let (progress, counter) = &mut *self.progress.lock();
+        (progress.phase, progress.unit) = (phase.to_owned(), unit.to_owned());
+        (progress.state, progress.failure) = (State::Working, None);
+        *counter = Arc::default();
+        counter.clone()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) {
+        let progress = &mut self.progress.lock().0;
+        change(progress);
+        progress.notes.truncate(NOTES_MAX);
+    }
+
+    /// Waits for a call. `None` if the job is to end.
+    pub(super) async fn next_call(&self, calls: &mut Calls) -> Option<(Call, Reply)> {
+        self.update(|it| {
+            if it.state == State::Working {
+                it.state = State::Waiting;
+            }
+        });
+        loop {
+            let left = IDLE_MAX.checked_sub(self.silence())?;
+            let call = self.cancel.run_until_cancelled(calls.recv());
+            if let Ok(call) = self.dispatch.runtime().timeout(left, call).await {
+                return call.flatten();
+            }
+        }
+    }
+
+    /// Records the result, and keeps it until the client ends the job.
+    pub(super) async fn end(&self, result: Result<()>, calls: &mut Calls) {
+        self.update(|it| {
+            it.state = State::Ended;
+            it.failure = result.as_ref().err().map(Failure::from);
+        });
+        while let Some((_, reply)) = self.next_call(calls).await {
+            let _ = reply.send(result.clone().and(Err(wrong_call())));
+        }
+    }
+
+    /// Runs work on another thread, within the user's limits.
+    pub(super) async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let limits = self.limits.clone();
+        let limited = move || {
+            let entered = limits.enter(None);
+            let done = catch_unwind(AssertUnwindSafe(work));
+            let failed = |_| Error::internal("the contents of the backup cannot be processed");
+            entered.ended().map_or_else(|| done.map_err(failed)?, Err)
+        };
+        self.dispatch.runtime().blocking(limited).await
+    }
+}
+
+pub(super) fn no_job() -> Error {
+    Error::new(NO_JOB, "the node that leads has no such backup or restore")
+}
+
+pub(super) fn wrong_call() -> Error {
+    let message = "the backup or restore does not expect this request now";
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}
+
+fn client_has_gone() -> Error {
+    let message = "the restore was broken off, since its client has gone";
+    Error::new(SqlState::QUERY_CANCELED, message)
+}

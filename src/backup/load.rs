@@ -1,0 +1,313 @@
+//! Replaces the contents of a data cluster by one transaction.
+//!
+//! Its rows enter the log as pieces, while clients go on with the old tables. Only the last
+//! entry, which drops these and creates the new ones, makes writers wait.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::changes::{after_rows, before_rows, removal};
+use super::format::Definitions;
+use super::job::Job;
+use super::message::Restore;
+use super::renumber::Renumbering;
+use super::rights::{Target, access_notes, with_own_roles};
+use super::rows::{failed, key_of};
+use crate::catalog::change::SchemaStep;
+use crate::catalog::defaults::Sessions;
+use crate::catalog::schema::{Schema, Table};
+use crate::catalog::{Counter, EngineKind};
+use crate::dispatch::evaluate::format::check_format;
+use crate::dispatch::restoring::restoring_name;
+use crate::engine::sqlite::apply::constant_context;
+use crate::engine::sqlite::transfer::Source;
+use crate::error::{Error, Result, SqlState};
+use crate::leader::claim::{ClaimKey, Contended, Mode};
+use crate::leader::cluster::DataCluster;
+use crate::leader::order::{Content, Order};
+use crate::leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
+use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
+use crate::log::command::{PieceList, SchemaEntry};
+use crate::plan::constraints::Rules;
+use crate::plan::statement::Isolation;
+use crate::session::checked_default;
+use crate::types::Row;
+use crate::types::id::{ClusterId, ObjectId};
+use crate::types::value::estimated_bytes;
+use crate::types::write::Write;
+
+/// The time limit for waiting for a transaction that uses the old tables.
+const CLAIM_MAX: Duration = Duration::from_secs(60);
+
+/// The checked contents of a restore.
+pub(super) struct Staged {
+    source: Arc<Mutex<Source>>,
+    definitions: Definitions,
+    rows: u64,
+}
+
+impl Staged {
+    pub(super) fn new(source: Source, definitions: Definitions) -> Result<Staged> {
+        Ok(Staged {
+            rows: source.count(&definitions.schema).map_err(failed)?,
+            source: Arc::new(Mutex::new(source)),
+            definitions,
+        })
+    }
+}
+
+/// Loads the contents into the data cluster that is to have them. A new one gets its name last.
+pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Result<()> {
+    let dispatch = &job.dispatch;
+    let (catalog, user) = (dispatch.catalog(), job.user()?);
+    let target = Target::find(&catalog, &user, restore)?;
+    let (schema, mut notes) = with_own_roles(
+        &staged.definitions,
+        &catalog,
+        (&user, target.owner()),
+        restore,
+    )?;
+    let replace = |id| Box::pin(replace(job, (restore, &target), id, (staged, &schema)));
+    match &target {
+        Target::Existing { id, .. } => replace(*id).await?,
+        Target::New { name, owner } => {
+            let hidden = restoring_name(dispatch.runtime().random_u64());
+            let filled = async {
+                let id = dispatch.create_cluster(&hidden, *owner, None).await?;
+                replace(id).await?;
+                notes.extend(set_defaults(job, id, &staged.definitions).await?);
+                dispatch.rename_cluster(id, name, None).await
+            };
+            let (filled, now) = (filled.await, dispatch.catalog());
+            if let Some(left) = now.clusters.values().find(|it| it.name == hidden) {
+                // If this fails too, the next leader drops it.
+                let _ = dispatch.drop_cluster(left.id, None).await;
+            }
+            filled?;
+            notes.extend(access_notes(&staged.definitions, name));
+        }
+    }
+    dispatch.spread_catalog().await;
+    tracing::info!(
+        cluster = restore.cluster,
+        user = user.name,
+        "restored from a backup"
+    );
+    job.update(|it| it.notes = notes);
+    Ok(())
+}
+
+/// Returns notes on the settings that are left out.
+async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Result<Vec<String>> {
+    let (mut notes, cluster) = (Vec::new(), Some(id));
+    for (name, value) in &definitions.settings {
+        job.check_client()?;
+        match checked_default(name, value) {
+            Ok(change) => {
+                let sessions = Sessions {
+                    cluster,
+                    user: None,
+                };
+                let command = job.dispatch.default_change(sessions, change)?;
+                job.dispatch.agree(command).await?;
+            }
+            Err(error) => notes.push(format!(
+                "the setting {name} is left out: {}",
+                error.message()
+            )),
+        }
+    }
+    Ok(notes)
+}
+
+async fn replace(
+    job: &Job,
+    (restore, target): (&Restore, &Target),
+    id: ClusterId,
+    (staged, schema): (&Staged, &Schema),
+) -> Result<()> {
+    let cluster = job.dispatch.cluster(id)?;
+    let transaction = OpenTransaction::new(cluster.clone(), Isolation::ReadCommitted, false);
+    let limits = WaitLimits {
+        cancel: job.cancel.clone(),
+        lock_timeout: Some(CLAIM_MAX),
+        session: cluster.claims.new_owner(),
+    };
+    let claim = |key| {
+        transaction.claim(
+            key,
+            Mode::Update,
+            ReadState::Fresh,
+            Contended::Wait,
+            &limits,
+        )
+    };
+    job.begin("waiting for other transactions", "");
+    claim(ClaimKey::schema()).await?;
+    let old = cluster.definition()?.schema.clone();
+    let ids = Renumbering::new(schema, &old)?;
+    let mut entry = entry(job, &cluster, &old, &ids.schema(schema))?;
+    let of = cluster.ids.next();
+    let prepared = async {
+        let pieces = log_rows(
+            job,
+            &cluster,
+            staged,
+            &ids,
+            PieceList {
+                of,
+                pieces: Vec::new(),
+            },
+        )
+        .await?;
+        job.begin("waiting for other transactions", "");
+        for table in old.tables.keys() {
+            claim(ClaimKey::table(*table)).await?;
+        }
+        job.confirm_client().await?;
+        // Rights and names may have changed in the meantime.
+        match Target::find(&job.dispatch.catalog(), &*job.user()?, restore)? == *target {
+            true => Ok(pieces),
+            false => Err(Error::unavailable(
+                "the data cluster was changed during the restore",
+            )),
+        }
+    };
+    match prepared.await {
+        Ok(pieces) => entry.pieces = Some(pieces).filter(|it| !it.pieces.is_empty()),
+        Err(error) => {
+            abandon(&cluster.log, of).await;
+            return Err(error);
+        }
+    }
+    job.begin("applying on the replicas", "");
+    // The log remembers ids only for a limited number of entries.
+    entry.id = cluster.ids.next();
+    let order = Order {
+        id: entry.id,
+        content: Content::Schema {
+            entry: Box::new(entry),
+            tables_in_pieces: schema.tables.keys().map(|it| ids.table(*it)).collect(),
+        },
+        user: None,
+        schema: old,
+        read: None,
+        counters: counters(&staged.definitions, &ids),
+        receipt: None,
+    };
+    transaction.commit_order(order, &job.cancel).await
+}
+
+/// The entry that turns one schema into another, without its pieces.
+fn entry(job: &Job, cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
+    if !old.arrivals.is_empty() {
+        let message = "cannot restore in place while a database brings tables";
+        let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
+        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
+    }
+    let entry = SchemaEntry {
+        cluster: cluster.id,
+        id: cluster.ids.next(),
+        before: old.version,
+        changes: [removal(old), before_rows(new)].concat(),
+        writes: Vec::new(),
+        then: vec![SchemaStep {
+            changes: after_rows(new),
+            ..SchemaStep::default()
+        }],
+        pieces: None,
+        counters: Vec::new(),
+        settled: None,
+        receipts: Vec::new(),
+    };
+    let changes = entry.all_changes();
+    check_format(&changes, &old.apply(&changes)?, &job.dispatch.catalog())?;
+    Ok(entry)
+}
+
+fn counters(definitions: &Definitions, ids: &Renumbering) -> Vec<(ObjectId, Counter)> {
+    let counter = |it| definitions.counters.get(it).copied();
+    let sequences = definitions.schema.sequences.iter();
+    sequences
+        .map(|(id, it)| {
+            (
+                ids.object(*id),
+                counter(id).unwrap_or(Counter::before_first(it)),
+            )
+        })
+        .collect()
+}
+
+/// Logs all rows as pieces, and adds these to a list.
+async fn log_rows(
+    job: &Job,
+    cluster: &DataCluster,
+    staged: &Staged,
+    ids: &Renumbering,
+    mut list: PieceList,
+) -> Result<PieceList> {
+    let (told, mut done) = (job.begin("loading", "rows"), 0);
+    let definition = cluster.definition()?;
+    let has_entry_limit = definition
+        .replicas
+        .values()
+        .any(|it| it.engine != EngineKind::Sqlite);
+    let (mut writes, mut bytes) = (Vec::new(), 0);
+    for table in staged.definitions.schema.tables.values() {
+        let (id, mut after) = (ids.table(table.id), None);
+        while let rows = page(job, staged, table, after.take(), has_entry_limit).await?
+            && let Some(last) = rows.last()
+        {
+            (after, done) = (Some(key_of(table, last)), done + rows.len() as u64);
+            for row in rows {
+                let size = estimated_bytes(&row);
+                if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
+                    job.check_client()?;
+                    list.pieces
+                        .push(log_piece(&cluster.log, cluster.id, list.of, &writes).await?);
+                    (writes, bytes) = (Vec::new(), 0);
+                }
+                bytes += size;
+                match writes.last_mut() {
+                    Some(Write::Insert { table, rows }) if *table == id => rows.push(row),
+                    _ => writes.push(Write::Insert {
+                        table: id,
+                        rows: vec![row],
+                    }),
+                }
+            }
+            told.set(done, staged.rows);
+        }
+    }
+    if !writes.is_empty() {
+        list.pieces
+            .push(log_piece(&cluster.log, cluster.id, list.of, &writes).await?);
+    }
+    Ok(list)
+}
+
+/// Reads the rows after a key. Fails if a database of a replica could not index one.
+async fn page(
+    job: &Job,
+    staged: &Staged,
+    table: &Arc<Table>,
+    after: Option<Row>,
+    has_entry_limit: bool,
+) -> Result<Vec<Row>> {
+    let (source, table) = (staged.source.clone(), table.clone());
+    let schema = staged.definitions.schema.clone();
+    job.work(move || {
+        let rows = source.lock().rows(&table, after).map_err(failed)?;
+        if has_entry_limit && !rows.is_empty() {
+            let context = Arc::new(constant_context(&schema));
+            let limit = Arc::new(AtomicBool::new(true));
+            let rules = Rules::compile(&schema, &table, &context, None, &limit)?;
+            rows.iter().try_for_each(|row| rules.check_entries(row))?;
+        }
+        Ok(rows)
+    })
+    .await
+}

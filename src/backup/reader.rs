@@ -1,0 +1,86 @@
+//! Reads the parts of a backup in their order, and checks each.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::check::checked;
+use super::format::{Definitions, Head, Header, Kind, Part, damaged};
+use super::rows::{self, Add};
+use crate::catalog::group::Version;
+use crate::catalog::schema::Schema;
+use crate::error::{Error, Result, SqlState};
+
+pub struct Reader {
+    pub head: Head,
+    /// `None` before the second part.
+    pub definitions: Option<Definitions>,
+    /// The last part that was read.
+    pub last: Header,
+    /// The relations of the system, which views may use.
+    system: Arc<Schema>,
+}
+
+impl Reader {
+    /// Begins with the first part.
+    pub fn new(part: &Part<'_>, system: Arc<Schema>) -> Result<Reader> {
+        let head = part.head()?;
+        if head.format > Version::current().format {
+            let message = "the backup was made by a later version of pyql";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(Reader {
+            head,
+            definitions: None,
+            last: Header {
+                rows: 0,
+                ..part.header
+            },
+            system,
+        })
+    }
+
+    pub fn backup(&self) -> Uuid {
+        self.last.backup
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.last.kind == Kind::End
+    }
+
+    /// Reads the next part, and passes its rows on.
+    pub fn read(&mut self, part: &Part<'_>, add: Add<'_>) -> Result<()> {
+        let (header, number) = (part.header, self.last.number.saturating_add(1));
+        if header.backup != self.backup() {
+            return Err(damaged(format!("part {number} belongs to another backup")));
+        }
+        if header.number != number || self.is_complete() {
+            return Err(damaged(format!(
+                "part {} is in the place of part {number}",
+                header.number
+            )));
+        }
+        let rows = match (header.kind, &self.definitions) {
+            (Kind::Definitions, None) => {
+                let mut definitions: Definitions = part.decode()?;
+                definitions.schema = checked(&definitions.schema, &self.system)?;
+                self.definitions = Some(definitions);
+                0
+            }
+            (Kind::Rows, Some(it)) => rows::read(&part.content()?, &it.schema, add)?,
+            (Kind::End, Some(_)) if self.last.rows == self.head.rows => 0,
+            _ => {
+                return Err(damaged(format!(
+                    "part {number} is not of the expected kind"
+                )));
+            }
+        };
+        if header.rows != self.last.rows + rows || header.rows > self.head.rows {
+            return Err(damaged(format!(
+                "part {number} has the wrong number of rows"
+            )));
+        }
+        self.last = header;
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! Gives restored relations ids that their data cluster has never used.
+//!
+//! Engines and the leader know tables, indexes and sequences by their ids, and rely on that.
+//! Types, routines and namespaces keep theirs, which stored texts contain and drivers remember.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::changes::owned;
+use super::check::IDS_END;
+use crate::catalog::partition::Partitioning;
+use crate::catalog::properties::Properties;
+use crate::catalog::rights::Rights;
+use crate::catalog::routine::Routine;
+use crate::catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table, View, ViewKind};
+use crate::error::{Error, Result, SqlState};
+use crate::types::id::{ColumnId, ObjectId, TableId};
+
+/// The new ids of relations, constraints and row types by their old ones.
+pub(super) struct Renumbering(BTreeMap<u32, u32>);
+
+impl Renumbering {
+    /// Nothing changes if `target` has never had an id of these relations.
+    pub(super) fn new(schema: &Schema, target: &Schema) -> Result<Renumbering> {
+        let parts = schema.tables.values().flat_map(|it| it.objects());
+        let relations = schema
+            .tables
+            .keys()
+            .chain(schema.views.keys())
+            .map(|it| it.0);
+        let others = parts.chain(schema.sequences.keys().copied()).map(|it| it.0);
+        let old: BTreeSet<u32> = relations.chain(others).collect();
+        if old.first().is_none_or(|it| *it >= target.next_object) {
+            return Ok(Renumbering(BTreeMap::new()));
+        }
+        let first = schema.next_object.max(target.next_object);
+        if first as usize + old.len() > IDS_END as usize {
+            let message = "the data cluster has no ids left; restore under a new name";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let mut ids = Renumbering(old.into_iter().zip(first..).collect());
+        for table in schema.tables.values().chain(schema.view_headings()) {
+            let new = ids.heading(table).row_type_oid();
+            if let Some((old, new)) = table.row_type_oid().zip(new) {
+                ids.0.extend([(old, new), (old + 1, new + 1)]);
+            }
+        }
+        Ok(ids)
+    }
+
+    fn oid(&self, oid: u32) -> u32 {
+        self.0.get(&oid).copied().unwrap_or(oid)
+    }
+
+    pub(super) fn table(&self, id: TableId) -> TableId {
+        TableId(self.oid(id.0))
+    }
+
+    pub(super) fn object(&self, id: ObjectId) -> ObjectId {
+        ObjectId(self.oid(id.0))
+    }
+
+    pub(super) fn schema(&self, old: &Schema) -> Schema {
+        let table = |id: &TableId| self.table(*id);
+        let object = |id: &ObjectId| self.object(*id);
+        let target = |on: &CommentTarget| match *on {
+            CommentTarget::Relation(id) => CommentTarget::Relation(self.object(id)),
+            CommentTarget::Constraint(id) => CommentTarget::Constraint(self.object(id)),
+            CommentTarget::Column(id, column) => CommentTarget::Column(self.table(id), column),
+            other => other,
+        };
+        Schema {
+            tables: map(&old.tables, table, |it| Arc::new(self.heading(it))),
+            views: map(&old.views, table, |it| Arc::new(self.view(it))),
+            sequences: map(&old.sequences, object, |it| Arc::new(self.sequence(it))),
+            routines: map(&old.routines, object, |it| Arc::new(self.routine(it))),
+            triggers: map(&old.triggers, table, Vec::clone),
+            disabled_triggers: old.disabled_triggers.iter().map(table).collect(),
+            partitioning: map(&old.partitioning, table, |it| {
+                Arc::new(self.partitioning(it))
+            }),
+            comments: map(&old.comments, target, String::clone),
+            properties: map(&old.properties, target, |it| self.properties(it)),
+            rights: map(
+                &old.rights,
+                |it| self.oid(*it),
+                |it| Arc::new(self.rights(it)),
+            ),
+            ..old.clone()
+        }
+    }
+
+    fn heading(&self, old: &Arc<Table>) -> Table {
+        let mut table = owned(old);
+        table.id = self.table(table.id);
+        let key = match &mut table.key {
+            PrimaryKey::Declared { id, .. } | PrimaryKey::Hidden { sequence: id, .. } => Some(id),
+            PrimaryKey::None => None,
+        };
+        let identities = table
+            .columns
+            .iter_mut()
+            .filter_map(|it| it.identity.as_mut());
+        let ids = identities.map(|it| &mut it.sequence).chain(key);
+        let ids = ids.chain(table.indexes.iter_mut().map(|it| &mut it.id));
+        for id in ids.chain(table.checks.iter_mut().map(|it| &mut it.id)) {
+            *id = self.object(*id);
+        }
+        for key in &mut table.foreign_keys {
+            (key.id, key.parent) = (self.object(key.id), self.table(key.parent));
+        }
+        table
+    }
+
+    fn view(&self, old: &Arc<View>) -> View {
+        let mut view = owned(old);
+        view.id = self.table(view.id);
+        if let ViewKind::Plain(heading) = &mut view.kind {
+            *heading = Arc::new(self.heading(heading));
+        }
+        self.dependencies(&mut view.uses, &mut view.types);
+        view.attributes = old
+            .attributes
+            .iter()
+            .map(|it| (self.oid(it.0), it.1))
+            .collect();
+        view.keys = old.keys.iter().map(|it| self.object(*it)).collect();
+        if let Ok(base) = &mut view.base {
+            base.relation = self.table(base.relation);
+        }
+        view
+    }
+
+    fn dependencies(
+        &self,
+        uses: &mut BTreeMap<u32, BTreeSet<ColumnId>>,
+        types: &mut BTreeSet<u32>,
+    ) {
+        *uses = map(uses, |it| self.oid(*it), BTreeSet::clone);
+        *types = types.iter().map(|it| self.oid(*it)).collect();
+    }
+
+    fn sequence(&self, old: &Arc<Sequence>) -> Sequence {
+        Sequence {
+            id: self.object(old.id),
+            owner: old.owner.map(|(table, column)| (self.table(table), column)),
+            ..owned(old)
+        }
+    }
+
+    fn routine(&self, old: &Arc<Routine>) -> Routine {
+        let mut routine = owned(old);
+        let state = routine.aggregate.as_mut().map(|it| &mut it.state);
+        let parameters = routine.parameters.iter_mut().map(|it| &mut it.ty);
+        for ty in parameters.chain([&mut routine.result]).chain(state) {
+            *ty = self.oid(*ty);
+        }
+        routine
+    }
+
+    fn partitioning(&self, old: &Partitioning) -> Partitioning {
+        let object = |id: &ObjectId| self.object(*id);
+        Partitioning {
+            key: old.key.clone(),
+            parent: old
+                .parent
+                .clone()
+                .map(|(table, bound)| (self.table(table), bound)),
+            inherited: map(&old.inherited, object, object),
+        }
+    }
+
+    fn properties(&self, old: &Properties) -> Properties {
+        let index = |id: Option<ObjectId>| id.map(|it| self.object(it));
+        Properties {
+            replica_identity: old.replica_identity.map(|(kind, id)| (kind, index(id))),
+            clustered_on: index(old.clustered_on),
+            ..old.clone()
+        }
+    }
+
+    fn rights(&self, old: &Arc<Rights>) -> Rights {
+        let mut rights = owned(old);
+        for policy in &mut rights.policies {
+            for condition in policy.using.iter_mut().chain(&mut policy.check) {
+                self.dependencies(&mut condition.uses, &mut condition.types);
+            }
+        }
+        rights
+    }
+}
+
+fn map<K: Ord, V>(
+    old: &BTreeMap<K, V>,
+    key: impl Fn(&K) -> K,
+    value: impl Fn(&V) -> V,
+) -> BTreeMap<K, V> {
+    old.iter().map(|it| (key(it.0), value(it.1))).collect()
+}

@@ -1,0 +1,137 @@
+//! Collects the rows of a restore in a file like that of a replica.
+//!
+//! So they are known to satisfy their keys before any of them enters the log, and log entries
+//! can be applied to them by the code that applies them to replicas.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::format::{Definitions, Kind, Part, damaged};
+use super::job::wrong_call;
+use super::reader::Reader;
+use super::rows::failed;
+use crate::catalog::schema::Table;
+use crate::endpoint::{Delivery, portion};
+use crate::engine::sqlite::StorageError;
+use crate::engine::sqlite::position::LogPosition;
+use crate::engine::sqlite::transfer::{Builder, Source};
+use crate::engine::sqlite::writer::{Portion, Writer};
+use crate::error::{Error, Result, SqlState};
+use crate::limits::{Limits, TemporaryFile};
+use crate::runtime::Runtime;
+use crate::types::Row;
+use crate::types::id::{Index, Term};
+
+pub(super) struct Stage {
+    pub(super) reader: Reader,
+    /// From the definitions to the last row.
+    builder: Option<Builder>,
+    /// While log entries are applied.
+    writer: Option<Writer>,
+    size: TemporaryFile,
+    directory: Directory,
+}
+
+/// A directory that is removed when this is dropped.
+struct Directory(PathBuf, Runtime);
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // What stays is removed at the next start.
+        let _ = self.1.disk().remove_directory(&self.0);
+    }
+}
+
+impl Stage {
+    /// Creates a directory of its own in `parent`.
+    pub(super) fn new(
+        reader: Reader,
+        parent: &Path,
+        runtime: &Runtime,
+        limits: &Arc<Limits>,
+    ) -> Result<Stage> {
+        let directory = parent.join(runtime.random_uuid().to_string());
+        let made = runtime.disk().create_directory(&directory);
+        made.map_err(|error| failed(StorageError::Failed(error.to_string())))?;
+        Ok(Stage {
+            reader,
+            builder: None,
+            writer: None,
+            size: TemporaryFile::new(limits),
+            directory: Directory(directory, runtime.clone()),
+        })
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.0.join("rows.db")
+    }
+
+    pub(super) fn definitions(&self) -> Result<&Definitions> {
+        self.reader.definitions.as_ref().ok_or_else(wrong_call)
+    }
+
+    /// Adds the next part. After an error the stage is useless.
+    pub(super) fn add(&mut self, part: &Part<'_>) -> Result<()> {
+        let (path, disk) = (self.path(), self.directory.1.disk());
+        let (builder, size) = (&mut self.builder, &mut self.size);
+        self.reader.read(part, &mut |table: &Table, rows: &[Row]| {
+            let builder = builder.as_mut().ok_or_else(wrong_call)?;
+            builder.add(table, rows).map_err(refused)?;
+            size.resize(disk.length(&path).unwrap_or(0))
+        })?;
+        if part.header.kind == Kind::Definitions {
+            let schema = &self.definitions()?.schema;
+            let position = LogPosition {
+                applied: self.reader.head.index,
+                schema: schema.version,
+                ..LogPosition::default()
+            };
+            self.builder = Some(Builder::create(&path, &position, schema).map_err(refused)?);
+        }
+        Ok(())
+    }
+
+    /// Builds the indexes, and so checks the unique keys. Then checks the foreign keys.
+    pub(super) fn complete(&mut self) -> Result<()> {
+        let builder = self.builder.take().ok_or_else(wrong_call)?;
+        builder.finish().map_err(refused)?;
+        let length = self.directory.1.disk().length(&self.path());
+        self.size.resize(length.unwrap_or(0))?;
+        match self.open()?.table_with_orphan().map_err(refused)? {
+            Some(table) => Err(damaged(format!("a row of {table} violates a foreign key"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the next entries of the data cluster, which are all up to an index.
+    pub(super) fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
+        let writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => Writer::open(&self.path(), Index(0)).map_err(failed)?,
+        };
+        let writer = self.writer.insert(writer);
+        let portion = Portion {
+            term: Term(0),
+            after: writer.standing().applied,
+            upto,
+            entries: entries.iter().map(portion::entry).collect(),
+        };
+        writer.apply(&portion, &mut |_| {}).map_err(|error| {
+            let message = format!("the log cannot be applied to the backup: {error}");
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        })?;
+        writer.bound_log().map_err(failed)
+    }
+
+    /// Opens the complete file for reading.
+    pub(super) fn open(&mut self) -> Result<Source> {
+        self.writer = None;
+        Source::open(&self.path()).map_err(failed)
+    }
+}
+
+/// The file refuses rows that violate a key, and some definitions.
+fn refused(error: StorageError) -> Error {
+    let message = format!("the contents of the backup cannot be stored: {error}");
+    Error::new(SqlState::DATA_EXCEPTION, message)
+}

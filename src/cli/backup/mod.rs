@@ -1,0 +1,202 @@
+//! The commands `pyql backup` and `pyql restore`.
+//!
+//! They move the parts of a backup between a node ([`node`]) and a place ([`store`]). Only
+//! they know that place and its credentials.
+
+mod meter;
+mod node;
+mod parts;
+mod restore;
+mod s3;
+mod shelf;
+mod store;
+mod take;
+mod transport;
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::run::print;
+use super::times::duration;
+use crate::backup::format::{DAMAGED, shown_time};
+use crate::error::{Error, Result};
+use crate::runtime::Runtime;
+use meter::{plain, say};
+use node::NodeFlags;
+use parts::Parts;
+pub(super) use restore::Restore;
+use s3::S3Flags;
+use shelf::Stored;
+use store::{STANDARD, Store};
+use take::Taking;
+use transport::wrong;
+
+const EXAMPLES: &str = "\
+Examples:
+  pyql backup --cluster company --to backups
+  pyql backup --cluster company --to s3://backups/pyql --every 6h --keep 28
+  pyql backup --cluster company --to - > company.backup";
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(super) struct Backup {
+    #[command(subcommand)]
+    action: Option<Action>,
+    /// The data cluster to back up
+    #[arg(long, required = true, value_name = "NAME")]
+    cluster: Option<String>,
+    /// A directory, s3://BUCKET/PREFIX, or - for standard output. An unfinished backup there
+    /// is resumed
+    #[arg(long, required = true, value_name = "PLACE")]
+    to: Option<String>,
+    /// Goes on making backups at this interval, such as 6h or 1d
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    every: Option<Duration>,
+    /// After a backup, deletes all but so many of the data cluster's backups in that place
+    #[arg(long, value_name = "NUMBER")]
+    keep: Option<NonZeroUsize>,
+    #[command(flatten)]
+    node: NodeFlags,
+    #[command(flatten)]
+    s3: S3Flags,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Lists the backups in a place.
+    #[command(after_help = "Examples:\n  pyql backup list --from backups")]
+    List(Place),
+    /// Reads backups completely, and checks their checksums, definitions and values.
+    #[command(after_help = "Examples:\n  pyql backup verify --from backups")]
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        /// Only the backup with this name
+        #[arg(long, value_name = "NAME")]
+        backup: Option<String>,
+    },
+}
+
+#[derive(Args)]
+struct Place {
+    /// A directory or s3://BUCKET/PREFIX; to verify also - for standard input
+    #[arg(long, value_name = "PLACE")]
+    from: String,
+    #[command(flatten)]
+    s3: S3Flags,
+}
+
+impl Backup {
+    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        match self.action {
+            Some(Action::List(place)) => return list(&place, &runtime).await,
+            Some(Action::Verify { place, backup }) => {
+                return verify(&place, backup.as_deref(), &runtime).await;
+            }
+            None => {}
+        }
+        let (cluster, to) = (
+            self.cluster.unwrap_or_default(),
+            self.to.unwrap_or_default(),
+        );
+        let taking = Taking {
+            node: self.node.connect(&runtime)?,
+            cluster,
+            keep: self.keep,
+        };
+        if to == STANDARD {
+            return match self.every.is_some() || self.keep.is_some() {
+                true => Err(wrong("--every and --keep need a directory or S3")),
+                false => taking.write_output().await,
+            };
+        }
+        let store = Store::open(&to, &self.s3, &runtime)?;
+        match self.every {
+            Some(interval) => taking.repeat(&store, interval).await,
+            None => taking.write_to(&store).await,
+        }
+    }
+}
+
+async fn list(place: &Place, runtime: &Runtime) -> Result<()> {
+    let all = shelf::list(&Store::open(&place.from, &place.s3, runtime)?).await?;
+    let heading = ["backup", "data cluster", "moment", "index", "rows", "state"];
+    let mut lines = vec![heading.map(str::to_owned)];
+    lines.extend(all.iter().map(line));
+    let width = |at: usize| {
+        lines
+            .iter()
+            .map(|it| it[at].chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let widths = [0, 1, 2, 3, 4, 5].map(width);
+    for line in &lines {
+        let cells = line
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:width$}"));
+        print(&format!(
+            "{}\n",
+            plain(Vec::from_iter(cells).join("  ").trim_end())
+        ));
+    }
+    Ok(())
+}
+
+fn line(stored: &Stored) -> [String; 6] {
+    let mut line = <[String; 6]>::default();
+    let state = match &stored.head {
+        Ok((_, head)) => {
+            (line[1], line[2]) = (
+                format!("{}/{}", head.owner, head.name),
+                shown_time(head.time),
+            );
+            (line[3], line[4]) = (head.index.to_string(), head.rows.to_string());
+            if stored.is_complete {
+                "complete"
+            } else {
+                "unfinished"
+            }
+        }
+        Err(_) => "damaged",
+    };
+    (line[0], line[5]) = (stored.name().to_owned(), state.to_owned());
+    line
+}
+
+/// Unfinished backups are only checked if they are named.
+async fn verify(place: &Place, name: Option<&str>, runtime: &Runtime) -> Result<()> {
+    if place.from == STANDARD {
+        let rows = Parts::of_input().verify(runtime).await?;
+        print(&format!("intact, {rows} rows\n"));
+        return Ok(());
+    }
+    let store = Store::open(&place.from, &place.s3, runtime)?;
+    let mut all = shelf::list(&store).await?;
+    all.retain(|it| name.map_or(it.is_complete || it.head.is_err(), |name| name == it.name()));
+    if all.is_empty() {
+        return Err(wrong(format!("there is no such backup in {}", place.from)));
+    }
+    let mut damaged = 0;
+    for stored in &all {
+        match Parts::of(&store, &stored.folder).verify(runtime).await {
+            Ok(rows) => print(&format!("{}: intact, {rows} rows\n", plain(stored.name()))),
+            Err(error) if error.state() == DAMAGED => {
+                say(&format!("{}: {}", stored.name(), error.message()));
+                damaged += 1;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    match damaged {
+        0 => Ok(()),
+        _ => Err(Error::new(
+            DAMAGED,
+            format!("damaged backups: {damaged} of {}", all.len()),
+        )),
+    }
+}

@@ -1,0 +1,194 @@
+//! The calls of a backup or restore to the nodes. They are repeated while no node answers.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use reqwest::{Client, Method, StatusCode};
+use uuid::Uuid;
+
+use super::meter::Meter;
+use super::transport::{body_of, unanswered, wrong};
+use crate::backup::message::{Failure, Progress, Request, State};
+use crate::cli::secret::Login;
+use crate::error::{Error, Kind, Result, SqlState};
+use crate::peer::joining::{client, reason, with_scheme};
+use crate::runtime::Runtime;
+
+/// The time limits for a connection to a node, for an answer with a part, and for other answers.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+const PART_MAX: Duration = Duration::from_secs(300);
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// The pause before a call is repeated, and the time limit for all repetitions.
+const RETRY: Duration = Duration::from_millis(200);
+const RETRIES_MAX: Duration = Duration::from_secs(60);
+
+/// The shortest and the longest pause between two questions for the progress.
+const POLL_MIN: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(200);
+
+/// How often a backup or restore begins if leaders are lost.
+pub(super) const ATTEMPTS_MAX: u32 = 3;
+
+#[derive(Args)]
+pub(super) struct NodeFlags {
+    /// The REST addresses of nodes, with commas in between. Any node of the group will do
+    #[arg(
+        long,
+        env = "PYQL_URL",
+        value_delimiter = ',',
+        default_value = "http://127.0.0.1:8080"
+    )]
+    url: Vec<String>,
+    #[command(flatten)]
+    login: Login,
+}
+
+pub(super) struct Node {
+    pub(super) runtime: Runtime,
+    client: Client,
+    urls: Vec<String>,
+    login: (String, String),
+    /// The number of calls that were not answered, which selects the URL.
+    unanswered: AtomicUsize,
+    has_answered: AtomicBool,
+}
+
+impl NodeFlags {
+    pub(super) fn connect(self, runtime: &Runtime) -> Result<Node> {
+        let missing =
+            || wrong("the user is missing: set --user, and --password or --password-file");
+        Ok(Node {
+            runtime: runtime.clone(),
+            client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
+            urls: self
+                .url
+                .iter()
+                .map(|it| with_scheme(it.trim_end_matches('/')))
+                .collect(),
+            login: self.login.read()?.ok_or_else(missing)?,
+            unanswered: AtomicUsize::new(0),
+            has_answered: AtomicBool::new(false),
+        })
+    }
+}
+
+impl Node {
+    pub(super) async fn begin(&self, job: Uuid, request: &Request) -> Result<()> {
+        let body =
+            serde_json::to_vec(request).map_err(|error| Error::internal(error.to_string()))?;
+        self.call(Method::PUT, &job.to_string(), body.into())
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn progress(&self, job: Uuid) -> Result<Progress> {
+        let answer = self
+            .call(Method::GET, &job.to_string(), Bytes::new())
+            .await?;
+        serde_json::from_slice(&answer).map_err(|error| {
+            Error::internal(format!("the node gives an unexpected answer: {error}"))
+        })
+    }
+
+    /// Shows the progress of a job until it waits or has ended.
+    pub(super) async fn follow(&self, job: Uuid, meter: &mut Meter) -> Result<Progress> {
+        let mut pause = POLL_MIN;
+        loop {
+            let progress = self.progress(job).await?;
+            if progress.state != State::Working {
+                return Ok(progress);
+            }
+            meter.show(
+                &progress.phase,
+                (progress.done, progress.total),
+                &progress.unit,
+            );
+            self.runtime.sleep(pause).await;
+            pause = POLL_MAX.min(pause + pause / 4);
+        }
+    }
+
+    pub(super) async fn read_part(&self, job: Uuid, number: u32) -> Result<Vec<u8>> {
+        self.call(Method::GET, &format!("{job}/parts/{number}"), Bytes::new())
+            .await
+    }
+
+    pub(super) async fn write_part(&self, job: Uuid, part: Vec<u8>) -> Result<()> {
+        self.call(Method::POST, &format!("{job}/parts"), part.into())
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn finish(&self, job: Uuid) -> Result<()> {
+        self.call(Method::POST, &format!("{job}/finish"), Bytes::new())
+            .await
+            .map(drop)
+    }
+
+    /// Frees the files of a job. If that fails, the node does it later.
+    pub(super) async fn end(&self, job: Uuid) {
+        let _ = self
+            .call_once(Method::DELETE, &job.to_string(), Bytes::new())
+            .await;
+    }
+
+    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Vec<u8>> {
+        let (mut deadline, mut tried) = (None, 0);
+        loop {
+            let error = match self.call_once(method.clone(), path, body.clone()).await {
+                Err(error) if is_unanswered(&error) => error,
+                answer => return answer,
+            };
+            self.unanswered.fetch_add(1, Ordering::Relaxed);
+            tried += 1;
+            // A wrong address is reported at once.
+            let is_wrong = !self.has_answered.load(Ordering::Relaxed) && tried >= self.urls.len();
+            let now = self.runtime.now();
+            if is_wrong || now >= *deadline.get_or_insert(now + RETRIES_MAX) {
+                return Err(error);
+            }
+            self.runtime.sleep(RETRY).await;
+        }
+    }
+
+    async fn call_once(&self, method: Method, path: &str, body: Bytes) -> Result<Vec<u8>> {
+        let url = &self.urls[self.unanswered.load(Ordering::Relaxed) % self.urls.len()];
+        let request = self
+            .client
+            .request(method, format!("{url}/pyql/backups/{path}"));
+        let request = request
+            .basic_auth(&self.login.0, Some(&self.login.1))
+            .body(body);
+        let limit = if path.contains("/parts") {
+            PART_MAX
+        } else {
+            ANSWER_MAX
+        };
+        let answer = request.timeout(limit).send().await;
+        let answer = answer.map_err(|error| unanswered(url, error))?;
+        self.has_answered.store(true, Ordering::Relaxed);
+        let (status, body) = (answer.status(), body_of(url, answer).await?);
+        if status.is_success() {
+            return Ok(body);
+        }
+        if let Ok(failure) = serde_json::from_slice::<Failure>(&body) {
+            return Err(failure.into());
+        }
+        let reason = reason(&String::from_utf8_lossy(&body)).unwrap_or(format!("status {status}"));
+        let state = match status {
+            StatusCode::UNAUTHORIZED => SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+            StatusCode::REQUEST_TIMEOUT => SqlState::CANNOT_CONNECT_NOW,
+            _ if status.is_server_error() => SqlState::CANNOT_CONNECT_NOW,
+            _ => SqlState::PROTOCOL_VIOLATION,
+        };
+        Err(Error::new(state, format!("{url}: {reason}")))
+    }
+}
+
+/// Whether a call has failed because no leader has answered it.
+pub(super) fn is_unanswered(error: &Error) -> bool {
+    matches!(error.kind(), Kind::Unavailable | Kind::OutcomeUnknown)
+}

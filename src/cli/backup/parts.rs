@@ -1,0 +1,84 @@
+//! Reads the parts of a backup from a place or from standard input.
+
+use std::io::{ErrorKind, Read};
+
+use super::meter::Meter;
+use super::shelf::{END, numbered};
+use super::store::Store;
+use crate::backup::format::{HEADER_BYTES, Header, Part, cut_off, damaged};
+use crate::backup::reader::Reader;
+use crate::error::{Error, Result, SqlState};
+use crate::runtime::Runtime;
+use crate::system::System;
+
+pub(super) enum Parts<'a> {
+    /// A place and a folder.
+    Stored(&'a Store, &'a str),
+    /// With the number of parts that were read.
+    Input(u32),
+}
+
+impl<'a> Parts<'a> {
+    pub(super) fn of(store: &'a Store, folder: &'a str) -> Parts<'a> {
+        Parts::Stored(store, folder)
+    }
+
+    pub(super) fn of_input() -> Parts<'a> {
+        Parts::Input(0)
+    }
+
+    /// Reads a part and checks its checksum. Standard input can only go forward.
+    pub(super) async fn read(&mut self, number: u32) -> Result<(Header, Vec<u8>)> {
+        let bytes = match self {
+            Parts::Stored(store, folder) => match store.read(folder, &numbered(number)).await? {
+                Some(bytes) => bytes,
+                None => store.read(folder, END).await?.ok_or_else(cut_off)?,
+            },
+            Parts::Input(count) => loop {
+                let bytes = next_of_input()?;
+                *count += 1;
+                if *count > number {
+                    break bytes;
+                }
+            },
+        };
+        match Part::open(&bytes)?.header {
+            header if header.number == number => Ok((header, bytes)),
+            _ => Err(damaged(format!("part {number} is missing"))),
+        }
+    }
+
+    /// Reads all parts as a restore does, and returns the number of rows.
+    pub(super) async fn verify(mut self, runtime: &Runtime) -> Result<u64> {
+        let (system, mut meter) = (System::new().schema().clone(), Meter::new(runtime));
+        let mut reader = Reader::new(&Part::open(&self.read(0).await?.1)?, system)?;
+        while !reader.is_complete() {
+            let (_, bytes) = self.read(reader.last.number + 1).await?;
+            // That thread has the stack that nested definitions need.
+            let read = move || {
+                reader
+                    .read(&Part::open(&bytes)?, &mut |_, _| Ok(()))
+                    .map(|()| reader)
+            };
+            reader = runtime.blocking(read).await?;
+            meter.show("verifying", (reader.last.rows, reader.head.rows), "rows");
+        }
+        Ok(reader.head.rows)
+    }
+}
+
+fn next_of_input() -> Result<Vec<u8>> {
+    let fill = |bytes: &mut [u8]| {
+        std::io::stdin()
+            .read_exact(bytes)
+            .map_err(|error| match error.kind() {
+                ErrorKind::UnexpectedEof => cut_off(),
+                _ => Error::new(SqlState::IO_ERROR, format!("standard input: {error}")),
+            })
+    };
+    let mut bytes = vec![0; HEADER_BYTES];
+    fill(&mut bytes)?;
+    bytes.resize(Header::parse(&bytes)?.1, 0);
+    fill(&mut bytes[HEADER_BYTES..])?;
+    Ok(bytes)
+}

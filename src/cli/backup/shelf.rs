@@ -1,0 +1,201 @@
+//! The backups in a place: their names, which to restore, and which to delete.
+//!
+//! The files of a backup are named by the numbers of their parts, except for the last, which
+//! shows that it is complete. In the order of their names they are the backup as a stream.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use uuid::Uuid;
+
+use super::meter::say;
+use super::store::Store;
+use super::transport::wrong;
+use crate::backup::format::{DAMAGED, Head, Header, Kind, Part, cut_off, shown_time};
+use crate::error::{Error, Result};
+
+/// The file of the last part.
+pub(super) const END: &str = "end";
+
+/// The maximum number of characters of a data cluster's name in that of a folder.
+const NAME_CHARACTERS_MAX: usize = 63;
+
+/// A backup in a place.
+pub(super) struct Stored {
+    /// Empty if the place is the folder of one backup.
+    pub(super) folder: String,
+    /// Its id and head, or why they cannot be read.
+    pub(super) head: Result<(Uuid, Head)>,
+    pub(super) is_complete: bool,
+}
+
+impl Stored {
+    pub(super) fn name(&self) -> &str {
+        if self.folder.is_empty() {
+            "."
+        } else {
+            &self.folder
+        }
+    }
+
+    pub(super) fn head(&self) -> Option<&Head> {
+        self.head.as_ref().ok().map(|it| &it.1)
+    }
+
+    /// Whether it is of a data cluster that had this name: `name` or `owner/name`.
+    pub(super) fn is_of(&self, cluster: &str) -> bool {
+        self.head().is_some_and(|it| match cluster.split_once('/') {
+            Some((owner, name)) => it.owner == owner && it.name == name,
+            None => it.name == cluster,
+        })
+    }
+}
+
+pub(super) fn numbered(number: u32) -> String {
+    format!("{number:08}")
+}
+
+pub(super) fn file_of(header: &Header) -> String {
+    match header.kind {
+        Kind::End => END.to_owned(),
+        _ => numbered(header.number),
+    }
+}
+
+pub(super) fn folder_of(id: Uuid, head: &Head) -> String {
+    let name = head.name.chars().take(NAME_CHARACTERS_MAX);
+    let name: String = name
+        .map(|it| if it.is_ascii_alphanumeric() { it } else { '_' })
+        .collect();
+    let time = jiff::Timestamp::from_microsecond(head.time).unwrap_or_default();
+    format!(
+        "{name}-{}-{:08x}",
+        time.strftime("%Y%m%dT%H%M%SZ"),
+        id.as_fields().0
+    )
+}
+
+/// Returns the backups, the oldest first.
+pub(super) async fn list(store: &Store) -> Result<Vec<Stored>> {
+    let mut all = Vec::new();
+    for folder in [String::new()]
+        .into_iter()
+        .chain(store.list("", true).await?)
+    {
+        // Not all users may look into the `lost+found` of a disk for backups.
+        if folder == "lost+found" {
+            continue;
+        }
+        let first = match store.read(&folder, &numbered(0)).await {
+            Err(error) if error.state() != DAMAGED => return Err(error),
+            first => first.transpose(),
+        };
+        let is_complete = !matches!(store.read(&folder, END).await, Ok(None));
+        if first.is_some() || is_complete && !folder.is_empty() {
+            let head = first.unwrap_or_else(|| Err(cut_off())).and_then(|bytes| {
+                let part = Part::open(&bytes)?;
+                Ok((part.header.backup, part.head()?))
+            });
+            all.push(Stored {
+                folder,
+                head,
+                is_complete,
+            });
+        }
+    }
+    all.sort_by_key(|it| (it.head().map(|it| (it.time, it.index)), it.folder.clone()));
+    Ok(all)
+}
+
+/// The number of the first part that a folder lacks.
+pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
+    let files = BTreeSet::from_iter(store.list(folder, false).await?);
+    Ok((0..u32::MAX)
+        .take_while(|it| files.contains(&numbered(*it)))
+        .count() as u32)
+}
+
+/// Chooses the backup with a name, or else the last complete one up to a moment. If there
+/// are backups of several data clusters, only those of `cluster` count.
+pub(super) fn choose(
+    mut all: Vec<Stored>,
+    name: Option<&str>,
+    cluster: &str,
+    at: Option<i64>,
+) -> Result<Stored> {
+    if let Some(name) = name.or(matches!(&all[..], [only] if only.is_complete).then_some("")) {
+        let found = all
+            .into_iter()
+            .find(|it| name.is_empty() || it.name() == name);
+        return match found.ok_or_else(|| wrong(format!("there is no backup {name}")))? {
+            found if found.is_complete => Ok(found),
+            _ => Err(wrong(format!("the backup {name} is unfinished"))),
+        };
+    }
+    // It may be the newest.
+    if let Some(damaged) = all.iter().find(|it| it.head.is_err()) {
+        let message = format!(
+            "the head of {} is damaged; choose a backup with --backup",
+            damaged.name()
+        );
+        return Err(Error::new(DAMAGED, message));
+    }
+    all.retain(|it| it.is_complete);
+    let sources = |all: &[Stored]| {
+        BTreeSet::from_iter(
+            all.iter()
+                .filter_map(Stored::head)
+                .map(|it| (&it.owner, &it.name)),
+        )
+        .len()
+    };
+    if sources(&all) > 1 {
+        all.retain(|it| it.is_of(cluster));
+        if sources(&all) != 1 {
+            return Err(wrong(
+                "there are backups of several data clusters; choose one with --backup",
+            )
+            .hint("pyql backup list shows them."));
+        }
+    }
+    all.retain(|it| {
+        it.head()
+            .is_some_and(|it| at.is_none_or(|at| it.time <= at))
+    });
+    all.pop().ok_or_else(|| match at {
+        Some(at) => wrong(format!(
+            "there is no complete backup from before {}",
+            shown_time(at)
+        )),
+        None => wrong("there is no complete backup"),
+    })
+}
+
+/// Deletes the backups of a data cluster that are older than a new one, except for the last
+/// complete ones. With the new one, `keep` of them stay.
+pub(super) async fn thin_out(store: &Store, new: &Head, keep: NonZeroUsize) -> Result<()> {
+    let is_older = |it: &Head| {
+        (it.group, it.cluster) == (new.group, new.cluster)
+            && (it.index, it.time) < (new.index, new.time)
+    };
+    let mut kept = 1;
+    for stored in list(store).await?.iter().rev() {
+        if !stored.head().is_some_and(is_older) || stored.folder.is_empty() {
+            continue;
+        }
+        if stored.is_complete && kept < keep.get() {
+            kept += 1;
+            continue;
+        }
+        let mut files = store.list(&stored.folder, false).await?;
+        files.retain(|file| {
+            let name = file.strip_suffix(".new").unwrap_or(file);
+            name == END || name.parse().is_ok_and(|it| numbered(it) == name)
+        });
+        // If this breaks off, the rest is an unfinished backup, which is deleted the next time.
+        files.sort_by(|one, other| other.cmp(one));
+        store.delete(&stored.folder, &files).await?;
+        say(&format!("deleted {}", stored.folder));
+    }
+    Ok(())
+}

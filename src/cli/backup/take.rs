@@ -1,0 +1,216 @@
+//! Makes backups: once, or at intervals.
+
+use std::io::{IsTerminal, Write};
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use super::meter::{Meter, say};
+use super::node::{ATTEMPTS_MAX, Node};
+use super::shelf::{self, END, file_of, first_missing, folder_of};
+use super::store::Store;
+use super::transport::wrong;
+use crate::backup::format::{Head, Header, Kind, Part, damaged, shown_time};
+use crate::backup::message::{NO_JOB, Request};
+use crate::cli::run::{print, wait_for_signal};
+use crate::error::{Error, Result, SqlState};
+
+/// The pause after a scheduled backup that has failed, unless the interval is shorter.
+const RETRY: Duration = Duration::from_secs(60);
+
+pub(super) struct Taking {
+    pub(super) node: Node,
+    pub(super) cluster: String,
+    pub(super) keep: Option<NonZeroUsize>,
+}
+
+impl Taking {
+    /// Writes a backup to standard output.
+    pub(super) async fn write_output(&self) -> Result<()> {
+        if std::io::stdout().is_terminal() {
+            return Err(wrong("a backup is not written to a terminal"));
+        }
+        let (id, head) = self.begin().await?;
+        let write = async |_: &Header, part: Vec<u8>| {
+            let mut output = std::io::stdout().lock();
+            let written = output.write_all(&part).and_then(|()| output.flush());
+            written.map_err(|error| {
+                Error::new(SqlState::IO_ERROR, format!("standard output: {error}"))
+            })
+        };
+        let written = self.transfer((id, &head), 0, write).await;
+        self.node.end(id).await;
+        written.map(|()| say(&summary(&head)))
+    }
+
+    /// Writes a backup to a place, and prints its name.
+    pub(super) async fn write_to(&self, store: &Store) -> Result<()> {
+        let mut attempts = 1;
+        let (folder, head) = loop {
+            match self.attempt(store).await {
+                Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
+                    say("the leader has changed; the backup begins again");
+                    attempts += 1;
+                }
+                written => break written?,
+            }
+        };
+        say(&summary(&head));
+        print(&format!("{folder}\n"));
+        match self.keep {
+            Some(keep) => shelf::thin_out(store, &head, keep).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes backups until a signal comes. The first is due an interval after the last one
+    /// in the place.
+    pub(super) async fn repeat(&self, store: &Store, interval: Duration) -> Result<()> {
+        let (runtime, all) = (&self.node.runtime, shelf::list(store).await?);
+        let last = all
+            .iter()
+            .rfind(|it| it.is_complete && it.is_of(&self.cluster));
+        let age = last.and_then(|it| runtime.unix_micros().checked_sub(it.head()?.time));
+        let age = age
+            .and_then(|it| u64::try_from(it).ok())
+            .map_or(interval, Duration::from_micros);
+        let (mut pause, mut signal) = (interval.saturating_sub(age), pin!(wait_for_signal()));
+        loop {
+            let round = async {
+                runtime.sleep(pause).await;
+                let began = runtime.now();
+                self.write_to(store)
+                    .await
+                    .map(|()| runtime.now().since(began))
+            };
+            let written = tokio::select! {
+                biased;
+                stopped = &mut signal => return stopped,
+                written = round => written,
+            };
+            pause = match written {
+                Ok(took) => interval.saturating_sub(took),
+                Err(error) => {
+                    say(&format!(
+                        "the backup has failed, and is tried again: {error}"
+                    ));
+                    interval.min(RETRY)
+                }
+            };
+        }
+    }
+
+    async fn attempt(&self, store: &Store) -> Result<(String, Head)> {
+        let (id, head, folder) = match self.resumable(store).await? {
+            Some(found) => found,
+            None => {
+                let (id, head) = self.begin().await?;
+                let folder = folder_of(id, &head);
+                (id, head, folder)
+            }
+        };
+        let first = first_missing(store, &folder).await?;
+        if first > 0 {
+            say(&format!("resuming {folder} at part {first}"));
+        }
+        let write = async |header: &Header, part: Vec<u8>| {
+            let file = file_of(header);
+            if file == END && first_missing(store, &folder).await? != header.number {
+                return Err(damaged("another program has deleted some of its parts"));
+            }
+            store.write(&folder, &file, part).await
+        };
+        if let Err(error) = self.transfer((id, &head), first, write).await {
+            return Err(match error.report().hint {
+                None => error.hint("Within an hour, the same command resumes the backup."),
+                Some(_) => error,
+            });
+        }
+        self.node.end(id).await;
+        Ok((folder, head))
+    }
+
+    /// The last backup of the data cluster in a place, if it is unfinished and the leader
+    /// still has its copy.
+    async fn resumable(&self, store: &Store) -> Result<Option<(Uuid, Head, String)>> {
+        let last = shelf::list(store)
+            .await?
+            .into_iter()
+            .rfind(|it| it.is_of(&self.cluster));
+        let Some((Ok((id, head)), folder)) = last
+            .filter(|it| !it.is_complete)
+            .map(|it| (it.head, it.folder))
+        else {
+            return Ok(None);
+        };
+        match self.node.progress(id).await {
+            Ok(it) if it.is_waiting() && it.request == self.request() => {
+                Ok(Some((id, head, folder)))
+            }
+            Err(error) if error.state() != NO_JOB => Err(error),
+            _ => {
+                say(&format!(
+                    "{folder} cannot be resumed, since the leader no longer has its copy"
+                ));
+                Ok(None)
+            }
+        }
+    }
+
+    fn request(&self) -> Request {
+        Request::Backup {
+            cluster: self.cluster.clone(),
+        }
+    }
+
+    /// Lets the leader copy the data cluster.
+    async fn begin(&self) -> Result<(Uuid, Head)> {
+        let (node, id) = (&self.node, self.node.runtime.random_uuid());
+        node.begin(id, &self.request()).await?;
+        let progress = node.follow(id, &mut Meter::new(&node.runtime)).await?;
+        if let Some(failure) = progress.failure {
+            node.end(id).await;
+            return Err(failure.into());
+        }
+        progress
+            .notes
+            .iter()
+            .for_each(|it| say(&format!("warning: {it}")));
+        Ok((id, Part::open(&node.read_part(id, 0).await?)?.head()?))
+    }
+
+    /// Passes on the parts from a number on. The leader reads each while the last is written.
+    async fn transfer(
+        &self,
+        (id, head): (Uuid, &Head),
+        mut number: u32,
+        write: impl AsyncFn(&Header, Vec<u8>) -> Result<()>,
+    ) -> Result<()> {
+        let mut meter = Meter::new(&self.node.runtime);
+        let mut part = self.node.read_part(id, number).await?;
+        loop {
+            let header = Part::open(&part)?.header;
+            if (header.backup, header.number) != (id, number) {
+                return Err(damaged("the node has sent another part"));
+            }
+            if header.kind == Kind::End {
+                return write(&header, part).await;
+            }
+            number += 1;
+            let (next, written) =
+                futures::join!(self.node.read_part(id, number), write(&header, part));
+            part = written.and(next)?;
+            meter.show("writing", (header.rows, head.rows), "rows");
+        }
+    }
+}
+
+fn summary(head: &Head) -> String {
+    let (rows, index, time) = (head.rows, head.index, shown_time(head.time));
+    format!(
+        "backed up {}: {rows} rows as of {time}, log index {index}",
+        head.name
+    )
+}

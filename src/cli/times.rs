@@ -1,0 +1,49 @@
+//! Durations and moments on the command line. They are written as in SQL.
+
+use std::time::Duration;
+
+use crate::types::datetime::UNIX_EPOCH;
+use crate::types::settings::Io;
+use crate::types::{Type, Value, text};
+
+/// Parses a positive interval, such as `90s`, `6h` or `2 days`.
+pub(super) fn duration(given: &str) -> Result<Duration, String> {
+    let micros = match text::input(given, &Type::INTERVAL, Io::stored()) {
+        Ok(Value::Interval(interval)) => u64::try_from(interval.span()).ok(),
+        _ => None,
+    };
+    let duration = micros.filter(|it| *it > 0).map(Duration::from_micros);
+    duration.ok_or_else(|| "expected a duration such as 30min, 6h or 2d".to_owned())
+}
+
+/// Parses a timestamp to microseconds since 1970. Without a time zone it is in UTC.
+pub(super) fn moment(given: &str) -> Result<i64, String> {
+    // Words such as `today` would need a clock.
+    let is_date = given.starts_with(|it: char| it.is_ascii_digit());
+    let micros = match text::input(given, &Type::TIMESTAMPTZ, Io::stored()) {
+        Ok(Value::Timestamptz(time)) if is_date => time.checked_sub(UNIX_EPOCH),
+        _ => None,
+    };
+    micros.ok_or_else(|| "expected a time such as '2026-03-01 14:30:00+01'".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_and_moments_are_read() {
+        for (given, seconds) in [
+            ("90s", 90),
+            ("30min", 1800),
+            ("6h", 21_600),
+            ("2d", 172_800),
+        ] {
+            assert_eq!(duration(given), Ok(Duration::from_secs(seconds)));
+        }
+        assert!(["0s", "-1h", "soon"].iter().all(|it| duration(it).is_err()));
+        assert_eq!(moment("1970-01-01 01:00:01+01"), Ok(1_000_000));
+        assert_eq!(moment("1970-01-01T00:00:02"), Ok(2_000_000));
+        assert!(moment("now").is_err());
+    }
+}

@@ -1,0 +1,92 @@
+//! Keeps log entries that no replica needs: for backups and restores that run, and for
+//! restores to a moment between two backups.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::error::Result;
+use crate::log::Log;
+use crate::runtime::{Instant, Runtime};
+use crate::types::id::Index;
+
+/// The default for [`KeptLog::bytes`]. A node that joins receives all kept entries at once.
+pub const KEPT_BYTES: u64 = 1 << 30;
+
+/// The interval at which the first entry to keep is searched, which reads much of the log.
+const SEARCH_EVERY: Duration = Duration::from_secs(60);
+
+/// How much of the log an operator wants to keep.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeptLog {
+    /// The age up to which entries are kept.
+    pub age: Duration,
+    /// Their maximum size, beyond which the oldest are deleted earlier.
+    pub bytes: u64,
+}
+
+/// Keeps the entries after an index until it is dropped.
+pub struct LogHold(#[expect(dead_code, reason = "`Keeping` refers to it")] Arc<Index>);
+
+/// The reasons to keep entries.
+pub struct Keeping {
+    wanted: KeptLog,
+    holds: Mutex<Vec<Weak<Index>>>,
+    /// The time and the result of the last search.
+    found: Mutex<Option<(Instant, Index)>>,
+}
+
+impl Keeping {
+    pub(super) fn new(wanted: KeptLog) -> Keeping {
+        Keeping {
+            wanted,
+            holds: Mutex::default(),
+            found: Mutex::default(),
+        }
+    }
+
+    pub fn hold(&self, after: Index) -> LogHold {
+        let after = Arc::new(after);
+        self.holds.lock().push(Arc::downgrade(&after));
+        LogHold(after)
+    }
+
+    /// Lowers a floor to keep what is wanted.
+    pub(super) async fn lower(&self, floor: Index, log: &Log, runtime: &Runtime) -> Result<Index> {
+        let floor = match self.wanted.age.is_zero() {
+            true => floor,
+            false => floor.min(self.last_unwanted(log, runtime).await?),
+        };
+        let mut holds = self.holds.lock();
+        holds.retain(|it| it.strong_count() > 0);
+        let held = holds.iter().filter_map(Weak::upgrade);
+        Ok(held.fold(floor, |floor, it| floor.min(*it)))
+    }
+
+    async fn last_unwanted(&self, log: &Log, runtime: &Runtime) -> Result<Index> {
+        let (now, found) = (runtime.now(), *self.found.lock());
+        if let Some((_, index)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
+            return Ok(index);
+        }
+        let age = i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX);
+        let old = last_before(log, runtime.unix_micros().saturating_sub(age)).await?;
+        let index = old.max(log.bytes_after(self.wanted.bytes).await?);
+        *self.found.lock() = Some((now, index));
+        Ok(index)
+    }
+}
+
+/// Finds the last entry before a time by bisection. One without a time counts as later.
+async fn last_before(log: &Log, time: i64) -> Result<Index> {
+    let (mut low, mut high) = (log.first_index().0, log.state().applied.0 + 1);
+    while low < high {
+        let middle = low.midpoint(high);
+        let entries = log.entries(Index(middle), 1).await?;
+        match entries.first().and_then(|it| it.time) {
+            Some(proposed) if proposed < time => low = middle + 1,
+            _ => high = middle,
+        }
+    }
+    Ok(Index(low.saturating_sub(1)))
+}
