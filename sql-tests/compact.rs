@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use rusqlite::{Connection, OpenFlags};
 
+use crate::backup::Tool;
 use crate::cluster::Sandbox;
+use crate::endpoints::answer;
 use crate::replicas;
 
 /// More entries than the log keeps if no replica needs them.
@@ -44,6 +46,9 @@ pub(crate) async fn the_log_is_compacted(data: &Path) -> Vec<String> {
         .batch_execute("CREATE TABLE marks (n bigint PRIMARY KEY)")
         .await;
     made.expect("a table is made");
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    tool.backup("here");
+    let moment = answer(&client, "SELECT now()").await;
     let mut wrong = Vec::new();
     for n in 0..ENTRIES {
         if let Err(error) = client.execute("INSERT INTO marks VALUES ($1)", &[&n]).await {
@@ -59,6 +64,9 @@ pub(crate) async fn the_log_is_compacted(data: &Path) -> Vec<String> {
     if first <= 1 || count >= ENTRIES {
         wrong.push(format!("the log begins at {first} and has {count} entries"));
     }
+    let restore = format!("restore --from here --cluster lost --at '{moment}'");
+    let admin = tool.on(&sandbox, "admin", "abcd1234");
+    admin.fails(&restore, "the log does not reach back");
     drop(client);
     // The remaining entries are sufficient for a restart; a replica without its
     // file is copied.

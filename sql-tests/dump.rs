@@ -109,7 +109,7 @@ pub(crate) fn administration(sandbox: &Sandbox) -> Vec<String> {
 }
 
 /// Dumps a data cluster, without the lines that contain a random token.
-fn dump(sandbox: &Sandbox, database: &str, options: &[&str]) -> Result<String, String> {
+pub(crate) fn dump(sandbox: &Sandbox, database: &str, options: &[&str]) -> Result<String, String> {
     let text = finish(program(sandbox, "pg_dump").args(options).arg(database))?;
     let lines = text.lines().filter(|line| !line.contains("restrict "));
     Ok(lines.map(|line| format!("{line}\n")).collect())

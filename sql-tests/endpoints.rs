@@ -346,7 +346,7 @@ fn said(log: &Path) -> String {
 }
 
 /// Runs statements that must succeed.
-async fn run(client: &Client, sql: &str) {
+pub(crate) async fn run(client: &Client, sql: &str) {
     if let Err(error) = client.batch_execute(sql).await {
         panic!("{sql}: {error:?}");
     }
@@ -354,7 +354,7 @@ async fn run(client: &Client, sql: &str) {
 
 /// All values of the rows that statements return, separated by blanks, or the
 /// SQLSTATE of their error.
-async fn answer(client: &Client, sql: &str) -> String {
+pub(crate) async fn answer(client: &Client, sql: &str) -> String {
     match client.simple_query(sql).await {
         Ok(messages) => values(messages).concat().join(" "),
         Err(error) => match error.code() {

@@ -82,6 +82,7 @@ pub(crate) async fn databases_alone() -> Vec<String> {
     run(&embedded, TABLES).await;
     consists_of(&alone, "postgres in_sync").await;
     let mut wrong = compare(&alone, &embedded).await;
+    wrong.extend(super::objects::survives_backup(&place, "solo").err());
     wrong.extend(on_a_file(&place).await);
     wrong.extend(isolation(&place).await);
     wrong.extend(look_ups(&place, &alone).await);

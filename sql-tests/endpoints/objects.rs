@@ -16,10 +16,14 @@ use std::process::Command;
 
 use super::alone::consists_of;
 use super::{Engine, Place, answer, run};
+use crate::backup::Tool;
 use crate::nodes::PASSWORD;
 
 /// The number of lines that are shown of a difference.
 const SHOWN_LINES: usize = 200;
+
+/// The data clusters that are backed up and restored even without `PYQL_TEST_ALL`.
+const BACKED_UP: [&str; 2] = ["of_pagila", "of_converted_keys"];
 
 pub(crate) async fn objects_match(seed: u64) -> Vec<String> {
     let (place, mut wrong) = (Place::start().await, Vec::new());
@@ -97,25 +101,20 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
     let _program = place.join_new(Engine::Mysql, name, name, &[]).await?;
     place.is_in_sync(name).await?;
     same(place, "mixed", &expected, &printed(node, name, script))?;
+    let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
+    if tries_all || BACKED_UP.contains(&name) {
+        survives_backup(place, name)?;
+    }
     no_replica_failed(place, name).await?;
-    if std::env::var_os("PYQL_TEST_ALL").is_none() {
+    if !tries_all {
         return Ok(());
     }
-    let on_mysql = format!("{name}_on_mysql");
-    let _program = place
-        .join_new(Engine::Mysql, &on_mysql, &on_mysql, &["--no-embedded"])
-        .await?;
-    consists_of(&place.client(&on_mysql).await, "mysql in_sync").await;
-    same(
-        place,
-        "on MySQL",
-        &expected,
-        &printed(node, &on_mysql, script),
-    )?;
+    on_mysql(place, name, &expected, |it| printed(node, it, script)).await?;
     place.create(&alone, "").await;
     let _program = place.join(&alone, &["--no-embedded"]).await?;
     consists_of(&place.client(&alone).await, "postgres in_sync").await;
     same(place, "alone", &expected, &printed(node, &alone, script))?;
+    survives_backup(place, &alone)?;
     place.create_file(name, "");
     let file = format!("sqlite:{}", place.file(name).display());
     let _program = place.join_at(&file, name, &alone, &[]).await?;
@@ -143,6 +142,34 @@ async fn compare(place: &Place, name: &str, script: &Path) -> Result<(), String>
         &psql(place.port(), name, script),
         &psql(node, &restored, script),
     )
+}
+
+/// Compares what a script prints on a data cluster that lives on MySQL alone.
+async fn on_mysql(
+    place: &Place,
+    name: &str,
+    expected: &str,
+    printed: impl Fn(&str) -> String,
+) -> Result<(), String> {
+    let name = format!("{name}_on_mysql");
+    let _program = place
+        .join_new(Engine::Mysql, &name, &name, &["--no-embedded"])
+        .await?;
+    consists_of(&place.client(&name).await, "mysql in_sync").await;
+    same(place, "on MySQL", expected, &printed(&name))?;
+    survives_backup(place, &name)
+}
+
+/// Restores a backup under a new name and in place. Neither may change the dump.
+pub(super) fn survives_backup(place: &Place, name: &str) -> Result<(), String> {
+    let (node, copy) = (&place.node, format!("{name}_copy"));
+    let (tool, expected) = (Tool::new(node, "admin", PASSWORD), dump(node.pg, name));
+    tool.run(&format!("backup --cluster {name} --to here"))?;
+    tool.run(&format!("restore --from here --cluster {copy}"))?;
+    same(place, "under a new name", &expected, &dump(node.pg, &copy))?;
+    client(node.pg, "pyql", &format!("dropdb {copy}"));
+    tool.run(&format!("restore --from here --cluster {name} --replace"))?;
+    same(place, "in place", &expected, &dump(node.pg, name))
 }
 
 /// On a busy machine, a replica may fall behind. It must not fail or be outvoted.

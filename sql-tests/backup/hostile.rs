@@ -1,0 +1,210 @@
+//! Backups with right checksums and contents that no data cluster has.
+
+use std::sync::Arc;
+
+use pyql::backup::format::{Definitions, Header, Kind, Part};
+use pyql::catalog::partition::Bound;
+use pyql::catalog::privilege::Role;
+use pyql::catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
+use pyql::types::Type;
+use pyql::types::id::{ColumnId, ObjectId, UserId};
+use rand::{Rng, SeedableRng};
+
+use super::{BANK, Tool, databases, dumped};
+use crate::cluster::{Sandbox, has_logged};
+use crate::endpoints::{answer, run};
+
+type Parts = Vec<(Header, Vec<u8>)>;
+
+/// Makes a backup, and returns the contents of its parts.
+async fn parts(sandbox: &Sandbox, tool: &Tool) -> Parts {
+    let client = sandbox.client().await;
+    run(&client, BANK).await;
+    run(&client, "CALL transfer()").await;
+    tool.says("backup --cluster company --to - >good", "backed up");
+    let (bytes, mut parts) = (
+        std::fs::read(tool.path("good")).expect("it is there"),
+        Vec::new(),
+    );
+    let mut rest = &bytes[..];
+    while let Ok((header, length)) = Header::parse(rest) {
+        let part = Part::open(rest.split_off(..length).expect("it is whole"));
+        parts.push((
+            header,
+            part.and_then(|it| it.content()).expect("it is intact"),
+        ));
+    }
+    parts
+}
+
+/// Writes a backup under a new id, and returns the command that restores it.
+fn forge(tool: &Tool, parts: &Parts) -> &'static str {
+    let backup = uuid::Uuid::new_v4();
+    let seal = |(header, content): &(Header, Vec<u8>)| {
+        Header { backup, ..*header }
+            .seal(content)
+            .expect("it is small")
+    };
+    std::fs::write(
+        tool.path("forged"),
+        Vec::from_iter(parts.iter().flat_map(seal)),
+    )
+    .expect("it can be written");
+    "restore --from - --cluster company --replace <forged"
+}
+
+fn table<'a>(schema: &'a mut Schema, name: &str) -> &'a mut Table {
+    Arc::make_mut(
+        schema
+            .tables
+            .values_mut()
+            .find(|it| it.name == name)
+            .expect("it is there"),
+    )
+}
+
+fn view(schema: &mut Schema) -> &mut View {
+    Arc::make_mut(schema.views.values_mut().next().expect("it is there"))
+}
+
+type Forgery = (&'static str, fn(&mut Schema));
+
+const FORGERIES: [Forgery; 15] = [
+    ("cannot have the id", |it| {
+        table(it, "audit").id.0 = u32::MAX
+    }),
+    ("cannot have the id", |it| {
+        view(it).rule = ObjectId(view(it).id.0)
+    }),
+    ("unknown schema", |it| {
+        table(it, "audit").namespace = Namespace::PgCatalog
+    }),
+    ("the table name", |it| {
+        table(it, "audit").name = "_pyql_position".to_owned()
+    }),
+    ("no proper key", |it| {
+        table(it, "accounts").key = PrimaryKey::None
+    }),
+    ("is not valid", |it| {
+        table(it, "accounts").columns[3].ty = Type::Char(Some(u32::MAX))
+    }),
+    ("unknown columns", |it| {
+        table(it, "accounts").indexes[0].columns[0].key = IndexKey::Column(ColumnId(99))
+    }),
+    ("cannot compute", |it| {
+        table(it, "accounts").indexes[0].columns[0].key =
+            IndexKey::Expression("random()".to_owned(), Type::Float8);
+    }),
+    ("syntax error", |it| {
+        table(it, "accounts").checks[0].expression = "true); DROP TABLE x; --".to_owned()
+    }),
+    ("depends on itself", |it| {
+        let view = view(it);
+        view.uses.insert(view.id.0, Default::default());
+    }),
+    ("damaged", |it| {
+        view(it).query = "SELECT id, balance FROM public.rich".to_owned()
+    }),
+    ("other columns", |it| view(it).query = "SELECT 1".to_owned()),
+    ("does not fit", |it| {
+        let (id, root) = it.partitioning.iter_mut().next().expect("it is there");
+        Arc::make_mut(root).parent = Some((*id, Bound::Default));
+    }),
+    ("no valid sequence", |it| {
+        it.sequences
+            .values_mut()
+            .for_each(|it| Arc::make_mut(it).increment = 0)
+    }),
+    ("invalid input syntax", |it| {
+        table(it, "audit").columns[0].ty = Type::Int4
+    }),
+];
+
+fn with_definitions(parts: &Parts, change: impl FnOnce(&mut Definitions)) -> Parts {
+    let mut definitions = rmp_serde::from_slice(&parts[1].1).expect("they are intact");
+    change(&mut definitions);
+    let mut parts = parts.clone();
+    parts[1].1 = rmp_serde::to_vec_named(&definitions).expect("they can be encoded");
+    parts
+}
+
+/// Replaces a text in the rows by one of the same length.
+fn with_rows(parts: &Parts, old: &[u8], new: &[u8]) -> Parts {
+    let mut parts = parts.clone();
+    for (_, content) in parts.iter_mut().filter(|it| it.0.kind == Kind::Rows) {
+        if let Some(at) = memchr::memmem::find(content, old) {
+            content[at..at + new.len()].copy_from_slice(new);
+        }
+    }
+    parts
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forged_backups_are_refused() {
+    let sandbox = Sandbox::start();
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let (parts, before) = (parts(&sandbox, &tool).await, dumped(&sandbox, "company"));
+    for (expected, change) in FORGERIES {
+        let forged = with_definitions(&parts, |it| change(Arc::make_mut(&mut it.schema)));
+        tool.fails(forge(&tool, &forged), expected);
+    }
+    let of_admin = with_definitions(&parts, |it| {
+        let (schema, admin) = (Arc::make_mut(&mut it.schema), UserId(uuid::Uuid::new_v4()));
+        let function = schema.routines.keys().next().expect("it is there").0;
+        Arc::make_mut(schema.rights.entry(function).or_default()).owner = Some(Role::User(admin));
+        it.roles.insert(admin, "admin".to_owned());
+    });
+    tool.fails(forge(&tool, &of_admin), "must be member of role \"admin\"");
+    let second = b"2\0\0\0\x03101";
+    for (old, new, expected) in [
+        (&b"Ben"[..], &b"ANN"[..], "cannot be stored"),
+        (second, b"1", "cannot be stored"),
+        (second, b"3", "violates a foreign key"),
+        (b"high", b"huge", "invalid input value for enum"),
+    ] {
+        tool.fails(forge(&tool, &with_rows(&parts, old, new)), expected);
+    }
+    assert_eq!(dumped(&sandbox, "company"), before);
+    assert!(!has_logged("panicked"));
+    tool.says(forge(&tool, &parts), "has the state");
+}
+
+/// Whatever is accepted must leave a data cluster that works.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes minutes"]
+async fn random_changes_of_a_backup_do_no_harm() {
+    let sandbox = Sandbox::start();
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let (parts, client) = (parts(&sandbox, &tool).await, sandbox.client().await);
+    let seed =
+        std::env::var("PYQL_TEST_SEED").map_or(rand::random(), |it| it.parse().expect("a number"));
+    println!("seed {seed}");
+    let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+    for _ in 0..600 {
+        // Most bytes are in the names of fields, so this changes numbers and flags.
+        let mut forged = parts.clone();
+        let content = &mut forged[1].1;
+        let is_value =
+            |at: &usize| content[*at] < 0x20 || content[*at] >= 0xc2 || content[at - 2] == 0xcd;
+        let places = Vec::from_iter((2..content.len()).filter(is_value));
+        content[places[random.random_range(0..places.len())]] ^= 1 << random.random_range(0..3);
+        if tool.run(forge(&tool, &forged)).is_ok() {
+            for sql in [
+                "CALL transfer()",
+                "TABLE rich",
+                "TABLE transfers",
+                "TABLE pg_index",
+                "DELETE FROM employees",
+            ] {
+                let answer = answer(&client, sql).await;
+                assert!(
+                    !answer.starts_with("XX") && !answer.contains("closed"),
+                    "{sql}: {answer}"
+                );
+            }
+        }
+        assert_eq!(databases(&client).await, "company");
+    }
+    let failures = sandbox.metric("pyql_replica_failures_total").await;
+    assert!(failures.unwrap_or(0) == 0 && !has_logged("panicked"));
+}
