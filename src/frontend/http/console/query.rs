@@ -21,6 +21,7 @@ use crate::frontend::http::Http;
 use crate::frontend::http::body::{Body, with_io};
 use crate::frontend::http::error::Failure;
 use crate::frontend::http::request::Caller;
+use crate::frontend::http::request_id;
 use crate::plan::Plan;
 use crate::plan::evaluate::cast;
 use crate::plan::pyql::{self, Change, Json, Translation};
@@ -87,9 +88,10 @@ pub(super) async fn answer(
         Ok(session) => {
             let guard = CancelOnDrop(session.canceller());
             // A long calculation blocks its task, so another one must notice the disconnect.
-            let mut task = dispatch
-                .runtime()
-                .spawn("console request", run(session, request));
+            let mut task = dispatch.runtime().spawn(
+                "console request",
+                run(session, request, request_id::current()),
+            );
             let ended = match dispatch.runtime().timeout(REQUEST_MAX, &mut task).await {
                 Ok(ended) => ended,
                 Err(_) => {
@@ -130,7 +132,7 @@ fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<
     Ok(session)
 }
 
-async fn run(mut session: Session, request: Request) -> Results {
+async fn run(mut session: Session, request: Request, id: Option<String>) -> Results {
     let mut results = Results::new(request.rows);
     let ran = match &request.pyql {
         Some(target) => run_pyql(&mut session, &request, target, &mut results).await,
@@ -140,7 +142,10 @@ async fn run(mut session: Session, request: Request) -> Results {
     let results = match ran {
         Ok(()) if session.status() == TransactionStatus::Idle => results,
         Ok(()) => results.rolled_back(),
-        Err(error) => results.failed(error),
+        Err(error) => {
+            session.log_failure(&error, id.as_deref());
+            results.failed(error)
+        }
     };
     session.close().await;
     results
