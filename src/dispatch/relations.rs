@@ -141,6 +141,7 @@ impl Dispatch {
             .unwrap_or_default();
         let position = status.position;
         let reached = position.as_ref().map_or(0, |position| position.applied.0);
+        let last_known = status.last_reported.map_or(reached, |it| it.0);
         let progress = status.progress.as_ref();
         let pace = progress.map(|progress| progress.pace(self.runtime.now()));
         let pace = pace.unwrap_or_default();
@@ -163,7 +164,7 @@ impl Dispatch {
             },
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),
-            behind: definition.last_write.0.saturating_sub(reached),
+            behind: definition.last_write.0.saturating_sub(last_known),
             in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
             phase: status.progress.map(|progress| progress.phase.name()),
             rows_done: pace.rows,
