@@ -250,6 +250,10 @@ async fn backups_and_restores_respect_rights() {
         "restore --from here --cluster own",
         "must be member of role \"ben\"",
     );
+    root.fails(
+        "restore --from here --cluster own",
+        "could run with the rights of \"admin\"",
+    );
     ann.says(
         "restore --from here --cluster own --no-owner",
         "access is not restored",

@@ -11,7 +11,7 @@ use super::job::{Call, Calls, Job, no_job, wrong_call};
 use super::load::{Staged, load};
 use super::message::{Failure, Restore};
 use super::reader::Reader;
-use super::rights::{Target, with_own_roles};
+use super::rights::{Target, check_new_owner, with_own_roles};
 use super::stage::Stage;
 use crate::catalog::Counters;
 use crate::dispatch::keeping::LogHold;
@@ -107,15 +107,17 @@ async fn add(job: &Job, restore: &Restore, stage: &Shared, bytes: Vec<u8>) -> Re
         Ok(part.header.kind)
     });
     // Refuse now what would be refused after all rows have come.
-    if added.await? == Kind::Definitions && restore.at.is_none() {
+    if added.await? == Kind::Definitions {
         let (catalog, user) = (job.dispatch.catalog(), job.user()?);
-        let owner = Target::find(&catalog, &user, restore)?.owner();
-        with_own_roles(
-            stage.lock().definitions()?,
-            &catalog,
-            (&user, owner),
-            restore,
-        )?;
+        let (owner, stage) = (
+            Target::find(&catalog, &user, restore)?.owner(),
+            stage.lock(),
+        );
+        let definitions = stage.definitions()?;
+        if restore.at.is_none() {
+            with_own_roles(definitions, &catalog, (&user, owner), restore)?;
+        }
+        check_new_owner((&stage.reader.head, definitions), &catalog, owner, restore)?;
     }
     Ok(())
 }

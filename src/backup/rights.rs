@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::format::Definitions;
+use super::format::{Definitions, Head};
 use super::message::Restore;
 use crate::auth::rights::is_admin;
 use crate::catalog::actor::{Actor, Roles, denied, memberships};
@@ -194,6 +194,27 @@ pub(super) fn with_own_roles(
         schema,
         Vec::from_iter((!missing.is_empty()).then_some(note)),
     ))
+}
+
+/// The objects of a data cluster's owner pass to the new owner. Fails if that would let the
+/// functions of one user run with the rights of another who has not asked for it.
+pub(super) fn check_new_owner(
+    (head, definitions): (&Head, &Definitions),
+    catalog: &Catalog,
+    owner: UserId,
+    restore: &Restore,
+) -> Result<()> {
+    // The log may bring more functions.
+    let has_code = !definitions.schema.routines.is_empty() || restore.at.is_some();
+    let new = catalog.users.get(&owner).map_or("", |it| &it.name);
+    if !has_code || restore.no_owner || new == head.owner {
+        return Ok(());
+    }
+    let old = &head.owner;
+    let message = format!("functions of \"{old}\" could run with the rights of \"{new}\"");
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(format!(
+        "An admin can keep the owner with --cluster {old}/NAME. If you trust the functions, use --no-owner."
+    )))
 }
 
 fn own_grants(grants: &Grants, find: impl Fn(Role) -> Option<Role>) -> Grants {
