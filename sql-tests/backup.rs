@@ -265,6 +265,12 @@ async fn backups_and_restores_respect_rights() {
     assert_eq!(answer(&own, "SELECT me()").await, "ann");
 
     goes_to_another_group(&owner, &first, users).await;
+
+    // A backup that cannot be restored replaces no other.
+    let stale = "CREATE TABLE stale (o oid CHECK (o <> 'stocks'::regclass)); ALTER TABLE stocks RENAME TO shares";
+    run(&company, stale).await;
+    let printed = owner.fails(&format!("{backup} --keep 1"), "cannot restore it");
+    assert!(!printed.contains("deleted"), "{printed}");
 }
 
 /// Restores the backup in `here` where its users are missing, and then have other ids.

@@ -41,14 +41,21 @@ impl Taking {
             })
         };
         let written = self.transfer((id, &head), 0, write).await;
-        self.node.end(id).await;
-        written.map(|()| say(&summary(&head)))
+        let is_restorable = self.end(id).await;
+        written?;
+        say(&summary(&head));
+        expect_restorable(is_restorable)
     }
 
     /// Writes a backup to a place, and prints its name.
     pub(super) async fn write_to(&self, store: &Store) -> Result<()> {
+        expect_restorable(self.write_and_thin_out(store).await?)
+    }
+
+    /// Returns whether the backup can be restored. If not, it replaces no other.
+    async fn write_and_thin_out(&self, store: &Store) -> Result<bool> {
         let mut attempts = 1;
-        let (folder, head) = loop {
+        let (folder, head, is_restorable) = loop {
             match self.attempt(store).await {
                 Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
                     say("the leader has changed; the backup begins again");
@@ -59,10 +66,10 @@ impl Taking {
         };
         say(&summary(&head));
         print(&format!("{folder}\n"));
-        match self.keep {
-            Some(keep) => shelf::thin_out(store, &head, keep).await,
-            None => Ok(()),
+        if let Some(keep) = self.keep.filter(|_| is_restorable) {
+            shelf::thin_out(store, &head, keep).await?;
         }
+        Ok(is_restorable)
     }
 
     /// Writes backups until a signal comes. The first is due an interval after the last one
@@ -81,9 +88,9 @@ impl Taking {
             let round = async {
                 runtime.sleep(pause).await;
                 let began = runtime.now();
-                self.write_to(store)
+                self.write_and_thin_out(store)
                     .await
-                    .map(|()| runtime.now().since(began))
+                    .map(|_| runtime.now().since(began))
             };
             let written = tokio::select! {
                 biased;
@@ -102,7 +109,7 @@ impl Taking {
         }
     }
 
-    async fn attempt(&self, store: &Store) -> Result<(String, Head)> {
+    async fn attempt(&self, store: &Store) -> Result<(String, Head, bool)> {
         let (id, head, folder) = match self.resumable(store).await? {
             Some(found) => found,
             None => {
@@ -128,8 +135,14 @@ impl Taking {
                 Some(_) => error,
             });
         }
+        Ok((folder, head, self.end(id).await))
+    }
+
+    /// Ends a job. Returns `false` if the leader has warned that its backup cannot be restored.
+    async fn end(&self, id: Uuid) -> bool {
+        let progress = self.node.progress(id).await;
         self.node.end(id).await;
-        Ok((folder, head))
+        !progress.is_ok_and(|it| !it.notes.is_empty())
     }
 
     /// The last backup of the data cluster in a place, if it is unfinished and the leader
@@ -205,6 +218,11 @@ impl Taking {
             meter.show("writing", (header.rows, head.rows), "rows");
         }
     }
+}
+
+fn expect_restorable(is_restorable: bool) -> Result<()> {
+    let refused = || wrong("the backup was written, but this version cannot restore it");
+    is_restorable.then_some(()).ok_or_else(refused)
 }
 
 fn summary(head: &Head) -> String {
