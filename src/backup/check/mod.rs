@@ -158,10 +158,12 @@ fn check_names(schema: &Schema) -> Result<()> {
             "is there twice",
         )?;
     }
-    schema
-        .types
-        .values()
-        .try_for_each(|it| check(&it.defined.name, &it.namespace))?;
+    schema.types.values().try_for_each(|it| {
+        match it.ty().is_of_extension() && it.namespace.is_system() {
+            true => check_name(&it.defined.name),
+            false => check(&it.defined.name, &it.namespace),
+        }
+    })?;
     schema
         .routines
         .values()
