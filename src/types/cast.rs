@@ -96,10 +96,10 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
             Ok(Value::Time(round_to_digits(*time, *digits)))
         }
         (Value::Timestamp(time), Type::Timestamp(Some(digits))) => {
-            Ok(Value::Timestamp(round_to_digits(*time, *digits)))
+            round_timestamp(*time, *digits).map(Value::Timestamp)
         }
         (Value::Timestamptz(time), Type::Timestamptz(Some(digits))) => {
-            Ok(Value::Timestamptz(round_to_digits(*time, *digits)))
+            round_timestamp(*time, *digits).map(Value::Timestamptz)
         }
         (Value::Interval(interval), Type::Interval(Some(digits))) => {
             let mut interval = *interval;
@@ -150,6 +150,14 @@ pub fn fit_text(text: &str, to: &Type, explicit: bool) -> Result<Value> {
         Type::Char(_) => head.trim_end_matches(' '),
         _ => head,
     }))
+}
+
+/// Fails with 22008 if the result is past the last timestamp.
+fn round_timestamp(time: i64, digits: u8) -> Result<i64> {
+    match is_infinite(time) {
+        true => Ok(time),
+        false => datetime::check_timestamp(round_to_digits(time, digits)),
+    }
 }
 
 /// Rounds microseconds to this many decimal places of a second, half away from
