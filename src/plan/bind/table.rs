@@ -122,7 +122,7 @@ impl Definer<'_> {
             Some(ty) => ty.clone(),
             None => self.declared_type(&definition.ty)?,
         };
-        if draft.table.columns.len() >= MAX_COLUMNS {
+        if draft.table.columns.len() >= MAX_COLUMNS || draft.table.next_column == u16::MAX {
             return Err(Error::new(
                 SqlState::TOO_MANY_COLUMNS,
                 format!("tables can have at most {MAX_COLUMNS} columns"),
