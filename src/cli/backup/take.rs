@@ -130,6 +130,11 @@ impl Taking {
             store.write(&folder, &file, part).await
         };
         if let Err(error) = self.transfer((id, &head), first, write).await {
+            // Without a part nothing can be resumed, and the leader need not keep its copy.
+            if first == 0 && !first_missing(store, &folder).await.is_ok_and(|it| it > 0) {
+                self.node.end(id).await;
+                return Err(error);
+            }
             return Err(match error.report().hint {
                 None => error.hint("Within an hour, the same command resumes the backup."),
                 Some(_) => error,
