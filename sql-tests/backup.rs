@@ -225,6 +225,9 @@ async fn backups_and_restores_respect_rights() {
     owner
         .on(&first, "demo", "wrong")
         .fails(backup, "wrong user or password");
+    owner
+        .on(&first, "demo", "wrong")
+        .fails(&format!("{backup} --every 1h"), "wrong user or password");
     root.fails(backup, "GRANT SHARE");
     ann.fails(backup, "permission denied for sequence");
     run(

@@ -12,7 +12,11 @@ pub(super) fn duration(given: &str) -> Result<Duration, String> {
         Ok(Value::Interval(interval)) => u64::try_from(interval.span()).ok(),
         _ => None,
     };
-    let duration = micros.filter(|it| *it > 0).map(Duration::from_micros);
+    // A bare number would be seconds, which is rarely what is meant.
+    let has_unit = given.parse::<f64>().is_err();
+    let duration = micros
+        .filter(|it| *it > 0 && has_unit)
+        .map(Duration::from_micros);
     duration.ok_or_else(|| "expected a duration such as 30min, 6h or 2d".to_owned())
 }
 
@@ -41,7 +45,11 @@ mod tests {
         ] {
             assert_eq!(duration(given), Ok(Duration::from_secs(seconds)));
         }
-        assert!(["0s", "-1h", "soon"].iter().all(|it| duration(it).is_err()));
+        assert!(
+            ["0s", "-1h", "12", "soon"]
+                .iter()
+                .all(|it| duration(it).is_err())
+        );
         assert_eq!(moment("1970-01-01 01:00:01+01"), Ok(1_000_000));
         assert_eq!(moment("1970-01-01T00:00:02"), Ok(2_000_000));
         assert!(moment("now").is_err());

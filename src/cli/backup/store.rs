@@ -21,6 +21,10 @@ impl Store {
     pub(super) fn open(place: &str, flags: &S3Flags, runtime: &Runtime) -> Result<Store> {
         match place.split_once("://") {
             Some(("s3", rest)) => Ok(Store::S3(Box::new(S3::open(rest, flags, runtime)?))),
+            None if std::path::Path::new(place).is_file() => {
+                let error = wrong(format!("{place} is a file, not a directory"));
+                Err(error.hint("To read a stream, use --from - < FILE."))
+            }
             None if !place.is_empty() && place != STANDARD => {
                 Ok(Store::Directory(place.into(), runtime.clone()))
             }

@@ -76,6 +76,12 @@ impl Taking {
     /// in the place.
     pub(super) async fn repeat(&self, store: &Store, interval: Duration) -> Result<()> {
         let (runtime, all) = (&self.node.runtime, shelf::list(store).await?);
+        // A wrong password is to be noticed now, and not when the first backup is due.
+        if let Err(error) = self.node.progress(runtime.random_uuid()).await
+            && error.state() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
+        {
+            return Err(error);
+        }
         let last = all
             .iter()
             .rfind(|it| it.is_complete && it.is_of(&self.cluster));
@@ -100,9 +106,7 @@ impl Taking {
             pause = match written {
                 Ok(took) => interval.saturating_sub(took),
                 Err(error) => {
-                    say(&format!(
-                        "the backup has failed, and is tried again: {error}"
-                    ));
+                    tracing::warn!(%error, "the backup has failed, and is tried again");
                     interval.min(RETRY)
                 }
             };
