@@ -25,8 +25,8 @@ const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The nodes of a group that a command was told.
 pub(super) struct Nodes {
-    urls: Vec<String>,
-    client: Client,
+    pub(super) urls: Vec<String>,
+    pub(super) client: Client,
     runtime: Runtime,
 }
 

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use reqwest::{Client, Method, StatusCode};
+use reqwest::{Method, StatusCode};
 use uuid::Uuid;
 
 use super::meter::Meter;
-use super::transport::{body_of, unanswered, wrong};
+use super::transport::{body_of, unanswered};
 use crate::backup::message::{Failure, Progress, Request, State};
+use crate::cli::ask::{Nodes, URL};
 use crate::cli::secret::Login;
 use crate::error::{Error, Kind, Result, SqlState};
-use crate::peer::joining::{client, reason, with_scheme};
+use crate::peer::joining::reason;
 use crate::runtime::Runtime;
 
-/// The time limits for a connection to a node, for an answer with a part, and for other answers.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// The time limits for an answer with a part, and for other answers.
 const PART_MAX: Duration = Duration::from_secs(300);
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
@@ -39,7 +39,7 @@ pub(super) struct NodeFlags {
         long,
         env = "PYQL_URL",
         value_delimiter = ',',
-        default_value = "http://127.0.0.1:8080"
+        default_value = URL
     )]
     url: Vec<String>,
     #[command(flatten)]
@@ -48,8 +48,7 @@ pub(super) struct NodeFlags {
 
 pub(super) struct Node {
     pub(super) runtime: Runtime,
-    client: Client,
-    urls: Vec<String>,
+    nodes: Nodes,
     login: (String, String),
     /// The number of calls that were not answered, which selects the URL.
     unanswered: AtomicUsize,
@@ -58,17 +57,10 @@ pub(super) struct Node {
 
 impl NodeFlags {
     pub(super) fn connect(self, runtime: &Runtime) -> Result<Node> {
-        let missing =
-            || wrong("the user is missing: set --user, and --password or --password-file");
         Ok(Node {
             runtime: runtime.clone(),
-            client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
-            urls: self
-                .url
-                .iter()
-                .map(|it| with_scheme(it.trim_end_matches('/')))
-                .collect(),
-            login: self.login.read()?.ok_or_else(missing)?,
+            nodes: Nodes::new(&self.url, runtime)?,
+            login: self.login.required()?,
             unanswered: AtomicUsize::new(0),
             has_answered: AtomicBool::new(false),
         })
@@ -145,7 +137,8 @@ impl Node {
             self.unanswered.fetch_add(1, Ordering::Relaxed);
             tried += 1;
             // A wrong address is reported at once.
-            let is_wrong = !self.has_answered.load(Ordering::Relaxed) && tried >= self.urls.len();
+            let is_wrong =
+                !self.has_answered.load(Ordering::Relaxed) && tried >= self.nodes.urls.len();
             let now = self.runtime.now();
             if is_wrong || now >= *deadline.get_or_insert(now + RETRIES_MAX) {
                 return Err(error);
@@ -155,10 +148,9 @@ impl Node {
     }
 
     async fn call_once(&self, method: Method, path: &str, body: Bytes) -> Result<Vec<u8>> {
-        let url = &self.urls[self.unanswered.load(Ordering::Relaxed) % self.urls.len()];
-        let request = self
-            .client
-            .request(method, format!("{url}/pyql/backups/{path}"));
+        let Nodes { urls, client, .. } = &self.nodes;
+        let url = &urls[self.unanswered.load(Ordering::Relaxed) % urls.len()];
+        let request = client.request(method, format!("{url}/pyql/backups/{path}"));
         let request = request
             .basic_auth(&self.login.0, Some(&self.login.1))
             .body(body);
