@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Sandbox, http};
-use crate::nodes::{Group, PASSWORD};
+use crate::nodes::{Group, PASSWORD, join_flags};
 
 /// The time limit for a fault to be reported.
 const REPORT_MAX: Duration = Duration::from_secs(60);
@@ -50,15 +50,7 @@ fn join_neglected(group: &Group, directory: &Path) -> Sandbox {
     let mut wanted = rcgen::CertificateParams::default();
     wanted.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let certificate = wanted.self_signed(&key).expect("it can be signed");
-    let url = group.nodes[0].url();
-    let flags = [
-        "--peer=127.0.0.1:0",
-        "--join",
-        &url,
-        "--admin-password",
-        PASSWORD,
-    ];
-    let mut flags = flags.map(str::to_owned).to_vec();
+    let mut flags = join_flags(&group.nodes[0].url());
     for (name, pem) in [("cert", certificate.pem()), ("key", key.serialize_pem())] {
         let file = directory.join(name);
         std::fs::write(&file, pem).expect("it can be written");

@@ -510,3 +510,15 @@ pub(crate) async fn stopped_leader(group: &Group) -> Vec<String> {
     group.nodes[stopped].signal("-CONT");
     wrong.0
 }
+
+/// The flags with which a node joins the group at a URL as the admin.
+pub(crate) fn join_flags(url: &str) -> Vec<String> {
+    let flags = [
+        "--peer=127.0.0.1:0",
+        "--join",
+        url,
+        "--admin-password",
+        PASSWORD,
+    ];
+    flags.map(str::to_owned).to_vec()
+}

@@ -15,7 +15,6 @@ use super::called::Served;
 use super::proxy::Proxy;
 use super::{LOOK_EVERY, Place, REACH_MAX, answer, becomes, run};
 use crate::cluster::{Sandbox, http};
-use crate::nodes::PASSWORD;
 
 const ROW: &str = "a confidential row";
 
@@ -249,14 +248,7 @@ async fn requests_to_join_are_hidden() {
     assert_eq!(saw(&proxy, [&place.token, "token", "/join"]), [false; 3]);
 
     let data = place.directory.path().join("second");
-    let flags = [
-        "--peer=127.0.0.1:0",
-        "--join",
-        &url,
-        "--admin-password",
-        PASSWORD,
-    ]
-    .map(str::to_owned);
+    let flags = crate::nodes::join_flags(&url);
     let second = tokio::task::spawn_blocking(move || Sandbox::node(&data, &flags));
     let _second = second.await.expect("it joins");
     assert_eq!(saw(&proxy, ["Basic", "certificate"]), [false; 2]);
