@@ -120,3 +120,44 @@ DROP TRIGGER IF EXISTS audit ON missing.pets;
 DROP FUNCTION IF EXISTS audit;
 DROP FUNCTION IF EXISTS public.audit(), missing.audit(text) CASCADE;
 DROP FUNCTION IF EXISTS audit(integer, a double precision, OUT b text, VARIADIC c text[]);
+-- Constants of type regclass follow their relations.
+CREATE TABLE named (id int PRIMARY KEY);
+CREATE SEQUENCE counted;
+CREATE DOMAIN other_than_named AS oid CHECK (VALUE <> 'named'::regclass);
+CREATE TABLE naming (o oid DEFAULT 'named_pkey'::regclass CHECK (o <> 'named'::regclass), n bigint DEFAULT nextval('counted') + 1,
+    CONSTRAINT not_counted CHECK (o <> 'counted'::regclass), d other_than_named);
+ALTER TABLE named RENAME TO "it's renamed";
+ALTER INDEX named_pkey RENAME TO renamed_pkey;
+CREATE SCHEMA counters;
+ALTER SEQUENCE counted SET SCHEMA counters;
+INSERT INTO naming DEFAULT VALUES RETURNING o::regclass, n;
+SELECT conname, pg_get_constraintdef(oid) LIKE ANY (ARRAY['%s renamed%', '%counters.counted%']) FROM pg_constraint
+    WHERE conrelid = 'naming'::regclass OR contypid = 'other_than_named'::regtype ORDER BY 1;
+DROP TABLE "it's renamed";
+DROP TABLE "it's renamed" CASCADE;
+DROP SEQUENCE counters.counted;
+DROP SCHEMA counters CASCADE;
+\d naming
+INSERT INTO naming (d) VALUES (1) RETURNING *;
+CREATE TABLE watched (id int);
+CREATE TYPE shade AS ENUM ('dark');
+CREATE SCHEMA room;
+CREATE FUNCTION unchanged() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN new; END';
+CREATE TRIGGER watching BEFORE INSERT ON naming FOR EACH ROW WHEN (new.o <> 'watched'::regclass) EXECUTE FUNCTION unchanged();
+CREATE FUNCTION name_of(o regclass DEFAULT 'watched'::regclass) RETURNS text LANGUAGE sql AS 'SELECT o::text';
+ALTER TABLE naming ADD t oid DEFAULT 'shade'::regtype, ADD s oid DEFAULT 'room'::regnamespace;
+ALTER TABLE watched RENAME TO observed;
+ALTER TYPE shade RENAME TO "a shade";
+ALTER TYPE "a shade" SET SCHEMA room;
+INSERT INTO naming (o) VALUES (1) RETURNING name_of(), t::regtype, s::regnamespace;
+SELECT pg_get_expr(adbin, adrelid) LIKE '''room%' FROM pg_attrdef WHERE adrelid = 'naming'::regclass;
+DROP TABLE observed;
+DROP TYPE room."a shade";
+DROP TABLE observed CASCADE;
+DROP SCHEMA room CASCADE;
+\d naming
+CREATE TABLE lookalike ("'naming'::regclass" int CHECK ("'naming'::regclass" > 0), o oid CHECK (o <> 'naming'::regclass));
+ALTER TABLE naming RENAME TO pg_class;
+INSERT INTO lookalike VALUES (1, 'public.pg_class'::regclass);
+INSERT INTO lookalike VALUES (1, 'pg_catalog.pg_class'::regclass);
+ALTER TABLE public.pg_class RENAME TO naming;

@@ -628,9 +628,9 @@ impl<'a> Deparser<'a> {
             (Value::Bool(true), _) => Some("true".to_owned()),
             (Value::Bool(false), _) => Some("false".to_owned()),
             (Value::Int(number), Type::Int4) if *number >= 0 => Some(number.to_string()),
-            (Value::Int(oid), Type::Regclass) => self
-                .relation_name(*oid)
-                .map(|name| format!("{}::regclass", literal(&name))),
+            (Value::Int(oid), _) => {
+                object_name(*oid, ty, self.schema).map(|name| format!("{}::{ty}", literal(&name)))
+            }
             (Value::Text(text), Type::Unknown) => Some(literal(text)),
             _ => None,
         };
@@ -648,12 +648,29 @@ impl<'a> Deparser<'a> {
         }
         let _ = write!(self.out, "{}::{ty}", literal(&text));
     }
+}
 
-    /// Finds the name of a table, sequence or index of the schema by its oid.
-    fn relation_name(&self, oid: i64) -> Option<String> {
-        let oid = u32::try_from(oid).ok()?;
-        let relation = self.schema.relations().find(|it| it.oid == oid)?;
-        Some(stored_name(*relation.namespace, relation.name))
+/// The name of a user's relation, type or schema, for a constant of type regclass, regtype or
+/// regnamespace.
+pub fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
+    let oid = u32::try_from(oid).ok()?;
+    match ty {
+        Type::Regclass => {
+            let found = schema.relations().find(|it| it.oid == oid)?;
+            Some(stored_name(*found.namespace, found.name))
+        }
+        Type::Regtype => {
+            let found = schema.types.get(&ObjectId(oid))?;
+            Some(stored_name(found.namespace, &found.defined.name))
+        }
+        Type::Regnamespace => {
+            let found = schema
+                .created_namespaces
+                .iter()
+                .find(|it| it.oid() == oid)?;
+            Some(identifier(found.name()).to_string())
+        }
+        _ => None,
     }
 }
 

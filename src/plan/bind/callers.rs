@@ -1,8 +1,10 @@
-//! Drops the parts of tables and domains whose expressions call a function that is dropped.
+//! Drops the parts of tables and domains whose expressions call a function that is dropped, or
+//! name such an object.
 
 use std::sync::Arc;
 
 use super::define::Definer;
+use super::named_object::NamedObject;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::called_in;
 use crate::catalog::schema::{IndexKey, Table};
@@ -17,6 +19,7 @@ pub(super) enum Called<'a> {
     /// Any of its functions and operator classes.
     Extension(&'a str),
     Routine(ObjectId),
+    Named(&'a NamedObject),
 }
 
 impl Definer<'_> {
@@ -83,6 +86,7 @@ impl Definer<'_> {
                 visit::any(&self.stored(text, table)?, &mut |part| calls(part, name))
             }
             Called::Routine(id) => called_in(text).any(|it| it == id),
+            Called::Named(object) => object.is_in(text),
         })
     }
 

@@ -412,6 +412,13 @@ impl Binder<'_> {
             return self.row_identity(item, table, relation, name).map(Some);
         }
         let (value, ty) = match name.text.as_str() {
+            // The stored text would have the oid, which a dump or a restore changes.
+            "tableoid" if self.as_written => {
+                return self.unsupported(
+                    "tableoid in the definition of a table or trigger",
+                    name.place,
+                );
+            }
             "tableoid" => (i64::from(table.id.0), Type::Oid),
             // Like the number of a transaction, it changes whenever the row does.
             "xmin" if describes_schema(table) => (self.binding.schema.version.0 as i64, Type::Int8),

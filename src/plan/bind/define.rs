@@ -154,8 +154,8 @@ impl Binder<'_> {
         definer.drop_routines_without_types(statement.cascades())?;
         definer.complete_partitions()?;
         definer.check_row_type_names()?;
+        definer.follow_objects(statement.cascades())?;
         definer.rewrite_triggers()?;
-        definer.rewrite_domains()?;
         definer.rewrite_views()?;
         definer.rewrite_policies(statement.cascades())?;
         definer.count_cascades();

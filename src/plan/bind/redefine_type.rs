@@ -3,15 +3,12 @@
 use std::sync::Arc;
 
 use super::define::Definer;
-use super::drop::has_dependents;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, FIRST_USER_OID, Index, IndexKey, Schema, Table};
+use crate::catalog::schema::{Column, Index, IndexKey, Schema, Table};
 use crate::catalog::user_type::UserType;
 use crate::error::{Error, Result};
 use crate::plan::deparse::identifier;
 use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::function::definitions::relation_names;
-use crate::plan::function::names;
 use crate::plan::parse::casts;
 use crate::plan::visit;
 use crate::types::id::ObjectId;
@@ -33,10 +30,11 @@ impl Definer<'_> {
             before: &before,
             new: &new.defined,
         };
+        let edit = |text: &mut String| redefinition.edit(text);
         // Checks and indexes are absent while their texts do not match the types.
         let mut afterwards = Vec::new();
         for table in before.tables.values() {
-            self.withdraw_texts(table, &redefinition, &mut afterwards)?;
+            self.withdraw_texts(table, &edit, &mut afterwards)?;
         }
         for (table, column) in self.columns_with(new.id()) {
             let (declared, using) = (
@@ -81,147 +79,12 @@ impl Definer<'_> {
             }
         }
         self.put_types(types)?;
-        self.edit_view_defaults(&redefinition)?;
-        self.edit_routines(&redefinition)?;
-        self.edit_partitions(&before, &new.defined, &|text| redefinition.edit(text))?;
+        self.edit_view_defaults(&before, &edit)?;
+        self.edit_routines(&before, &edit)?;
+        self.edit_partitions(&before, &new.defined, &edit)?;
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))
-    }
-
-    /// Edits the defaults of parameters and the conditions of triggers.
-    fn edit_routines(&mut self, redefinition: &Redefinition<'_>) -> Result<()> {
-        let before = redefinition.before;
-        for old in before.routines.values() {
-            let mut routine = (**old).clone();
-            for text in routine.parameters.iter_mut().flat_map(|it| &mut it.default) {
-                redefinition.edit(text)?;
-            }
-            self.put_routine(routine)?;
-        }
-        for table in before.triggers.keys() {
-            let mut triggers = self.triggers(*table);
-            for text in triggers.iter_mut().flat_map(|it| &mut it.condition) {
-                redefinition.edit(text)?;
-            }
-            self.put_triggers(*table, triggers)?;
-        }
-        Ok(())
-    }
-
-    fn edit_view_defaults(&mut self, redefinition: &Redefinition<'_>) -> Result<()> {
-        for view in redefinition.before.view_headings() {
-            for column in &view.columns {
-                if let Some(mut text) = column.default.clone()
-                    && redefinition.edit(&mut text)?
-                {
-                    self.put_default(view.id, column.id, Some(text))?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops the checks and indexes whose texts change, and collects the steps that bring the
-    /// new texts.
-    fn withdraw_texts(
-        &mut self,
-        of: &Table,
-        redefinition: &Redefinition<'_>,
-        afterwards: &mut Vec<SchemaChange>,
-    ) -> Result<()> {
-        let table = of.id;
-        for column in &of.columns {
-            if let Some(mut text) = column.generated.clone()
-                && redefinition.edit(&mut text)?
-            {
-                let set = |generated| SchemaChange::SetGenerated {
-                    table,
-                    column: column.id,
-                    generated,
-                };
-                self.change(set(None))?;
-                afterwards.push(set(Some(text)));
-            }
-            if let Some(mut text) = column.default.clone()
-                && redefinition.edit(&mut text)?
-            {
-                afterwards.push(SchemaChange::SetDefault {
-                    table,
-                    column: column.id,
-                    default: Some(text),
-                });
-            }
-        }
-        for mut check in of.checks.iter().cloned() {
-            if redefinition.edit(&mut check.expression)? {
-                self.change(SchemaChange::DropConstraint {
-                    table,
-                    constraint: check.id,
-                })?;
-                afterwards.push(SchemaChange::AddCheck { table, check });
-            }
-        }
-        for old in &of.indexes {
-            let mut index = old.clone();
-            let keys = index
-                .columns
-                .iter_mut()
-                .filter_map(|part| match &mut part.key {
-                    IndexKey::Expression(text, _) => Some(text),
-                    IndexKey::Column(_) => None,
-                });
-            for text in keys.chain(&mut index.predicate) {
-                redefinition.edit(text)?;
-            }
-            if index != *old {
-                self.change(SchemaChange::DropIndex {
-                    table,
-                    index: index.id,
-                })?;
-                afterwards.push(SchemaChange::AddIndex { table, index });
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes the names of relations that the statement has changed into the texts of domains.
-    /// Fails if it has dropped one that they name.
-    pub(super) fn rewrite_domains(&mut self) -> Result<()> {
-        for old in self.schema.types.clone().values() {
-            let mut new = UserType::clone(old);
-            for text in new
-                .checks
-                .iter_mut()
-                .map(|it| &mut it.expression)
-                .chain(&mut new.default)
-            {
-                for range in relation_names(text).into_iter().rev() {
-                    let name = text[range.clone()].replace("''", "'");
-                    let Ok(Some(oid @ FIRST_USER_OID..)) =
-                        names::stored_relation_oid(&name, self.binding.context)
-                    else {
-                        continue;
-                    };
-                    let Some(now) = self.schema.relations().find(|it| it.oid == oid) else {
-                        let what = format!("{} {name}", self.binding.schema.kind_of(oid));
-                        let error = has_dependents(
-                            &what,
-                            &[format!("type {} depends on {what}", old.ty())],
-                        );
-                        return Err(error.hint("Alter or drop the domain first."));
-                    };
-                    text.replace_range(
-                        range,
-                        &names::stored_name(*now.namespace, now.name).replace('\'', "''"),
-                    );
-                }
-            }
-            if new != **old {
-                self.put_types(vec![new])?;
-            }
-        }
-        Ok(())
     }
 
     /// The columns whose types contain this one.

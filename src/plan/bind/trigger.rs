@@ -296,6 +296,10 @@ impl Definer<'_> {
                 let Some(text) = &mut trigger.condition else {
                     continue;
                 };
+                // One that was broken before must not keep others from changing the schema.
+                if trigger_condition(text, old, &self.binding).is_err() {
+                    continue;
+                }
                 if renamed.columns != old.columns {
                     let mut binder = super::Binder::new(&self.binding, text, &[]);
                     (binder.stored, binder.as_written) = (true, true);

@@ -107,12 +107,31 @@ fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Finds the names of relations in a stored text, as in
 /// `nextval('t_id_seq'::regclass)`.
 pub fn relation_names(stored: &str) -> Vec<Range<usize>> {
-    const CAST: &str = "'::regclass";
-    let mut found = Vec::new();
-    for (end, _) in stored.match_indices(CAST) {
-        // A quote within the name is doubled.
-        let before = stored[..end].replace("''", "__");
-        found.extend(before.rfind('\'').map(|quote| quote + 1..end));
+    names_before(stored, "'::regclass")
+}
+
+/// The same for the constants that end with another cast, including its quote.
+pub fn names_before(stored: &str, cast: &str) -> Vec<Range<usize>> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    if !stored.contains(cast) {
+        return found;
+    }
+    // Identifiers and other strings may look like such a constant.
+    while let Some(start) = stored[at..].find(['\'', '"']).map(|it| at + it + 1) {
+        let (quote, mut end) = (&stored[start - 1..start], start);
+        loop {
+            let Some(length) = stored[end..].find(quote) else {
+                return found;
+            };
+            end += length;
+            // A quote within is doubled.
+            if !stored[end + 1..].starts_with(quote) {
+                break;
+            }
+            end += 2;
+        }
+        found.extend(stored[end..].starts_with(cast).then_some(start..end));
+        at = end + 1;
     }
     found
 }
