@@ -57,7 +57,17 @@ impl Definer<'_> {
             self.check_concurrent(view, with_data)?;
         }
         if with_data {
-            self.fill = Some(Box::new(binder.view_query(view)?));
+            let (query, table) = (binder.view_query(view)?, self.current(view.id)?);
+            // A restored definition may come from anywhere.
+            let stored = table.visible().map(|(_, it)| it.ty.oid());
+            if !stored.eq(query.columns.iter().map(|it| it.ty.oid())) {
+                let message = format!(
+                    "the query of \"{}\" has other types than its columns",
+                    table.name
+                );
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            self.fill = Some(Box::new(query));
         }
         self.emptied = Some(view.id);
         binder.unchecked_table(path)?;
