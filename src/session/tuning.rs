@@ -1,5 +1,5 @@
 //! PostgreSQL's settings for tuning its planner. They never change the result
-//! of a query, so they can be set and read, but only `enable_nestloop` has an effect.
+//! of a query, so they can be set and read, but only two have an effect.
 
 use super::definition::{Definition, Kind, MOST, definition, number, real, tablespaces};
 use super::quantity::Unit;
@@ -171,10 +171,11 @@ pub(super) static TUNING: &[Definition] = &[
         number(Unit::Nothing, 0.0, 1000.0),
     ),
     tuning("parallel_leader_participation", "on", Kind::Bool),
-    tuning(
+    definition(
         "max_parallel_workers_per_gather",
         "2",
         number(Unit::Nothing, 0.0, 1024.0),
+        "The maximum number of further threads that scan a table for aggregates.",
     ),
     tuning(
         "max_parallel_workers",

@@ -179,6 +179,14 @@ impl Folding {
         }
     }
 
+    /// Adds the state for other rows. The aggregate has neither DISTINCT nor ORDER BY.
+    pub(super) fn merge(&mut self, other: Folding) -> Result<()> {
+        match (&mut self.accumulator, other.accumulator, other.kept) {
+            (Some(own), Some(other), Kept::Nothing) => own.merge(other),
+            _ => Err(missing()),
+        }
+    }
+
     pub(super) fn finish(mut self, fold: &Fold) -> Result<Value> {
         let mut rows = match self.kept {
             Kept::Rows(rows) => rows,

@@ -12,7 +12,9 @@ use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
 use super::dialect::{ARGUMENTS, Binding, Rendered};
 use super::execution::{self, Execution};
-use super::{collations, folds, functions, groups, hash_join, rows, values, windows, written};
+use super::{
+    collations, folds, functions, groups, hash_join, parallel_scan, rows, values, windows, written,
+};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope;
 use crate::plan::context::Context;
@@ -96,6 +98,7 @@ pub fn run(
         take(row)
     });
     drop(entered);
+    parallel_scan::abandon();
     match ran {
         Err(Failure::Statement(error)) if error.state() == execution::HASH_TOO_LARGE => {
             if has_rows {
@@ -107,6 +110,25 @@ pub fn run(
         }
         ran => ran,
     }
+}
+
+/// Runs a part of a query that is a statement of its own, and whose result does not matter.
+pub(super) fn run_part(
+    connection: &Connection,
+    execution: &Arc<Execution>,
+    sql: &str,
+) -> Result<(), Failure> {
+    let _entered = execution::enter(execution.clone());
+    let prepared = scope::counting_allocations(|| connection.prepare_cached(sql));
+    let (mut statement, context) = (prepared.map_err(refused)?, || execution.context.clone());
+    bind(
+        &mut statement,
+        &execution.rendered,
+        &execution.parameters,
+        &context,
+    )?;
+    statement.raw_query().next().map_err(failed)?;
+    scope::check().map_err(Failure::of_function)
 }
 
 /// Runs a query that calls none of our functions, or whose execution is already

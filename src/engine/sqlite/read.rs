@@ -25,7 +25,7 @@ use super::plans::Plans;
 use super::query::{self, Failure};
 use super::read_ahead::{self, ReadAhead};
 use super::slow::{SlowThreads, Turn, Unwanted};
-use super::strategy;
+use super::{helpers, strategy};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::scope::{self, BRIEF_UNITS};
 use crate::plan::context::Context;
@@ -260,6 +260,7 @@ impl Reader {
         let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);
         let (opened, snapshot) = oneshot::channel();
         let stream = Stream {
+            connections: self.connections.clone(),
             query: request.query.clone(),
             execution: execution(&request, &rendered),
             admit,
@@ -444,6 +445,7 @@ impl SourceConnection {
 
 /// A query that runs on a slow thread and streams its rows.
 struct Stream {
+    connections: Arc<Connections>,
     query: Arc<Query>,
     execution: Arc<Execution>,
     admit: Admit,
@@ -473,6 +475,7 @@ impl Stream {
             let limits = &self.execution.context.limits;
             let _long = limits.enter(Some(Box::new(move || own.is_over())));
             let _ahead = ReadAhead::begin(limits.statement_bytes());
+            let _helped = helpers::offer(&self.connections, snapshot, turn);
             (self.admit)(snapshot)?;
             if let Some(opened) = self.opened.take() {
                 // If the receiver no longer exists, sending the first batch

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::ffi::{CStr, c_int};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
 use rusqlite::{Connection, ffi};
@@ -14,6 +15,7 @@ use super::dialect::from::{MAX_SOURCE_ARGUMENTS, NARROW_COLUMNS, WIDE_COLUMNS};
 use super::dialect::{ARGUMENTS, Source};
 use super::execution::{self, Execution};
 use super::functions::{Stored, missing};
+use super::parallel_scan::Ranges;
 use super::{table_function, values};
 use crate::error::Result;
 use crate::plan::evaluate::{RowScope, evaluate};
@@ -90,6 +92,11 @@ enum Rows {
         current: Option<Value>,
         rest: Series,
     },
+    /// The first and the last key of each part of a table that this thread scans.
+    Ranges {
+        current: Option<[i64; 2]>,
+        rest: Ranges,
+    },
 }
 
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
@@ -110,8 +117,12 @@ unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
 
     fn next(&mut self) -> rusqlite::Result<()> {
         self.place += 1;
-        if let Rows::Series { current, rest } = &mut self.rows {
-            *current = rest.next().transpose().map_err(execution::fail)?;
+        match &mut self.rows {
+            Rows::Listed(_) => {}
+            Rows::Series { current, rest } => {
+                *current = rest.next().transpose().map_err(execution::fail)?
+            }
+            Rows::Ranges { current, rest } => *current = rest.next(),
         }
         Ok(())
     }
@@ -120,6 +131,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
         match &self.rows {
             Rows::Listed(rows) => self.place >= rows.len(),
             Rows::Series { current, .. } => current.is_none(),
+            Rows::Ranges { current, .. } => current.is_none(),
         }
     }
 
@@ -135,6 +147,9 @@ unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
                 // The column of WITH ORDINALITY.
                 _ => answer.set_result(self.place as i64 + 1),
             },
+            Rows::Ranges { current, .. } => {
+                answer.set_result(current.and_then(|it| it.get(column).copied()))
+            }
         }
     }
 
@@ -145,7 +160,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
 
 type ReadArguments<'a> = &'a dyn Fn(&[Type]) -> Result<Vec<Value>>;
 
-fn rows(execution: &Execution, source: &Source, read: ReadArguments<'_>) -> Result<Rows> {
+fn rows(execution: &Arc<Execution>, source: &Source, read: ReadArguments<'_>) -> Result<Rows> {
     let rows = match source {
         Source::Calls {
             calls,
@@ -180,7 +195,19 @@ fn rows(execution: &Execution, source: &Source, read: ReadArguments<'_>) -> Resu
                 _ => Vec::new(),
             }
         }
-        Source::Groups(_) => execution::take_groups().ok_or_else(missing)?,
+        Source::Groups(grouping) => match execution::take_groups().ok_or_else(missing)? {
+            // Without GROUP BY there is a row in any case. Its columns are NULL.
+            rows if rows.is_empty() && grouping.keys == 0 => vec![Vec::new()],
+            rows => rows,
+        },
+        Source::Ranges(sql) => match read(&[Type::Int8, Type::Int8])?[..] {
+            [Value::Int(first), Value::Int(last)] => {
+                let mut rest = Ranges::begin([first, last], execution, sql);
+                let current = rest.next();
+                return Ok(Rows::Ranges { current, rest });
+            }
+            _ => Vec::new(),
+        },
         Source::Overlay { .. } | Source::Keys(_) => return Err(missing()),
     };
     Ok(Rows::Listed(rows))

@@ -10,6 +10,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
@@ -49,6 +50,9 @@ const NICENESS: i32 = 10;
 /// let them wait until its next tick, for several milliseconds.
 const YIELD_AFTER: Duration = Duration::from_micros(200);
 
+/// The number of queries that compute. The pools of all replicas share the processors.
+static COMPUTING: AtomicUsize = AtomicUsize::new(0);
+
 /// Returns whether the result is no longer needed. Called often.
 pub(super) type Unwanted = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -76,6 +80,8 @@ struct State {
     /// Jobs that wait for permission to compute.
     waiting: Vec<Waiting>,
     computing: usize,
+    /// Whether these count in [`COMPUTING`].
+    are_queries: bool,
     /// The number of times that a waiting job was allowed to continue.
     turns: u64,
     last_turn: Instant,
@@ -123,7 +129,9 @@ impl SlowThreads {
 
     /// For jobs that pause more than they compute and do not yield to others.
     pub(super) fn resting() -> SlowThreads {
-        SlowThreads::computing(MAX_COMPUTING)
+        let threads = SlowThreads::computing(MAX_COMPUTING);
+        threads.shared.state.lock().are_queries = false;
+        threads
     }
 
     fn computing(max_computing: usize) -> SlowThreads {
@@ -136,6 +144,7 @@ impl SlowThreads {
                     users: HashMap::new(),
                     waiting: Vec::new(),
                     computing: 0,
+                    are_queries: true,
                     turns: 0,
                     last_turn: Instant::now(),
                     closed: false,
@@ -149,14 +158,20 @@ impl SlowThreads {
     /// Runs a job of this user on a thread. Fails if the user already has too
     /// many threads, or if no thread can be started.
     pub(super) fn run(&self, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
-        let mut state = self.shared.state.lock();
+        self.shared.run(user, unwanted, job)
+    }
+}
+
+impl Shared {
+    fn run(self: &Arc<Self>, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
+        let mut state = self.state.lock();
         let jobs = state.users.values().map(|user| user.jobs).sum::<usize>();
         let own = state.users.get(user).map_or(0, |user| user.jobs);
         if own >= MAX_THREADS.saturating_sub(jobs) {
             return Err(TooMany);
         }
         if state.queue.len() >= state.idle {
-            match start(&self.shared) {
+            match start(self) {
                 Ok(()) => state.threads += 1,
                 // The job waits until another one has ended.
                 Err(_) if state.threads > 0 => {}
@@ -164,10 +179,10 @@ impl SlowThreads {
             }
         }
         state.enter(user);
-        let turn = Turn::new(&self.shared, user, unwanted);
+        let turn = Turn::new(self, user, unwanted);
         state.queue.push_back((Arc::new(turn), job));
         drop(state);
-        self.shared.wake.notify_one();
+        self.wake.notify_one();
         Ok(())
     }
 }
@@ -276,6 +291,30 @@ impl Turn {
         (self.unwanted)()
     }
 
+    /// The number of further queries that could compute now.
+    pub(super) fn free_processors(&self) -> usize {
+        self.shared
+            .max_computing
+            .saturating_sub(COMPUTING.load(Ordering::Relaxed))
+    }
+
+    /// Whether more queries compute than there are processors for them.
+    pub(super) fn is_crowded(&self) -> bool {
+        COMPUTING.load(Ordering::Relaxed) > self.shared.max_computing
+    }
+
+    /// Runs another job of the same user, if there is a thread for it. It is no longer needed
+    /// when this one is not, or when `unwanted` says so.
+    pub(super) fn run_beside(
+        self: &Arc<Turn>,
+        unwanted: impl Fn() -> bool + Send + Sync + 'static,
+        job: Job,
+    ) {
+        let own = Arc::downgrade(self);
+        let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
+        let _ = self.shared.run(&self.user, Box::new(unwanted), job);
+    }
+
     /// Waits until the job may compute. If its result is no longer needed, the
     /// job continues immediately, so that it can end.
     fn begin<'a>(self: &'a Arc<Turn>, mut state: MutexGuard<'a, State>) {
@@ -322,6 +361,7 @@ impl Turn {
         let computed = time.since.elapsed();
         time.computed += computed;
         state.computing -= 1;
+        COMPUTING.fetch_sub(state.are_queries.into(), Ordering::Relaxed);
         if let Some(user) = state.users.get_mut(&self.user) {
             user.computing -= 1;
             user.computed += computed;
@@ -352,6 +392,7 @@ impl State {
 
     fn compute(&mut self, user: &Arc<str>) {
         self.computing += 1;
+        COMPUTING.fetch_add(self.are_queries.into(), Ordering::Relaxed);
         if let Some(user) = self.users.get_mut(user) {
             user.computing += 1;
         }
@@ -412,7 +453,7 @@ fn lower_priority() {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::AtomicBool;
     use std::sync::mpsc;
 
     use super::*;

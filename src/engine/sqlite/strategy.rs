@@ -128,11 +128,14 @@ fn measure(
 
 /// Whether the result consists of groups. Of other rows, a client may fetch only the first.
 fn is_aggregated(query: &Query) -> bool {
-    let Body::Select(select) = &query.body else {
-        return false;
-    };
-    select.grouped
-        || matches!(&select.from[..], [From::Subquery { query, .. }] if is_aggregated(query))
+    match &query.body {
+        Body::Select(select) => {
+            select.grouped
+                || matches!(&select.from[..], [From::Subquery { query, .. }] if is_aggregated(query))
+        }
+        Body::SetOperation { left, right, .. } => is_aggregated(left) && is_aggregated(right),
+        Body::Values(_) => false,
+    }
 }
 
 /// The tables of which SQLite's plan reads all rows.

@@ -4,6 +4,7 @@
 //! The statistical functions are in `statistics`, those for JSON in
 //! `json_build`.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use num_bigint::BigInt;
@@ -131,6 +132,19 @@ const LISTS: &[Definition] = &[
     .lenient(),
 ];
 
+fn downcast<T: Accumulator>(other: Box<dyn Accumulator>) -> Result<Box<T>> {
+    let same = (other as Box<dyn Any>).downcast();
+    same.map_err(|_| Error::internal("different aggregates are merged"))
+}
+
+/// Merges aggregates whose result can stand for all their rows.
+fn merge_result(own: &mut impl Accumulator, mut other: Box<dyn Accumulator>) -> Result<()> {
+    match other.finish()? {
+        Value::Null => Ok(()),
+        result => own.step(&[result]),
+    }
+}
+
 struct Count(i64);
 
 impl Accumulator for Count {
@@ -141,6 +155,11 @@ impl Accumulator for Count {
 
     fn finish(&mut self) -> Result<Value> {
         Ok(Value::Int(self.0))
+    }
+
+    fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
+        self.0 += downcast::<Self>(other)?.0;
+        Ok(())
     }
 }
 
@@ -194,6 +213,13 @@ impl Accumulator for IntegerSum {
         };
         Ok(Value::Numeric(result))
     }
+
+    fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
+        let other = downcast::<Self>(other)?;
+        self.sum += other.sum;
+        self.count += other.count;
+        Ok(())
+    }
 }
 
 #[derive(Default)]
@@ -232,6 +258,17 @@ impl Accumulator for NumericSum {
             self.count += 1;
         }
         sum.is_some()
+    }
+
+    fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
+        let other = downcast::<Self>(other)?;
+        let count = self.count + other.count;
+        let long = other.short.filter(|it| !self.add(*it)).map(Numeric::from);
+        for sum in other.sum.into_iter().chain(long) {
+            self.step(&[Value::Numeric(sum)])?;
+        }
+        self.count = count;
+        Ok(())
     }
 
     fn finish(&mut self) -> Result<Value> {
@@ -334,6 +371,10 @@ impl Accumulator for Extreme {
     fn finish(&mut self) -> Result<Value> {
         Ok(std::mem::replace(&mut self.best, Value::Null))
     }
+
+    fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
+        merge_result(self, other)
+    }
 }
 
 struct Bits {
@@ -385,6 +426,10 @@ impl Accumulator for BoolAggregate {
 
     fn finish(&mut self) -> Result<Value> {
         Ok(self.state.map_or(Value::Null, Value::Bool))
+    }
+
+    fn merge(&mut self, other: Box<dyn Accumulator>) -> Result<()> {
+        merge_result(self, other)
     }
 }
 

@@ -230,13 +230,19 @@ pub enum FunctionBody {
 
 /// The state of one aggregate for one group. `step` of a strict aggregate is
 /// not called with a NULL argument.
-pub trait Accumulator: Send {
+pub trait Accumulator: Send + std::any::Any {
     fn step(&mut self, arguments: &[Value]) -> Result<()>;
     fn finish(&mut self) -> Result<Value>;
 
     /// A faster `step` for one numeric argument. If it returns `false`, `step` must be called.
     fn add(&mut self, _: crate::types::numeric::ShortDecimal) -> bool {
         false
+    }
+
+    /// Adds the state of the same aggregate over other rows. Only counts, extremes, `bool_and`,
+    /// `bool_or` and exact sums and averages can do that.
+    fn merge(&mut self, _: Box<dyn Accumulator>) -> Result<()> {
+        Err(Error::internal("an aggregate cannot be computed in parts"))
     }
 }
 

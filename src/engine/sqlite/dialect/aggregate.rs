@@ -96,7 +96,7 @@ pub(super) fn counted(function: FunctionRef, sql: String) -> String {
 /// Whether equal values of the type always have the same text, so that any of
 /// them can be returned. This is not so for 1.5 and 1.50, or for a month and 30
 /// days.
-fn has_one_form(ty: &Type) -> bool {
+pub(super) fn has_one_form(ty: &Type) -> bool {
     let many_forms = matches!(
         ty,
         Type::Numeric(None)

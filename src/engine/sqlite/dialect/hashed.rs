@@ -24,7 +24,7 @@ const PARTS_MAX: usize = 400;
 impl Renderer<'_> {
     /// The query, with the groups that are to be hashed in subqueries of their own.
     pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
-        if !has_groups(query) || walk::has_effects(query) {
+        if !has_groups(query, self.place) || walk::has_effects(query) {
             return Cow::Borrowed(query);
         }
         let mut query = query.clone();
@@ -67,9 +67,17 @@ impl Renderer<'_> {
             && is_worth_hashing(query, select, self.place)
         {
             let (split, groups) = self.split_groups(query, select);
-            self.hashed.insert(groups);
-            *query = split;
+            // A single group needs no hash table, unless threads have to merge theirs.
+            if !select.group_by.is_empty() || self.is_divided(&split) {
+                self.hashed.insert(groups);
+                *query = split;
+            }
         }
+    }
+
+    fn is_divided(&self, split: &Query) -> bool {
+        matches!(&split.body, Body::Select(select)
+            if matches!(&select.from[..], [From::Subquery { query, .. }] if self.divided_table(query).is_some()))
     }
 
     /// Renders a subquery of [`Renderer::with_hashed_groups`].
@@ -119,21 +127,36 @@ impl Renderer<'_> {
             folds,
         }));
         let grouped = call("pyql_group", number, &arguments);
-        let rows = rows_call(
-            number,
-            &[format!("(SELECT {grouped}{from}{filter})")],
-            width,
-        )?;
+        let grouped = match self.divided_table(query) {
+            Some(divided) => self.in_ranges(&divided, &grouped, &from, &filter)?,
+            None => format!("SELECT {grouped}{from}{filter}"),
+        };
+        let rows = rows_call(number, &[format!("({grouped})")], width)?;
         Ok(format!("(SELECT {} FROM {rows})", columns.join(", ")))
     }
 }
 
-fn has_groups(query: &Query) -> bool {
+fn has_groups(query: &Query, place: Place) -> bool {
     let Body::Select(select) = &query.body else {
         return false;
     };
-    !select.group_by.is_empty()
-        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query))
+    may_be_hashed(select, place)
+        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query, place))
+}
+
+fn may_be_hashed(select: &Select, place: Place) -> bool {
+    !select.group_by.is_empty() || select.grouped && place == Place::First && !only_counts(select)
+}
+
+/// Whether it counts all rows of a table, which SQLite does without reading them.
+fn only_counts(select: &Select) -> bool {
+    let reads_rows = |part: &Expression| matches!(&part.kind, ExpressionKind::Aggregate(it) if !it.arguments.is_empty() || it.filter.is_some());
+    matches!(select.from[..], [From::Table { .. }])
+        && select.filter.is_none()
+        && !select
+            .projection
+            .iter()
+            .any(|it| walk::any(it, &reads_rows))
 }
 
 /// Whether a SELECT reads its FROM once, and has no condition that SQLite could move into it.
@@ -153,7 +176,7 @@ fn is_worth_hashing(query: &Query, select: &Select, place: Place) -> bool {
     let has_order = |key| is_read_in_order(key, query, select, place);
     is_possible
         && parts <= PARTS_MAX
-        && !select.group_by.is_empty()
+        && may_be_hashed(select, place)
         && !select.group_by.iter().any(has_order)
 }
 

@@ -26,6 +26,7 @@ pub(super) mod from;
 mod hashed;
 mod joins;
 mod layers;
+mod parallel;
 pub(super) mod scans;
 mod select;
 mod set;
@@ -204,6 +205,9 @@ pub enum Source {
     Records(Vec<Type>),
     /// The groups of the `pyql_group` call in the argument.
     Groups(Grouping),
+    /// Ranges of the keys between the two arguments, for a scan that several threads share. It
+    /// has the statement that the other threads run.
+    Ranges(Arc<str>),
     /// No rows, but the types of the keys in a `pyql_hash` call.
     Keys(Vec<Type>),
     /// The rows of a table that the transaction has written: the types of the

@@ -82,6 +82,17 @@ impl Renderer<'_> {
         )))
     }
 
+    /// The item that the outermost loop scans, and the conditions that no hash table decides.
+    pub(super) fn scanned_item<'s>(
+        &self,
+        select: &'s Select,
+    ) -> Option<(&'s From, Vec<&'s Expression>)> {
+        match &select.from[..] {
+            [table @ From::Table { .. }] => Some((table, select.filter.iter().collect())),
+            _ => self.plan_join(select).map(|it| (it.scanned, it.filter)),
+        }
+    }
+
     fn hashed_item(&mut self, hashed: &Hashed<'_>) -> Result<String> {
         let relation = hashed.item.relation;
         let rows = self.item(hashed.item.from, &mut BTreeSet::new())?;
