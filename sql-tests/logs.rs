@@ -66,6 +66,15 @@ async fn statements_are_logged_without_their_values() {
     let id = failed["request_id"].as_str().expect("it has an id");
     assert!(told.contains(&format!("request_id={id}")), "{told}");
     assert_eq!(logged(directory, "slow statement", id)["code"], "23505");
+    let raise = "DO $$ BEGIN RAISE 'secret' USING ERRCODE = 'XX000'; END $$";
+    let function =
+        "CREATE FUNCTION f() RETURNS int LANGUAGE sql SET app.key = secret AS 'SELECT 1'";
+    psql(&sandbox, &[raise, function]);
+    assert_eq!(
+        logged(directory, "statement failed", "DO ?")["code"],
+        "XX000"
+    );
+    logged(directory, "slow statement", "SET app.key = ?");
     let told = psql(&sandbox, &["SET log_min_duration_statement = -1"]);
     assert!(told.contains("permission denied"), "{told}");
 

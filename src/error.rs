@@ -290,6 +290,8 @@ pub struct Report {
     pub context: Option<String>,
     /// The notices of a statement that could not be planned.
     pub notices: Vec<String>,
+    /// Whether a user's RAISE has chosen the state and the texts.
+    pub is_raised: bool,
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -309,6 +311,7 @@ impl Error {
             data_type: None,
             context: None,
             notices: Vec::new(),
+            is_raised: false,
         }))
     }
 
@@ -408,6 +411,11 @@ impl Error {
 
     pub fn context(mut self, context: impl Into<String>) -> Error {
         self.0.context = Some(context.into());
+        self
+    }
+
+    pub fn raised(mut self) -> Error {
+        self.0.is_raised = true;
         self
     }
 

@@ -11,7 +11,7 @@ use tracing::field::Empty;
 use tracing::{Level, Span};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::error::{Error, Kind, SqlState};
+use crate::error::{Error, SqlState};
 use crate::plan::Plan;
 use crate::plan::parse::without_constants;
 use crate::plan::statement::{SessionStatement, Statement};
@@ -140,11 +140,9 @@ impl Origin {
                 )
             };
         }
-        match error.kind() {
-            Kind::Internal if error.state() == SqlState::INTERNAL_ERROR => {
-                log!(Level::WARN, error.message());
-            }
-            _ => log!(Level::INFO, Empty),
+        match error.state() == SqlState::INTERNAL_ERROR && !error.report().is_raised {
+            true => log!(Level::WARN, error.message()),
+            false => log!(Level::INFO, Empty),
         }
     }
 }

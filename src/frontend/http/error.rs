@@ -165,7 +165,7 @@ fn text(error: &Error) -> String {
 }
 
 fn log(error: &Error) {
-    if status(error).is_server_error() {
+    if status(error).is_server_error() && !error.report().is_raised {
         tracing::warn!(
             request_id = super::request_id::current(),
             code = error.state().as_str(),

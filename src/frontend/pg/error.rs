@@ -66,6 +66,7 @@ fn put_report(out: &mut Vec<u8>, severity: &str, error: &Error, request_id: Opti
         data_type,
         context,
         notices: _,
+        is_raised: _,
     } = error.report();
     put_fields(out, b'E', |out| {
         put_field(out, b'S', severity);

@@ -51,7 +51,7 @@ impl Script<'_> {
             .fold(Error::new(state, message), with_field);
         match level {
             Some(level) => self.host.notice(level, report),
-            None => Err(report),
+            None => Err(report.raised()),
         }
     }
 

@@ -9,6 +9,7 @@ const OMITTED: &str = " ...";
 /// `...` after about `bytes_max` bytes, or where it cannot be read.
 pub fn without_constants(text: &str, bytes_max: usize) -> String {
     let (mut lexer, mut shown) = (Lexer { text, at: 0 }, String::new());
+    let mut clause = Clause::First;
     loop {
         let previous_end = lexer.at;
         let read = lexer
@@ -22,12 +23,55 @@ pub fn without_constants(text: &str, bytes_max: usize) -> String {
         if start > previous_end && !shown.is_empty() {
             shown.push(' ');
         }
+        let word = &text[start..lexer.at];
+        let is_value = clause == Clause::Value && word != ")";
+        clause = clause.after(word);
         let part = match token {
+            _ if is_value => "?",
             Token::Integer(_) | Token::Decimal(_) | Token::String(_) | Token::Bits(_) => "?",
-            _ => &text[start..lexer.at],
+            _ => word,
         };
         // Quoted names may be long and have line breaks.
         shown += &part[..part.floor_char_boundary(bytes_max)].replace(char::is_control, " ");
+    }
+}
+
+/// Finds the values of a definition that need no quotes: in `SET name = value, …`, and the
+/// arguments of a trigger.
+#[derive(Clone, Copy, PartialEq)]
+enum Clause {
+    First,
+    NoDefinition,
+    Definition,
+    /// After SET, or a dot within the name.
+    Name,
+    AfterName,
+    Execute,
+    /// After EXECUTE FUNCTION.
+    Call,
+    Value,
+    AfterValue,
+}
+
+impl Clause {
+    fn after(self, word: &str) -> Clause {
+        let is = |keyword: &str| word.eq_ignore_ascii_case(keyword);
+        match self {
+            Clause::First if is("create") || is("alter") => Clause::Definition,
+            Clause::First | Clause::NoDefinition => Clause::NoDefinition,
+            Clause::Name => Clause::AfterName,
+            Clause::AfterName if is(".") => Clause::Name,
+            Clause::AfterName if is("=") || is("to") => Clause::Value,
+            Clause::Call if is("(") => Clause::Value,
+            Clause::Call => Clause::Call,
+            Clause::Value if is("-") || is("+") => Clause::Value,
+            Clause::Value => Clause::AfterValue,
+            Clause::AfterValue if is(",") => Clause::Value,
+            _ if is("set") => Clause::Name,
+            Clause::Execute if is("function") || is("procedure") => Clause::Call,
+            _ if is("execute") => Clause::Execute,
+            _ => Clause::Definition,
+        }
     }
 }
 
@@ -47,6 +91,19 @@ mod tests {
                 "VALUES (?, ?, ?, ?, ?)",
             ),
             ("SELECT \"a\nb\", 'secret", "SELECT \"a b\", ..."),
+            (
+                "ALTER FUNCTION f SET app.key TO secret, \"secret\" SET b=secret STRICT",
+                "ALTER FUNCTION f SET app.key TO ?, ? SET b=? STRICT",
+            ),
+            (
+                "ALTER FUNCTION f SET a = -1, secret",
+                "ALTER FUNCTION f SET a = ??, ?",
+            ),
+            (
+                "CREATE TRIGGER t EXECUTE FUNCTION s.f(secret, 1)",
+                "CREATE TRIGGER t EXECUTE FUNCTION s.f(?, ?)",
+            ),
+            ("UPDATE t SET a = b", "UPDATE t SET a = b"),
             ("SELECT 1 /* secret", "SELECT ? ..."),
         ] {
             assert_eq!(without_constants(text, 100), expected);
