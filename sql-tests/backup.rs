@@ -269,11 +269,16 @@ async fn backups_and_restores_respect_rights() {
 
     goes_to_another_group(&owner, &first, users).await;
 
-    // A backup that cannot be restored replaces no other.
-    let stale = "CREATE TABLE stale (o oid CHECK (o <> 'stocks'::regclass)); ALTER TABLE stocks RENAME TO shares";
-    run(&company, stale).await;
-    let printed = owner.fails(&format!("{backup} --keep 1"), "cannot restore it");
-    assert!(!printed.contains("deleted"), "{printed}");
+    let renamed = "CREATE TABLE naming (o oid CHECK (o <> 'stocks'::text::regclass)); ALTER TABLE stocks RENAME TO shares";
+    run(&company, renamed).await;
+    run(&company, "CREATE EXTENSION citext SCHEMA pg_catalog").await;
+    let told = owner.says(
+        "--log-format json backup --cluster company --to renamed",
+        "pyql::progress",
+    );
+    assert!(told.contains(r#""message":"backed up company"#), "{told}");
+    owner.says("backup verify --from renamed", "intact");
+    owner.fails("backup list --from nowhere", "does not exist");
 }
 
 /// Restores the backup in `here` where its users are missing, and then have other ids.

@@ -4,12 +4,12 @@
 //! entry, which drops these and creates the new ones, makes writers wait.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::changes::{after_rows, before_rows, removal};
+use super::check::rules_of;
 use super::format::Definitions;
 use super::job::Job;
 use super::message::Restore;
@@ -19,7 +19,7 @@ use super::rows::{failed, key_of};
 use crate::catalog::change::SchemaStep;
 use crate::catalog::defaults::Sessions;
 use crate::catalog::schema::{Schema, Table};
-use crate::catalog::{Counter, EngineKind};
+use crate::catalog::{Cluster, Counter, EngineKind, ReplicaState};
 use crate::dispatch::evaluate::format::check_format;
 use crate::dispatch::restoring::restoring_name;
 use crate::engine::sqlite::apply::constant_context;
@@ -31,7 +31,6 @@ use crate::leader::order::{Content, Order};
 use crate::leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
 use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::log::command::{PieceList, SchemaEntry};
-use crate::plan::constraints::Rules;
 use crate::plan::statement::Isolation;
 use crate::session::checked_default;
 use crate::types::Row;
@@ -72,7 +71,16 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
     )?;
     let replace = |id| Box::pin(replace(job, (restore, &target), id, (staged, &schema)));
     match &target {
-        Target::Existing { id, .. } => replace(*id).await?,
+        Target::Existing { id, .. } => {
+            replace(*id).await?;
+            notes.extend(
+                dispatch
+                    .catalog()
+                    .cluster(*id)
+                    .into_iter()
+                    .flat_map(|it| replica_notes(it)),
+            );
+        }
         Target::New { name, owner } => {
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
@@ -98,6 +106,26 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &Staged) -> Resul
     );
     job.update(|it| it.notes = notes);
     Ok(())
+}
+
+/// What the owner of joined databases should know after a restore in place.
+fn replica_notes(cluster: &Cluster) -> Vec<String> {
+    let mut notes = Vec::new();
+    if cluster.replicas.values().any(|it| it.place.is_remote()) {
+        notes.push("the tables in joined databases are new: privileges, indexes and views that you had added there must be created again".to_owned());
+    }
+    let behind = cluster
+        .replicas
+        .values()
+        .filter(|it| it.state != ReplicaState::InSync);
+    notes.extend(behind.map(|it| {
+        format!(
+            "replica {} ({}) is not in sync, and gets the rows when it is repaired",
+            it.id,
+            it.place.engine().name()
+        )
+    }));
+    notes
 }
 
 /// Returns notes on the settings that are left out.
@@ -303,9 +331,9 @@ async fn page(
         let rows = source.lock().rows(&table, after).map_err(failed)?;
         if has_entry_limit && !rows.is_empty() {
             let context = Arc::new(constant_context(&schema));
-            let limit = Arc::new(AtomicBool::new(true));
-            let rules = Rules::compile(&schema, &table, &context, None, &limit)?;
-            rows.iter().try_for_each(|row| rules.check_entries(row))?;
+            if let Some(rules) = rules_of(&table, &context, true)? {
+                rows.iter().try_for_each(|row| rules.check_entries(row))?;
+            }
         }
         Ok(rows)
     })

@@ -12,6 +12,9 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
 use super::original::variable;
 
+/// The target of what a command tells about its progress. Unless the log takes it, it is printed.
+pub(super) const PROGRESS: &str = "pyql::progress";
+
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub(super) enum Format {
     Text,
@@ -70,6 +73,10 @@ fn lines(format: Format) -> impl Layer<Registry> {
     let level = variable("PYQL_DEBUG").map_or("warn", |_| "info");
     let filter = EnvFilter::try_from_default_env()
         .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off")));
+    let filter = match format!("{PROGRESS}=info").parse() {
+        Ok(progress) if format == Format::Json => filter.add_directive(progress),
+        _ => filter,
+    };
     let layer = fmt::layer().with_writer(std::io::stderr);
     let layer = match format {
         Format::Text => layer.with_ansi(std::io::stderr().is_terminal()).boxed(),

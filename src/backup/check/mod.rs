@@ -256,8 +256,17 @@ fn binding(context: &Context) -> Binding<'_> {
 
 fn check_expressions(table: &Arc<Table>, context: &Arc<Context>) -> Result<()> {
     scope::check()?;
-    for default in table.columns.iter().filter_map(|it| it.default.as_ref()) {
-        parse_expression(default)?;
+    let of_columns = table
+        .columns
+        .iter()
+        .flat_map(|it| it.default.iter().chain(&it.generated));
+    let triggers = context.schema.triggers.get(&table.id).into_iter().flatten();
+    let checks = table.checks.iter().map(|it| &it.expression);
+    for text in of_columns
+        .chain(checks)
+        .chain(triggers.flat_map(|it| &it.condition))
+    {
+        parse_expression(text)?;
     }
     for index in &table.indexes {
         let keys = index.columns.iter().filter_map(|it| match &it.key {
@@ -270,8 +279,28 @@ fn check_expressions(table: &Arc<Table>, context: &Arc<Context>) -> Result<()> {
             expect(is_fit, &index.name, "has keys that replicas cannot compute")?;
         }
     }
-    let has_entry_limit = Arc::new(AtomicBool::new(false));
-    Rules::compile(&context.schema, table, context, None, &has_entry_limit).map(drop)
+    rules_of(table, context, false).map(drop)
+}
+
+/// Returns `None` if a constraint or trigger names something that no longer exists. Statements can
+/// cause that, and the rows are worth restoring all the same.
+pub(super) fn rules_of(
+    table: &Arc<Table>,
+    context: &Arc<Context>,
+    has_entry_limit: bool,
+) -> Result<Option<Rules>> {
+    const MISSING: [SqlState; 5] = [
+        SqlState::UNDEFINED_TABLE,
+        SqlState::UNDEFINED_COLUMN,
+        SqlState::UNDEFINED_FUNCTION,
+        SqlState::UNDEFINED_OBJECT,
+        SqlState::INVALID_SCHEMA_NAME,
+    ];
+    let has_entry_limit = Arc::new(AtomicBool::new(has_entry_limit));
+    match Rules::compile(&context.schema, table, context, None, &has_entry_limit) {
+        Err(error) if MISSING.contains(&error.state()) => Ok(None),
+        rules => rules.map(Some),
+    }
 }
 
 fn check_view(view: &View, context: &Context) -> Result<()> {

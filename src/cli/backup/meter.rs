@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use crate::cli::logging::PROGRESS;
 use crate::runtime::{Instant, Runtime};
 
 /// The interval between two lines on a terminal, where each replaces the last, and elsewhere.
@@ -32,7 +33,7 @@ impl Meter {
 
     /// `total` is 0 if it is not known.
     pub(super) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
-        let (now, is_terminal) = (self.runtime.now(), std::io::stderr().is_terminal());
+        let (now, is_terminal) = (self.runtime.now(), is_terminal());
         if phase != self.phase || done < self.began.1 {
             (self.phase, self.began) = (phase.to_owned(), (now, done));
         }
@@ -48,10 +49,10 @@ impl Meter {
         self.shown = now;
         let pace = (done - self.began.1, now.since(self.began.0));
         let line = plain(&line(phase, (done, total), unit, pace));
-        let _ = match is_terminal {
-            true => write!(std::io::stderr(), "{CLEAR_LINE}{line}"),
-            false => writeln!(std::io::stderr(), "{line}"),
-        };
+        match is_terminal {
+            true => drop(write!(std::io::stderr(), "{CLEAR_LINE}{line}")),
+            false => say(&line),
+        }
     }
 }
 
@@ -88,8 +89,16 @@ fn shown_seconds(seconds: f64) -> String {
     }
 }
 
+fn is_logged() -> bool {
+    tracing::event_enabled!(target: PROGRESS, tracing::Level::INFO)
+}
+
+fn is_terminal() -> bool {
+    std::io::stderr().is_terminal() && !is_logged()
+}
+
 fn clear() {
-    if std::io::stderr().is_terminal() {
+    if is_terminal() {
         let _ = write!(std::io::stderr(), "{CLEAR_LINE}");
     }
 }
@@ -97,7 +106,10 @@ fn clear() {
 /// Prints a line to standard error.
 pub(super) fn say(text: &str) {
     clear();
-    let _ = writeln!(std::io::stderr(), "{}", plain(text));
+    match is_logged() {
+        true => tracing::info!(target: PROGRESS, "{}", plain(text)),
+        false => drop(writeln!(std::io::stderr(), "{}", plain(text))),
+    }
 }
 
 /// Keeps the texts of a backup from controlling the terminal.

@@ -122,7 +122,7 @@ impl Backup {
 }
 
 async fn list(place: &Place, runtime: &Runtime) -> Result<()> {
-    let all = shelf::list(&Store::open(&place.from, &place.s3, runtime)?).await?;
+    let all = shelf::list(&Store::open_existing(&place.from, &place.s3, runtime)?).await?;
     let heading = ["backup", "data cluster", "moment", "index", "rows", "state"];
     let mut lines = vec![heading.map(str::to_owned)];
     lines.extend(all.iter().map(line));
@@ -175,7 +175,7 @@ async fn verify(place: &Place, name: Option<&str>, runtime: &Runtime) -> Result<
         print(&format!("intact, {rows} rows\n"));
         return Ok(());
     }
-    let store = Store::open(&place.from, &place.s3, runtime)?;
+    let store = Store::open_existing(&place.from, &place.s3, runtime)?;
     let mut all = shelf::list(&store).await?;
     all.retain(|it| name.map_or(it.is_complete || it.head.is_err(), |name| name == it.name()));
     if all.is_empty() {

@@ -8,7 +8,7 @@ use clap::Args;
 use reqwest::{Method, StatusCode};
 use uuid::Uuid;
 
-use super::meter::Meter;
+use super::meter::{Meter, say};
 use super::transport::{body_of, unanswered};
 use crate::backup::message::{Failure, Progress, Request, State};
 use crate::cli::ask::{Nodes, URL};
@@ -142,6 +142,10 @@ impl Node {
             let now = self.runtime.now();
             if is_wrong || now >= *deadline.get_or_insert(now + RETRIES_MAX) {
                 return Err(error);
+            }
+            if tried == self.nodes.urls.len() {
+                let (reason, seconds) = (error.message(), RETRIES_MAX.as_secs());
+                say(&format!("{reason}; trying again for {seconds} s"));
             }
             self.runtime.sleep(RETRY).await;
         }

@@ -64,7 +64,7 @@ impl Restore {
             if self.from == STANDARD {
                 return restore(&node, Parts::of_input(), &request).await;
             }
-            let store = Store::open(&self.from, &self.s3, &runtime)?;
+            let store = Store::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
             let chosen = shelf::choose(all, self.backup.as_deref(), &request.cluster, request.at)?;
             let mut attempts = 1;

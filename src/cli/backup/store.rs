@@ -32,6 +32,16 @@ impl Store {
         }
     }
 
+    /// Opens a place from which backups are to be read.
+    pub(super) fn open_existing(place: &str, flags: &S3Flags, runtime: &Runtime) -> Result<Store> {
+        match Store::open(place, flags, runtime)? {
+            Store::Directory(path, _) if !runtime.disk().exists(&path) => {
+                Err(wrong(format!("the directory {place} does not exist")))
+            }
+            store => Ok(store),
+        }
+    }
+
     /// The names in a folder, or with an empty name in the place itself: of folders, or of files.
     pub(super) async fn list(&self, folder: &str, folders: bool) -> Result<Vec<String>> {
         let path = match self {

@@ -13,7 +13,7 @@ use super::shelf::{self, END, file_of, first_missing, folder_of};
 use super::store::Store;
 use super::transport::wrong;
 use crate::backup::format::{Head, Header, Kind, Part, damaged, shown_time};
-use crate::backup::message::{NO_JOB, Request};
+use crate::backup::message::{NO_JOB, Progress, Request};
 use crate::cli::run::{print, wait_for_signal};
 use crate::error::{Error, Result, SqlState};
 
@@ -26,13 +26,37 @@ pub(super) struct Taking {
     pub(super) keep: Option<NonZeroUsize>,
 }
 
+/// A backup of which the leader has a copy.
+struct Begun {
+    id: Uuid,
+    head: Head,
+    is_restorable: bool,
+}
+
+impl Begun {
+    /// Shows the leader's warnings. It has some only if the backup cannot be restored.
+    fn new(id: Uuid, head: Head, progress: &Progress) -> Begun {
+        let notes = &progress.notes;
+        notes.iter().for_each(|it| say(&format!("warning: {it}")));
+        Begun {
+            id,
+            head,
+            is_restorable: notes.is_empty(),
+        }
+    }
+}
+
 impl Taking {
     /// Writes a backup to standard output.
     pub(super) async fn write_output(&self) -> Result<()> {
         if std::io::stdout().is_terminal() {
             return Err(wrong("a backup is not written to a terminal"));
         }
-        let (id, head) = self.begin().await?;
+        let Begun {
+            id,
+            head,
+            is_restorable,
+        } = self.begin().await?;
         let write = async |_: &Header, part: Vec<u8>| {
             let mut output = std::io::stdout().lock();
             let written = output.write_all(&part).and_then(|()| output.flush());
@@ -41,7 +65,7 @@ impl Taking {
             })
         };
         let written = self.transfer((id, &head), 0, write).await;
-        let is_restorable = self.end(id).await;
+        self.node.end(id).await;
         written?;
         say(&summary(&head));
         expect_restorable(is_restorable)
@@ -114,12 +138,19 @@ impl Taking {
     }
 
     async fn attempt(&self, store: &Store) -> Result<(String, Head, bool)> {
-        let (id, head, folder) = match self.resumable(store).await? {
+        let (
+            Begun {
+                id,
+                head,
+                is_restorable,
+            },
+            folder,
+        ) = match self.resumable(store).await? {
             Some(found) => found,
             None => {
-                let (id, head) = self.begin().await?;
-                let folder = folder_of(id, &head);
-                (id, head, folder)
+                let begun = self.begin().await?;
+                let folder = folder_of(begun.id, &begun.head);
+                (begun, folder)
             }
         };
         let first = first_missing(store, &folder).await?;
@@ -144,19 +175,13 @@ impl Taking {
                 Some(_) => error,
             });
         }
-        Ok((folder, head, self.end(id).await))
-    }
-
-    /// Ends a job. Returns `false` if the leader has warned that its backup cannot be restored.
-    async fn end(&self, id: Uuid) -> bool {
-        let progress = self.node.progress(id).await;
         self.node.end(id).await;
-        !progress.is_ok_and(|it| !it.notes.is_empty())
+        Ok((folder, head, is_restorable))
     }
 
     /// The last backup of the data cluster in a place, if it is unfinished and the leader
     /// still has its copy.
-    async fn resumable(&self, store: &Store) -> Result<Option<(Uuid, Head, String)>> {
+    async fn resumable(&self, store: &Store) -> Result<Option<(Begun, String)>> {
         let last = shelf::list(store)
             .await?
             .into_iter()
@@ -169,7 +194,7 @@ impl Taking {
         };
         match self.node.progress(id).await {
             Ok(it) if it.is_waiting() && it.request == self.request() => {
-                Ok(Some((id, head, folder)))
+                Ok(Some((Begun::new(id, head, &it), folder)))
             }
             Err(error) if error.state() != NO_JOB => Err(error),
             _ => {
@@ -188,7 +213,7 @@ impl Taking {
     }
 
     /// Lets the leader copy the data cluster.
-    async fn begin(&self) -> Result<(Uuid, Head)> {
+    async fn begin(&self) -> Result<Begun> {
         let (node, id) = (&self.node, self.node.runtime.random_uuid());
         node.begin(id, &self.request()).await?;
         let progress = node.follow(id, &mut Meter::new(&node.runtime)).await?;
@@ -196,11 +221,8 @@ impl Taking {
             node.end(id).await;
             return Err(failure.into());
         }
-        progress
-            .notes
-            .iter()
-            .for_each(|it| say(&format!("warning: {it}")));
-        Ok((id, Part::open(&node.read_part(id, 0).await?)?.head()?))
+        let head = Part::open(&node.read_part(id, 0).await?)?.head()?;
+        Ok(Begun::new(id, head, &progress))
     }
 
     /// Passes on the parts from a number on. The leader reads each while the last is written.
