@@ -117,6 +117,36 @@ fn shows_no_status(group: &Group, removed: usize, member: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_away_deletes_dropped_replicas() {
+    let mut group = Group::start(3).await;
+    shows(&group.nodes[0], VOTERS, "1 2 3").await;
+    let first = leader(&group).await;
+    let (admin, away) = (group.admin(first).await, (first + 1) % 3);
+    assert_eq!(answer(&admin, "CREATE DATABASE gone").await, "");
+    let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
+    shows(&group.nodes[first], in_sync, "6").await;
+    let directory = data(&group, &away.to_string()).join("replicas");
+    let files = || {
+        let entries = directory.read_dir().expect("it exists").flatten();
+        entries
+            .filter(|it| it.path().extension().is_some_and(|it| it == "db"))
+            .count()
+    };
+    group.nodes[away].kill();
+    assert_eq!(
+        (files(), &*answer(&admin, "DROP DATABASE gone").await),
+        (2, "")
+    );
+    group.nodes[away].restart();
+    let began = Instant::now();
+    while files() != 1 {
+        assert!(began.elapsed() < REACH_MAX, "{} files", files());
+        tokio::time::sleep(PAUSE).await;
+    }
+    shows(&group.nodes[first], in_sync, "3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_are_removed_under_load() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;

@@ -72,11 +72,12 @@ impl Host {
         });
         let (stop, sweeping) = (tasks.token().clone(), host.clone());
         tasks.spawn("remove dropped replicas", async move {
+            let mut left = found::replicas(&sweeping.directory);
             loop {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = sweeping.runtime.sleep(SWEEP_EVERY) => sweeping.remove_dropped().await,
+                    () = sweeping.runtime.sleep(SWEEP_EVERY) => sweeping.remove_dropped(&mut left).await,
                 }
             }
         });
@@ -85,18 +86,28 @@ impl Host {
 
     /// Opens a replica, or returns it if it is open.
     pub async fn open(&self, cluster: &Cluster, replica: &Replica) -> Result<Arc<Embedded>, Fault> {
+        self.open_file(cluster.id, replica.id, cluster.created_at)
+            .await
+    }
+
+    async fn open_file(
+        &self,
+        cluster: ClusterId,
+        id: ReplicaId,
+        born: Index,
+    ) -> Result<Arc<Embedded>, Fault> {
         let _alone = self.opening.lock().await;
-        if let Some(known) = self.replicas.get(&replica.id) {
+        if let Some(known) = self.replicas.get(&id) {
             return Ok(known.clone());
         }
         let config = EmbeddedConfig {
-            path: found::path(&self.directory, cluster.id, replica.id),
-            cluster: cluster.id,
-            born: cluster.created_at,
+            path: found::path(&self.directory, cluster, id),
+            cluster,
+            born,
             user_copies: None,
         };
         let opened = Arc::new(Embedded::open(config, &self.runtime).await?);
-        self.replicas.insert(replica.id, opened.clone());
+        self.replicas.insert(id, opened.clone());
         Ok(opened)
     }
 
@@ -137,13 +148,22 @@ impl Host {
         has_caught_up
     }
 
-    /// Deletes the files of replicas that are no longer in the catalog.
-    async fn remove_dropped(&self) {
+    /// Deletes the files of replicas that are no longer in the catalog. `left` are those whose files
+    /// were there at the start and have not been opened: they may have been dropped meanwhile.
+    async fn remove_dropped(&self, left: &mut Vec<(ClusterId, ReplicaId)>) {
         let catalog = self.log.state().catalog.clone();
         let exists = |id: &ReplicaId| {
             let mut clusters = catalog.clusters.values();
             clusters.any(|cluster| cluster.replicas.contains_key(id))
         };
+        left.retain(|(_, id)| !self.replicas.contains_key(id));
+        // The entry that creates a later one may not have been applied here yet.
+        let is_dropped = |(_, id): &mut (_, ReplicaId)| id.0 < catalog.next_replica && !exists(id);
+        for (cluster, id) in Vec::from_iter(left.extract_if(.., is_dropped)) {
+            if let Err(fault) = self.open_file(cluster, id, Index(0)).await {
+                tracing::warn!(%fault, replica = %id, "the files of a dropped replica stay");
+            }
+        }
         let dropped = self.replicas.iter().map(|entry| *entry.key());
         let dropped: Vec<ReplicaId> = dropped.filter(|id| !exists(id)).collect();
         for id in dropped {

@@ -21,21 +21,29 @@ pub fn path(directory: &Path, cluster: ClusterId, replica: ReplicaId) -> PathBuf
     directory.join(format!("{cluster}-{replica}{ENDING}"))
 }
 
+/// The replicas that have a file in a directory.
+pub fn replicas(directory: &Path) -> Vec<(ClusterId, ReplicaId)> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let ids = entries.filter_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        let (cluster, replica) = name.strip_suffix(ENDING)?.rsplit_once('-')?;
+        Some((
+            ClusterId(cluster.parse().ok()?),
+            ReplicaId(replica.parse().ok()?),
+        ))
+    });
+    let mut ids: Vec<_> = ids.collect();
+    ids.sort_by_key(|(_, replica)| *replica);
+    ids
+}
+
 /// The highest index that most replicas of some data cluster have applied.
 pub fn applied_by_most(directory: &Path) -> Index {
-    let mut clusters: HashMap<String, Vec<Index>> = HashMap::new();
-    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let Some((cluster, _)) = name
-            .strip_suffix(ENDING)
-            .and_then(|name| name.rsplit_once('-'))
-        else {
-            continue;
-        };
+    let mut clusters: HashMap<ClusterId, Vec<Index>> = HashMap::new();
+    for (cluster, replica) in replicas(directory) {
         // An unreadable file is ignored here; it will be repaired.
-        if let Some(applied) = applied(&entry.path()) {
-            let of_cluster = clusters.entry(cluster.to_owned()).or_default();
-            of_cluster.push(applied);
+        if let Some(applied) = applied(&path(directory, cluster, replica)) {
+            clusters.entry(cluster).or_default().push(applied);
         }
     }
     let most = clusters.into_values().filter_map(|mut applied| {
