@@ -44,10 +44,11 @@ impl Dispatch {
         let entries = (floor.0 + 1).saturating_sub(self.log.first_index().0);
         let long = entries >= worthwhile.entries;
         if long || entries > 0 && self.log.size_up_to(floor).await? >= worthwhile.bytes {
-            self.compaction.advance(0, entries);
+            self.compaction.advance(0, entries, self.runtime.now());
             let compacted = self.log.compact(floor).await;
             let ended = compacted.as_ref().map(|_| self.runtime.unix_micros());
-            self.compaction.end(ended.map_err(ToString::to_string));
+            self.compaction
+                .end(ended.map_err(ToString::to_string), self.runtime.now());
             compacted?;
             tracing::debug!(%floor, "the log is compacted");
         }

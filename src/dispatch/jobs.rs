@@ -22,28 +22,39 @@ impl Dispatch {
 
     /// The jobs of the group and of these data clusters.
     pub fn jobs(&self, clusters: &[Arc<DataCluster>]) -> Vec<JobView> {
-        let catalog = self.catalog();
-        let mut jobs = vec![self.compaction.view("compact_log", "entries")];
-        let joining = self
-            .node_views()
-            .into_iter()
-            .filter(|(_, it)| it.state == "joining");
-        jobs.extend(joining.map(|(id, _)| JobView {
-            kind: "add_node",
-            subject: catalog.nodes.get(&id).map(|it| it.name.clone()),
+        let (catalog, now) = (self.catalog(), self.runtime.now());
+        let mut jobs = vec![self.compaction.view("compact_log", "entries", now)];
+        self.note_additions();
+        jobs.extend(self.additions.iter().map(|it| JobView {
+            subject: catalog.nodes.get(it.key()).map(|it| it.name.clone()),
             state: "running",
-            note: Some(format!("node {id} receives the log")),
-            ..JobView::default()
+            note: Some(format!("node {} receives the log", it.key())),
+            ..it.view("add_node", "entries", now)
         }));
         for cluster in clusters {
             jobs.extend(self.replicas_of(cluster).into_iter().filter_map(job_of));
             jobs.extend(catalog.cluster(cluster.id).map(|definition| JobView {
                 cluster: Some(definition.name.clone()),
                 subject: Some(cluster.id.to_string()),
-                ..cluster.replicas.comparison.view("compare", "tables")
+                ..cluster.replicas.comparison.view("compare", "tables", now)
             }));
         }
         jobs
+    }
+
+    /// Records how much of the log the joining nodes have.
+    pub(super) fn note_additions(&self) {
+        let mut joining = self.node_views();
+        joining.retain(|_, it| it.state == "joining");
+        self.additions.retain(|id, _| joining.contains_key(id));
+        let (total, now) = (self.log.with_state(|it| it.applied.0), self.runtime.now());
+        for (id, node) in joining {
+            let done = node.behind.map_or(0, |it| total.saturating_sub(it));
+            self.additions
+                .entry(id)
+                .or_default()
+                .advance(done, total, now);
+        }
     }
 }
 
@@ -66,6 +77,7 @@ fn job_of(replica: ReplicaView) -> Option<JobView> {
         done: replica.rows_done,
         total: replica.rows_total,
         unit: Some("rows"),
+        seconds_left: replica.seconds_left,
         finished: None,
         note: replica.phase.map(str::to_owned).or(replica.reason),
     })

@@ -125,6 +125,8 @@ pub struct Dispatch {
     detoured: DashMap<(ClusterId, ReplicaId), Arc<Remote>>,
     system: Arc<System>,
     compaction: Recurring,
+    /// How much of the log the nodes have that are joining.
+    additions: DashMap<NodeId, Recurring>,
     keeping: keeping::Keeping,
     presences: Arc<presence::Presences>,
     ids: Arc<TransactionIds>,
@@ -210,6 +212,7 @@ impl Dispatch {
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
             compaction: Recurring::default(),
+            additions: DashMap::new(),
             keeping: keeping::Keeping::new(parts.kept_log),
             seeds: DashMap::new(),
             detoured: DashMap::new(),

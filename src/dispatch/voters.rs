@@ -114,6 +114,7 @@ impl Dispatch {
 
     /// Brings the members of the log closer to the nodes in the catalog.
     pub(super) async fn tend_voters(&self) -> Result<()> {
+        self.note_additions();
         self.log.complete_change().await?;
         let (catalog, members) = (self.catalog(), self.log.members());
         for id in members.iter().filter(|it| catalog.was_removed(**it)) {

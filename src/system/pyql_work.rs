@@ -36,6 +36,7 @@ pub(super) fn relations() -> [Relation; 3] {
         ("unit", Type::Text),
         ("finished", Type::Timestamptz(None)),
         ("note", Type::Text),
+        ("seconds_left", Type::Float8),
     ];
     [
         Relation::new(9007, Namespace::Pyql, "quorum", &of_quorum, quorum),
@@ -111,6 +112,7 @@ fn jobs(view: &CatalogView) -> Rows {
             job.finished
                 .map_or(Value::Null, |it| Value::Timestamptz(it + UNIX_EPOCH)),
             optional(job.note.as_deref()),
+            job.seconds_left.map_or(Value::Null, Value::Float),
         ]
     };
     let is_shown = |job: &&JobView| job.cluster.is_some() || view.user.kind == UserKind::Admin;

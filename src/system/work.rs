@@ -109,6 +109,7 @@ pub struct JobView {
     pub done: Option<u64>,
     pub total: Option<u64>,
     pub unit: Option<&'static str>,
+    pub seconds_left: Option<f64>,
     /// When it was last completed, in microseconds since 1970.
     pub finished: Option<i64>,
     pub note: Option<String>,

@@ -88,8 +88,12 @@ fn job(row: &Json) -> [String; 6] {
         ["kind", "cluster", "replica", "state", "note"].map(|it| cell(row, it));
     let progress = match ["done", "total", "unit"].map(|it| cell(row, it)) {
         [done, ..] if done.is_empty() => done,
-        [done, total, unit] if total.is_empty() => format!("{done} {unit}"),
+        [done, total, unit] if total.is_empty() || total == "0" => format!("{done} {unit}"),
         [done, total, unit] => format!("{done} of {total} {unit}"),
+    };
+    let progress = match row.get("seconds_left").and_then(Json::as_f64) {
+        Some(seconds) if !progress.is_empty() => format!("{progress}, {seconds:.0} s left"),
+        _ => progress,
     };
     [kind, cluster, replica, state, progress, note]
 }

@@ -124,10 +124,11 @@ impl Replicas {
             let began = self.runtime.now();
             self.compare_all(&mut round).await;
             self.take_out_losers(&round);
-            self.comparison.end(match round.incomplete {
+            let outcome = match round.incomplete {
                 true => Err("the last run could not compare everything".to_owned()),
                 false => Ok(self.runtime.unix_micros()),
-            });
+            };
+            self.comparison.end(outcome, self.runtime.now());
             if !round.incomplete {
                 let took = self.runtime.now().since(began);
                 self.metrics.comparison.record(took);
@@ -174,7 +175,7 @@ impl Replicas {
         let subjects = tables.into_iter().map(Subject::Table);
         for (done, subject) in (0..).zip(subjects.chain([Subject::Outcomes])) {
             if !round.hurries {
-                self.comparison.advance(done, total);
+                self.comparison.advance(done, total, self.runtime.now());
             }
             let late = |found| self.runtime.now().since(found) > FINISH_MAX;
             if round.found_at.is_some_and(late) {
