@@ -133,9 +133,22 @@ impl Dispatch {
         }
     }
 
+    /// Asks a program what its database is and has.
+    pub async fn ask_program(
+        &self,
+        cluster: ClusterId,
+        program: Program,
+    ) -> Result<Description, Fault> {
+        let remote = self.to_program(program, None, (cluster, NO_REPLICA));
+        remote
+            .map_err(|error| Fault::Failed(error.to_string()))?
+            .describe()
+            .await
+    }
+
+    /// The same for one that wants to join.
     async fn describe(&self, cluster: ClusterId, program: Program) -> Result<Description> {
-        let remote = self.to_program(program.clone(), None, (cluster, NO_REPLICA))?;
-        let described = remote.describe().await;
+        let described = self.ask_program(cluster, program.clone()).await;
         described.map_err(|fault| match &fault {
             Fault::Unreachable(reason) if reason.ends_with(PAIRED_ELSEWHERE) => {
                 let message = format!("endpoint {} cannot join: {PAIRED_ELSEWHERE}", program.address);

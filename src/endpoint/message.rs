@@ -17,6 +17,7 @@ use super::{
 };
 use crate::catalog::Counters;
 use crate::catalog::EngineKind;
+use crate::catalog::group::Version;
 use crate::catalog::schema::Schema;
 use crate::log::command::{Batch, SchemaEntry};
 use crate::types::Row;
@@ -270,6 +271,19 @@ pub struct Description {
     pub cluster: Option<ClusterId>,
     /// The tables of other programs.
     pub tables: Vec<String>,
+    /// `None` from programs of earlier versions.
+    #[serde(default)]
+    pub machine: Option<Machine>,
+}
+
+/// What a program tells about itself, for `pyql doctor`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Machine {
+    pub version: Version,
+    /// Its clock, in microseconds since 1970.
+    pub time: i64,
+    /// The free and the total bytes of the disk on which it stores copies.
+    pub disk: Option<[u64; 2]>,
 }
 
 /// A random number that identifies one attempt to bring tables.

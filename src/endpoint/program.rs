@@ -18,12 +18,14 @@ use super::answer::Called;
 use super::directory::failed;
 use super::fetching::Fetching;
 use super::message::{
-    self, Answer, Call, Content, Description, Order, OrderedEntry, Outcome, PieceOf, Request,
+    self, Answer, Call, Content, Description, Machine, Order, OrderedEntry, Outcome, PieceOf,
+    Request,
 };
 use super::running::Running;
 use super::user_database::{Opened, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
 use crate::catalog::Counters;
+use crate::catalog::group::Version;
 use crate::engine::sqlite::{StorageError, copy};
 use crate::error::{Error, Result as ErrorResult, SqlState};
 use crate::log::command::PieceList;
@@ -251,6 +253,11 @@ impl Program {
             process: self.process,
             cluster,
             tables,
+            machine: Some(Machine {
+                version: Version::current(),
+                time: self.runtime.unix_micros(),
+                disk: self.runtime.disk().space(&self.directory),
+            }),
         }))
     }
 

@@ -33,6 +33,9 @@ pub(super) async fn examine(
         ("versions", machines::versions(&checkup)),
         ("certificates", machines::certificates(&checkup)),
     ];
+    if !checkup.programs.is_empty() {
+        checks.insert(1, ("endpoints", machines::endpoints(&checkup)));
+    }
     // The rest may take a while.
     print(&report(&checks));
     let printed = checks.len();

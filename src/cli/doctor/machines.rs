@@ -1,9 +1,10 @@
-//! The checks of the nodes: whether they answer, their clocks, disks, versions and certificates.
+//! The checks of the nodes and of the programs beside databases: whether they answer, their
+//! clocks, disks, versions and certificates.
 
 use std::collections::BTreeMap;
 
 use super::findings::{Finding, or_ok};
-use crate::frontend::http::checkup::{Checkup, Examined, Vitals};
+use crate::frontend::http::checkup::{Checkup, Examined, ExaminedProgram, Vitals};
 
 /// Times are in microseconds.
 const SECOND: i64 = 1_000_000;
@@ -24,6 +25,10 @@ const RENEWAL_DAYS: i64 = 30;
 fn told(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
     let nodes = checkup.nodes.iter();
     nodes.filter_map(|it| Some((it.id, it.vitals.as_ref()?)))
+}
+
+fn name_of(program: &ExaminedProgram) -> String {
+    format!("pyql rest at {}", program.address)
 }
 
 pub(super) fn has_leader(checkup: &Checkup) -> bool {
@@ -60,6 +65,10 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
 fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
     let says = |what| format!("node {} at {} {what}", node.id, node.address);
     Some(match &node.vitals {
+        None if !node.answers && !has_leader => Finding::problem(
+            says("does not answer"),
+            "Start it, or open its --peer port.",
+        ),
         None if !node.answers => Finding::problem(
             says("does not answer"),
             format!(
@@ -83,12 +92,31 @@ fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
     })
 }
 
+/// Checks that each `pyql rest` answers and reaches its database.
+pub(super) fn endpoints(checkup: &Checkup) -> Vec<Finding> {
+    const ADVICE: &str =
+        "Start it, or its database. Until then its clock, disk and version are not checked.";
+    let findings = checkup.programs.iter().filter_map(|it| {
+        let text = format!("{}: {}", name_of(it), it.failure.as_ref()?);
+        Some(Finding::warning(text, ADVICE))
+    });
+    let count = checkup.programs.len();
+    or_ok(findings.collect(), format!("{count} of {count} answer"))
+}
+
 /// `own` is the clock of this machine, in the terms of [`Examined::clock`]. The clocks that differ
 /// from the most others are taken to be wrong.
 pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
     let nodes = checkup.nodes.iter();
     let nodes = nodes.filter_map(|it| Some((format!("node {}", it.id), it.clock?)));
-    let clocks: Vec<_> = nodes.chain([("this machine".to_owned(), own)]).collect();
+    let programs = checkup
+        .programs
+        .iter()
+        .filter_map(|it| Some((name_of(it), it.clock?)));
+    let clocks: Vec<_> = nodes
+        .chain(programs)
+        .chain([("this machine".to_owned(), own)])
+        .collect();
     // How far a clock is certainly ahead of each other one, or behind it.
     let differences = |[least, most]: [i64; 2]| {
         let all = clocks.iter().map(|(name, other)| {
@@ -123,17 +151,24 @@ pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
 
 pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
     const ADVICE: &str = "Free space on the disk of its --data, or enlarge it.";
-    let findings = told(checkup).filter_map(|(id, vitals)| {
-        if vitals.refuses_writes {
-            let text = format!("the disk of node {id} is too full for writes");
+    let nodes = told(checkup).map(|(id, it)| (format!("node {id}"), it.disk, it.refuses_writes));
+    let programs = checkup.programs.iter();
+    let programs = programs.filter_map(|it| Some((name_of(it), it.machine.as_ref()?.disk, false)));
+    let all: Vec<_> = nodes.chain(programs).collect();
+    let findings = all.iter().filter_map(|(name, disk, refuses_writes)| {
+        if *refuses_writes {
+            let text = format!("the disk of {name} is too full for writes");
             return Some(Finding::problem(text, ADVICE));
         }
-        let [free, size] = vitals.disk?;
+        let [free, size] = (*disk)?;
         let wanted = (size / 100 * FREE_PERCENT_MIN).clamp(FREE_BYTES_MIN, PLENTY_BYTES);
-        let text = format!("node {id} has {} of {} free", bytes(free), bytes(size));
+        let text = format!("{name} has {} of {} free", bytes(free), bytes(size));
         (free < wanted).then(|| Finding::warning(text, ADVICE))
     });
-    let least = told(checkup).filter_map(|(_, it)| Some(it.disk?[0])).min();
+    let least = all
+        .iter()
+        .filter_map(|(_, disk, _)| Some((*disk)?[0]))
+        .min();
     let fine = least.map(|it| format!("at least {} free", bytes(it)));
     or_ok(
         findings.collect(),
@@ -163,7 +198,19 @@ pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     let text = versions.collect::<Vec<_>>().join("; ");
     let advice = "Finish the upgrade, one node at a time. New features wait for the last one.";
     let mixed = (nodes_by_version.len() > 1).then(|| Finding::warning(text.clone(), advice));
-    or_ok(Vec::from_iter(mixed), text)
+    let answering = checkup.programs.iter().filter(|it| it.failure.is_none());
+    let others = answering.filter_map(|program| {
+        let version = program.machine.as_ref().map(|it| &it.version);
+        let is_usual =
+            version.is_some_and(|it| nodes_by_version.contains_key(&(it.format, &*it.release)));
+        let release = version.map_or("0.1.0", |it| &it.release);
+        let text = format!(
+            "{} has version {release}, unlike the nodes",
+            name_of(program)
+        );
+        (!is_usual).then(|| Finding::warning(text, "Restart it with the version of the nodes."))
+    });
+    or_ok(mixed.into_iter().chain(others).collect(), text)
 }
 
 /// Checks those for PostgreSQL clients. The nodes know each other by keys that do not end.
@@ -194,6 +241,7 @@ mod tests {
     use super::*;
     use crate::catalog::group::Version;
     use crate::cli::doctor::findings::Severity;
+    use crate::endpoint::message::Machine;
 
     /// Three healthy nodes, of which the last one is changed.
     fn group(change: impl FnOnce(&mut Examined, &mut Vitals)) -> Checkup {
@@ -216,11 +264,15 @@ mod tests {
         change(&mut last, &mut vitals);
         last.vitals = last.answers.then_some(vitals);
         let nodes = vec![node(1), node(2), last];
-        Checkup { time: 0, nodes }
+        Checkup {
+            time: 0,
+            nodes,
+            programs: Vec::new(),
+        }
     }
 
     fn found(checkup: &Checkup, own_clock: [i64; 2]) -> String {
-        let checks = [nodes, disks, versions, certificates].map(|check| check(checkup));
+        let checks = [nodes, endpoints, disks, versions, certificates].map(|check| check(checkup));
         let all = checks
             .into_iter()
             .flatten()
@@ -273,6 +325,33 @@ mod tests {
             |_, it| it.certificate_ends = Some(29 * DAY),
             "Warning: the certificate of node 3 ends in 29 days",
         );
+    }
+
+    #[test]
+    fn programs_beside_databases_are_checked() {
+        let mut checkup = group(|_, _| {});
+        let program = |address: &str, machine, clock| ExaminedProgram {
+            address: address.to_owned(),
+            failure: address.starts_with('c').then(|| "no answer".to_owned()),
+            machine,
+            clock,
+        };
+        let neglected = Machine {
+            version: Version::current(),
+            time: 0,
+            disk: Some([5 << 20, 1 << 30]),
+        };
+        checkup.programs = vec![
+            program("a:1", Some(neglected), Some([9 * SECOND; 2])),
+            program("b:1", None, None),
+            program("c:1", None, None),
+        ];
+        let expected = "\
+Warning: pyql rest at c:1: no answer
+Warning: pyql rest at a:1 has 5 MiB of 1.0 GiB free
+Warning: pyql rest at b:1 has version 0.1.0, unlike the nodes
+Warning: pyql rest at a:1 is 9.0 s ahead of node 1";
+        assert_eq!(found(&checkup, [0, 0]), expected);
     }
 
     #[test]

@@ -80,7 +80,7 @@ fn replica(replica: &Replica) -> Option<Finding> {
         ),
         (_, "out_of_sync") => Finding::warning(
             text,
-            "It is repaired once its node or its `pyql rest` answers and has room. Check that one.",
+            "It is repaired once its node, or its `pyql rest` and its database, run and have room.",
         ),
         _ => Finding::warning(text, WAIT),
     })

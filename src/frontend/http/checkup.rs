@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Limited};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -19,11 +19,12 @@ use serde_json::json;
 use super::Http;
 use super::error::{Failure, ok};
 use super::request::Operator;
-use crate::catalog::Node;
 use crate::catalog::group::Version;
+use crate::catalog::{Node, Place, Program};
+use crate::endpoint::message::Machine;
 use crate::error::Error;
 use crate::peer;
-use crate::types::id::NodeId;
+use crate::types::id::{ClusterId, NodeId};
 
 /// The path of a [`Checkup`], and that of the [`Vitals`] of the node that is asked.
 pub const GROUP: &str = "/pyql/checkup";
@@ -44,6 +45,20 @@ pub struct Checkup {
     /// The time of the node that was asked, in microseconds since 1970.
     pub time: i64,
     pub nodes: Vec<Examined>,
+    /// The programs beside databases.
+    #[serde(default)]
+    pub programs: Vec<ExaminedProgram>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ExaminedProgram {
+    pub address: String,
+    /// Why it has not described its database.
+    pub failure: Option<String>,
+    /// `None` also if its version is too old to tell.
+    pub machine: Option<Machine>,
+    /// See [`Examined::clock`].
+    pub clock: Option<[i64; 2]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,9 +124,43 @@ async fn group(
     }
     let catalog = dispatch.catalog();
     let nodes = catalog.nodes.values();
-    let nodes = join_all(nodes.map(|node| examine(&http, node, &headers))).await;
-    let time = dispatch.runtime().unix_micros();
-    Ok(ok(&json!(Checkup { time, nodes })))
+    let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
+    let mut programs = Vec::new();
+    for cluster in catalog.clusters.values() {
+        for replica in cluster.replicas.values() {
+            if let Place::Remote(program) = &replica.place {
+                programs.push(examine_program(&http, cluster.id, program));
+            }
+        }
+    }
+    let (nodes, programs) = join(nodes, join_all(programs)).await;
+    Ok(ok(&json!(Checkup {
+        time: dispatch.runtime().unix_micros(),
+        nodes,
+        programs,
+    })))
+}
+
+async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> ExaminedProgram {
+    let runtime = http.dispatch.runtime();
+    let (sent, asked) = (
+        runtime.unix_micros(),
+        http.dispatch.ask_program(cluster, program.clone()),
+    );
+    let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
+        Ok(Ok(description)) => (description.machine, None),
+        Ok(Err(fault)) => (None, Some(fault.to_string())),
+        Err(_) => (None, Some("no answer in time".to_owned())),
+    };
+    let own = [runtime.unix_micros(), sent];
+    ExaminedProgram {
+        failure,
+        address: program.address.clone(),
+        clock: machine
+            .as_ref()
+            .map(|it| own.map(|own| it.time.saturating_sub(own))),
+        machine,
+    }
 }
 
 async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
