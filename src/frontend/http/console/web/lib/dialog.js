@@ -36,7 +36,9 @@ export function ask({ title, text, fields, action, isDangerous, act }) {
         );
         footer.firstChild.focus();
       }
-      refresh();
+      await refresh();
+      // The button that opened the dialog may have gone with its object.
+      if (document.activeElement === document.body) document.querySelector("main")?.focus({ preventScroll: true });
     } catch (error) {
       fill(problem, failure(error));
     }

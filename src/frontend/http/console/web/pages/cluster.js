@@ -1,7 +1,7 @@
 // The page of the cluster: its nodes, its data clusters with their replicas, and its jobs.
 
 import { h, patch } from "../lib/dom.js";
-import { count, number, sentence, words } from "../lib/format.js";
+import { count, duration, number, sentence, words } from "../lib/format.js";
 import { clusters, lagOf, live, watch } from "../lib/live.js";
 import { badge, button, card, empty, heading, progress, stateBadge, table } from "../lib/widgets.js";
 import { addEndpoint, addNode, createCluster, removeEndpoint, removeNode } from "./members.js";
@@ -79,7 +79,8 @@ function dataCluster(cluster) {
     mayChange && button("Add endpoint", () => addEndpoint(cluster), { icon: "add" }),
   ];
   const tiles = replicas.map((it) => replicaTile(it, isLed(), mayChange && (() => removeEndpoint(cluster, it))));
-  return card({ title: name, note: `Data cluster of ${owner}`, actions }, h("ul.replicas", tiles));
+  const hint = cluster.may_manage && !cluster.may_connect ? ". Share it with yourself to change its endpoints." : "";
+  return card({ title: name, note: `Data cluster of ${owner}${hint}`, actions }, h("ul.replicas", tiles));
 }
 
 /** The jobs that do something, or wait for something other than their next turn. */
@@ -89,6 +90,7 @@ function jobs() {
   const done = (it) => [
     progress(it.done, it.total, words(it.kind)),
     `${number(it.done)} of ${number(it.total)} ${it.unit}`,
+    it.seconds_left > 0 && ` · ${duration(it.seconds_left)} left`,
   ];
   const columns = [
     ["Job", (it) => h("strong", words(it.kind))],

@@ -75,11 +75,16 @@ export function addEndpoint({ name }) {
     ],
     action: "Add endpoint",
     act: async ({ address, token, bring, replace }, signal) => {
-      const parameters = [address.trim(), token.trim(), bring ? null : "{}", String(Boolean(replace))];
+      const parameters = [address.trim(), tokenIn(token), bring ? null : "{}", String(Boolean(replace))];
       const joined = await sql(name, "CALL pyql.join($1, $2, tables => $3, replace => $4)", parameters, signal);
       return outcome(`Added ${address} to ${name}.`, joined);
     },
   });
+}
+
+/** Accepts the whole answer that has the token, too. */
+function tokenIn(text) {
+  return /^\s*\{.*:\s*"([^"]+)"\s*\}\s*$/.exec(text)?.[1] ?? text.trim();
 }
 
 export function removeEndpoint({ name }, replica) {
