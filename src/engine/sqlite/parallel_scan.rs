@@ -149,8 +149,9 @@ impl Scan {
                     .wait_while(&mut results, |it| it.working > 0);
             });
         }
-        self.is_abandoned.store(true, Ordering::Relaxed);
+        // A helper that has come too late may fail when it is stopped, which must not count.
         let mut results = self.results.lock();
+        self.is_abandoned.store(true, Ordering::Relaxed);
         let groups = std::mem::take(&mut results.groups);
         results.failure.take().map_or(Ok(groups), Err)
     }
