@@ -7,6 +7,7 @@ import builtins
 import importlib.util
 import itertools
 import json
+import re
 import sys
 import tempfile
 import time
@@ -22,6 +23,8 @@ OURS, THEIRS = map(int, sys.argv[3:5])
 BUILT_IN = {"coll-catalog", "coll-cast", "coll-tablespace", "coll-language"}
 # Properties that tell how PostgreSQL stores things, and the lists of types that only it has.
 STORAGE = {"xmin", "tgqual", "indclass", "hastoasttable", "vacuum_table", "vacuum_toast", "current_value", "edit_types"}
+# An option that the server of PostgreSQL 15.20 gives to columns by itself.
+OWN_OPTION = "pg_attver"
 # So many of the children of such a node are opened.
 SAMPLE = 2
 
@@ -159,13 +162,17 @@ def trees():
 
 
 def definitions():
-    same("SQL", *(tabs(it, "sql", str) for it in servers))
+    own = re.compile(rf"\n*ALTER [^\n]*\n    ALTER COLUMN [^\n]*\n    SET \({OWN_OPTION}=\d+\);")
+    lines = lambda sql: [line for line in own.sub("", str(sql)).splitlines() if line]
+    same("SQL", *(tabs(it, "sql", lines) for it in servers))
 
 
 def without_oids(value):
     if isinstance(value, dict):
         return {key: without_oids(it) for key, it in value.items() if key not in STORAGE}
     if isinstance(value, list):
+        if len(value) == 1 and isinstance(value[0], dict) and value[0].get("name") == OWN_OPTION:
+            return None
         return [without_oids(it) for it in value]
     return "oid" if str(value).isdigit() and int(value) >= 9000 else value
 
