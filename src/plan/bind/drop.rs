@@ -326,6 +326,23 @@ impl Definer<'_> {
         }
     }
 
+    /// Adds a notice for each object that was dropped with `what`. Without CASCADE, they are an
+    /// error.
+    pub(super) fn report_dropped(
+        &mut self,
+        dropped: &[String],
+        what: &str,
+        cascade: bool,
+    ) -> Result<()> {
+        if !cascade && !dropped.is_empty() {
+            let details = dropped.iter().map(|it| format!("{it} depends on {what}"));
+            return Err(has_dependents(what, &details.collect::<Vec<_>>()));
+        }
+        self.notices
+            .extend(dropped.iter().map(|it| format!("drop cascades to {it}")));
+        Ok(())
+    }
+
     /// The name of a relation in messages.
     pub(super) fn shown(&self, namespace: Namespace, name: &str) -> String {
         names::shown_name(namespace, name, self.binding.context)

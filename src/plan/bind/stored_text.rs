@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::callers::Called;
 use super::define::Definer;
-use super::drop::has_dependents;
 use super::named_object::{Kind, NamedObject};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{IndexKey, Schema, Table};
@@ -64,13 +63,7 @@ impl Definer<'_> {
                 self.remove_routine(routine)?;
             }
         }
-        if !cascade && !dropped.is_empty() {
-            let details = dropped.iter().map(|it| format!("{it} depends on {what}"));
-            return Err(has_dependents(what, &details.collect::<Vec<_>>()));
-        }
-        self.notices
-            .extend(dropped.iter().map(|it| format!("drop cascades to {it}")));
-        Ok(())
+        self.report_dropped(&dropped, what, cascade)
     }
 
     fn edit_texts(&mut self, edit: Edit<'_>) -> Result<()> {

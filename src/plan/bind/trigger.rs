@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::define::Definer;
-use super::drop::has_dependents;
 use super::scope::Clause;
 use super::trigger_condition::{NEW, OLD, canonical, names_column, trigger_condition};
 use super::trigger_kind::check_kind;
@@ -213,16 +212,7 @@ impl Definer<'_> {
         let users = self.triggers_using(table, column)?;
         let dropped =
             self.drop_triggers(table.id, |it| users.iter().any(|user| user.id == it.id))?;
-        if !cascade && !dropped.is_empty() {
-            let details: Vec<_> = dropped
-                .iter()
-                .map(|it| format!("{it} depends on {what}"))
-                .collect();
-            return Err(has_dependents(what, &details));
-        }
-        self.notices
-            .extend(dropped.iter().map(|it| format!("drop cascades to {it}")));
-        Ok(())
+        self.report_dropped(&dropped, what, cascade)
     }
 
     /// Fails if a trigger uses a column whose type is to change.

@@ -104,13 +104,8 @@ fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     Ok(Value::text(shown.text))
 }
 
-/// Finds the names of relations in a stored text, as in
-/// `nextval('t_id_seq'::regclass)`.
-pub fn relation_names(stored: &str) -> Vec<Range<usize>> {
-    names_before(stored, "'::regclass")
-}
-
-/// The same for the constants that end with another cast, including its quote.
+/// Finds the names in the constants of a stored text that end with a cast, such as `'::regclass`
+/// in `nextval('t_id_seq'::regclass)`.
 pub fn names_before(stored: &str, cast: &str) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 0);
     if !stored.contains(cast) {
