@@ -161,10 +161,16 @@ def trees():
     same("refused tabs", {key: it for key, it in ours.items() if key not in theirs}, {})
 
 
+def without_own_option(sql):
+    option = rf"\n\nALTER [^\n]*\n    ALTER COLUMN [^\n]*\n    SET \({OWN_OPTION}=\d+\);"
+    # In the SQL of a table, a blank line follows a column's comment only if that has options.
+    before_statistics = rf"(?<=';){option}\n(?=\nALTER [^\n]*\n    ALTER COLUMN [^\n]* SET STATISTICS)"
+    is_table = str(sql).startswith("-- Table:")
+    return re.sub(f"{before_statistics}|{option}" if is_table else option, "", str(sql))
+
+
 def definitions():
-    own = re.compile(rf"\n*ALTER [^\n]*\n    ALTER COLUMN [^\n]*\n    SET \({OWN_OPTION}=\d+\);")
-    lines = lambda sql: [line for line in own.sub("", str(sql)).splitlines() if line]
-    same("SQL", *(tabs(it, "sql", lines) for it in servers))
+    same("SQL", *(tabs(it, "sql", without_own_option) for it in servers))
 
 
 def without_oids(value):
