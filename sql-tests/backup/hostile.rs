@@ -53,14 +53,9 @@ fn forge(tool: &Tool, parts: &Parts) -> &'static str {
     "restore --from - --cluster company --replace <forged"
 }
 
-fn table<'a>(schema: &'a mut Schema, name: &str) -> &'a mut Table {
-    Arc::make_mut(
-        schema
-            .tables
-            .values_mut()
-            .find(|it| it.name == name)
-            .expect("it is there"),
-    )
+fn table(schema: &mut Schema, name: &str, change: fn(&mut Table)) {
+    let found = schema.tables.values().find(|it| it.name == name);
+    schema.tables.update(found.expect("it is there").id, change);
 }
 
 fn view(schema: &mut Schema) -> &mut View {
@@ -71,32 +66,39 @@ type Forgery = (&'static str, fn(&mut Schema));
 
 const FORGERIES: [Forgery; 15] = [
     ("cannot have the id", |it| {
-        table(it, "audit").id.0 = u32::MAX
+        table(it, "audit", |it| it.id.0 = u32::MAX);
     }),
     ("cannot have the id", |it| {
         view(it).rule = ObjectId(view(it).id.0)
     }),
     ("unknown schema", |it| {
-        table(it, "audit").namespace = Namespace::PgCatalog
+        table(it, "audit", |it| it.namespace = Namespace::PgCatalog);
     }),
     ("the table name", |it| {
-        table(it, "audit").name = "_pyql_position".to_owned()
+        table(it, "audit", |it| it.name = "_pyql_position".to_owned());
     }),
     ("no proper key", |it| {
-        table(it, "accounts").key = PrimaryKey::None
+        table(it, "accounts", |it| it.key = PrimaryKey::None);
     }),
     ("is not valid", |it| {
-        table(it, "accounts").columns[3].ty = Type::Char(Some(u32::MAX))
+        table(it, "accounts", |it| {
+            it.columns[3].ty = Type::Char(Some(u32::MAX))
+        });
     }),
     ("unknown columns", |it| {
-        table(it, "accounts").indexes[0].columns[0].key = IndexKey::Column(ColumnId(99))
+        table(it, "accounts", |it| {
+            it.indexes[0].columns[0].key = IndexKey::Column(ColumnId(99))
+        });
     }),
     ("cannot compute", |it| {
-        table(it, "accounts").indexes[0].columns[0].key =
-            IndexKey::Expression("random()".to_owned(), Type::Float8);
+        table(it, "accounts", |it| {
+            it.indexes[0].columns[0].key = IndexKey::Expression("random()".to_owned(), Type::Float8)
+        });
     }),
     ("syntax error", |it| {
-        table(it, "accounts").checks[0].expression = "true); DROP TABLE x; --".to_owned()
+        table(it, "accounts", |it| {
+            it.checks[0].expression = "true); DROP TABLE x; --".to_owned()
+        });
     }),
     ("depends on itself", |it| {
         let view = view(it);
@@ -111,12 +113,12 @@ const FORGERIES: [Forgery; 15] = [
         Arc::make_mut(root).parent = Some((*id, Bound::Default));
     }),
     ("no valid sequence", |it| {
-        it.sequences
-            .values_mut()
-            .for_each(|it| Arc::make_mut(it).increment = 0)
+        for id in it.sequences.clone().keys() {
+            it.sequences.update(*id, |it| it.increment = 0);
+        }
     }),
     ("invalid input syntax", |it| {
-        table(it, "audit").columns[0].ty = Type::Int4
+        table(it, "audit", |it| it.columns[0].ty = Type::Int4);
     }),
 ];
 
@@ -151,7 +153,9 @@ async fn forged_backups_are_refused() {
     let of_admin = with_definitions(&parts, |it| {
         let (schema, admin) = (Arc::make_mut(&mut it.schema), UserId(uuid::Uuid::new_v4()));
         let function = schema.routines.keys().next().expect("it is there").0;
-        Arc::make_mut(schema.rights.entry(function).or_default()).owner = Some(Role::User(admin));
+        let mut rights = schema.rights_of(function).clone();
+        rights.owner = Some(Role::User(admin));
+        schema.rights.insert(function, Arc::new(rights));
         it.roles.insert(admin, "admin".to_owned());
     });
     tool.fails(forge(&tool, &of_admin), "must be member of role \"admin\"");

@@ -70,9 +70,11 @@ impl Renumbering {
             other => other,
         };
         Schema {
-            tables: map(&old.tables, table, |it| Arc::new(self.heading(it))),
+            tables: map(old.tables.iter(), table, |it| Arc::new(self.heading(it))),
             views: map(&old.views, table, |it| Arc::new(self.view(it))),
-            sequences: map(&old.sequences, object, |it| Arc::new(self.sequence(it))),
+            sequences: map(old.sequences.iter(), object, |it| {
+                Arc::new(self.sequence(it))
+            }),
             routines: map(&old.routines, object, |it| Arc::new(self.routine(it))),
             triggers: map(&old.triggers, table, Vec::clone),
             disabled_triggers: old.disabled_triggers.iter().map(table).collect(),
@@ -136,7 +138,7 @@ impl Renumbering {
         uses: &mut BTreeMap<u32, BTreeSet<ColumnId>>,
         types: &mut BTreeSet<u32>,
     ) {
-        *uses = map(uses, |it| self.oid(*it), BTreeSet::clone);
+        *uses = map(&*uses, |it| self.oid(*it), BTreeSet::clone);
         *types = types.iter().map(|it| self.oid(*it)).collect();
     }
 
@@ -190,10 +192,10 @@ impl Renumbering {
     }
 }
 
-fn map<K: Ord, V>(
-    old: &BTreeMap<K, V>,
+fn map<'a, K: 'a, V: 'a, M: FromIterator<(K, V)>>(
+    old: impl IntoIterator<Item = (&'a K, &'a V)>,
     key: impl Fn(&K) -> K,
     value: impl Fn(&V) -> V,
-) -> BTreeMap<K, V> {
-    old.iter().map(|it| (key(it.0), value(it.1))).collect()
+) -> M {
+    old.into_iter().map(|it| (key(it.0), value(it.1))).collect()
 }

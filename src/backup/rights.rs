@@ -8,6 +8,7 @@ use super::message::Restore;
 use crate::auth::rights::is_admin;
 use crate::catalog::actor::{Actor, Roles, denied, memberships};
 use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use crate::catalog::rights::Rights;
 use crate::catalog::schema::Schema;
 use crate::catalog::{Catalog, SYSTEM_CLUSTER, User, UserKind};
 use crate::dispatch::restoring::is_restoring;
@@ -174,13 +175,15 @@ pub(super) fn with_own_roles(
         other => other,
     };
     let mut schema = Schema::clone(&definitions.schema);
-    for rights in schema.rights.values_mut().map(Arc::make_mut) {
+    for (oid, old) in &definitions.schema.rights {
+        let mut rights = Rights::clone(old);
         rights.owner = owning(rights.owner);
         rights.map_grants(|it| own_grants(it, find));
         rights.policies.retain_mut(|policy| {
             policy.roles = policy.roles.iter().copied().filter_map(find).collect();
             !policy.roles.is_empty()
         });
+        schema.rights.insert(*oid, Arc::new(rights));
     }
     schema.default_grants.retain(|_, it| {
         let stays = !restore.no_owner || !matches!(it.owner, Some(Role::User(_)));

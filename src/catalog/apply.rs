@@ -10,7 +10,6 @@
 //! constraints and indexes that contain it before the renaming and adds them
 //! again after it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::change::{Remark, SchemaChange};
@@ -34,9 +33,9 @@ impl Schema {
         steps: impl IntoIterator<Item = &'a [SchemaChange]>,
     ) -> Result<()> {
         for changes in steps {
+            let touched = self.touched_by(changes);
             changes.iter().try_for_each(|it| self.apply_one(it))?;
-            self.remove_orphaned_comments();
-            self.remove_orphaned_rights();
+            self.remove_orphans(touched.as_ref());
         }
         self.version.0 += 1;
         Ok(())
@@ -53,13 +52,11 @@ impl Schema {
                     .ok_or_else(|| mismatch("table", id.0))?;
                 self.triggers.remove(id);
                 self.partitioning.remove(id);
-                self.sequences
-                    .retain(|_, sequence| sequence.owner.is_none_or(|(table, _)| table != *id));
+                self.drop_owned_sequences(*id, |_| true);
                 Ok(())
             }
             SchemaChange::RenameTable { table, name } => {
-                self.table_mut(*table)?.name.clone_from(name);
-                Ok(())
+                self.edit_table(*table, |it| it.name.clone_from(name))
             }
             SchemaChange::DropColumn { table, column } => self.drop_column(*table, *column),
             SchemaChange::AddPrimaryKey {
@@ -84,14 +81,14 @@ impl Schema {
                 sequence,
             } => {
                 self.put_sequence(sequence);
-                let table = self.table_mut(*table)?;
-                table.next_column = table.next_column.max(hidden.id.0 + 1);
-                table.key = PrimaryKey::Hidden {
-                    column: hidden.id,
-                    sequence: sequence.id,
-                };
-                table.columns.push(hidden.clone());
-                Ok(())
+                self.edit_table(*table, |table| {
+                    table.next_column = table.next_column.max(hidden.id.0 + 1);
+                    table.key = PrimaryKey::Hidden {
+                        column: hidden.id,
+                        sequence: sequence.id,
+                    };
+                    table.columns.push(hidden.clone());
+                })
             }
             SchemaChange::CreateSequence(sequence) | SchemaChange::AlterSequence(sequence) => {
                 self.put_sequence(sequence);
@@ -144,7 +141,7 @@ impl Schema {
                 self.triggers.remove(id);
             }
             SchemaChange::SetNamespace { table, namespace } => {
-                self.table_mut(*table)?.namespace = *namespace
+                self.edit_table(*table, |it| it.namespace = *namespace)?;
             }
             other => return self.routine_step(other),
         }
@@ -187,56 +184,13 @@ impl Schema {
 
     fn put_remark(&mut self, on: CommentTarget, remark: &Remark) {
         match remark {
-            Remark::Text(Some(text)) => drop(self.comments.insert(on, text.clone())),
-            Remark::Text(None) => drop(self.comments.remove(&on)),
+            Remark::Text(Some(text)) => self.comments.insert(on, text.clone()),
+            Remark::Text(None) => self.comments.remove(&on),
             Remark::Properties(it) if *it == Properties::default() => {
-                drop(self.properties.remove(&on))
+                self.properties.remove(&on);
             }
-            Remark::Properties(it) => drop(self.properties.insert(on, it.clone())),
+            Remark::Properties(it) => self.properties.insert(on, it.clone()),
         }
-    }
-
-    /// Removes the comments and properties of objects that no longer exist.
-    fn remove_orphaned_comments(&mut self) {
-        if self.comments.is_empty() && self.properties.is_empty() {
-            return;
-        }
-        let tables = self.tables.values();
-        let objects: HashSet<ObjectId> = tables.flat_map(|table| table.objects()).collect();
-        let (tables, sequences) = (&self.tables, &self.sequences);
-        let exists = |on: &CommentTarget| match on {
-            CommentTarget::Database => true,
-            CommentTarget::Schema => !self.is_public_dropped,
-            CommentTarget::Namespace(oid) => {
-                self.created_namespaces.iter().any(|it| it.oid() == *oid)
-            }
-            CommentTarget::Column(table, column)
-                if self
-                    .types
-                    .values()
-                    .any(|it| it.has_attribute(table.0, column.0)) =>
-            {
-                true
-            }
-            CommentTarget::Column(table, column) => {
-                let table = tables
-                    .get(table)
-                    .or_else(|| self.views.get(table)?.heading());
-                table.is_some_and(|table| table.column(*column).is_some())
-            }
-            CommentTarget::Relation(id) => {
-                let table =
-                    tables.contains_key(&TableId(id.0)) || self.views.contains_key(&TableId(id.0));
-                table || sequences.contains_key(id) || objects.contains(id)
-            }
-            CommentTarget::Constraint(id) => {
-                let mut of_domains = self.types.values().flat_map(|it| &it.checks);
-                objects.contains(id) || of_domains.any(|it| it.id == *id)
-            }
-            CommentTarget::Type(id) => self.types.contains_key(id),
-        };
-        self.comments.retain(|on, _| exists(on));
-        self.properties.retain(|on, _| exists(on));
     }
 
     fn column_step(&mut self, change: &SchemaChange) -> Result<()> {
@@ -245,48 +199,37 @@ impl Schema {
                 table,
                 column,
                 name,
-            } => self.column_mut(*table, *column)?.name.clone_from(name),
+            } => self.edit_column(*table, *column, |it| it.name.clone_from(name)),
             SchemaChange::AddColumn { table, column, .. } => {
-                self.table_mut(*table)?.add_column(column);
+                self.edit_table(*table, |it| it.add_column(column))
             }
             SchemaChange::SetType {
                 table, column, ty, ..
-            } => {
-                let column = self.column_mut(*table, *column)?;
-                (column.ty, column.domain) = (ty.clone(), None);
-            }
+            } => self.edit_column(*table, *column, |it| {
+                (it.ty, it.domain) = (ty.clone(), None)
+            }),
             SchemaChange::SetDefault {
                 table,
                 column,
                 default,
-            } => self
-                .column_mut(*table, *column)?
-                .default
-                .clone_from(default),
+            } => self.edit_column(*table, *column, |it| it.default.clone_from(default)),
             SchemaChange::SetGenerated {
                 table,
                 column,
                 generated,
-            } => self
-                .column_mut(*table, *column)?
-                .generated
-                .clone_from(generated),
+            } => self.edit_column(*table, *column, |it| it.generated.clone_from(generated)),
             SchemaChange::SetNotNull {
                 table,
                 column,
                 not_null,
-            } => self.column_mut(*table, *column)?.not_null = *not_null,
+            } => self.edit_column(*table, *column, |it| it.not_null = *not_null),
             SchemaChange::SetIdentity {
                 table,
                 column,
                 identity,
-            } => self
-                .column_mut(*table, *column)?
-                .identity
-                .clone_from(identity),
-            other => return self.type_step(other),
+            } => self.edit_column(*table, *column, |it| it.identity.clone_from(identity)),
+            other => self.type_step(other),
         }
-        Ok(())
     }
 
     fn type_step(&mut self, change: &SchemaChange) -> Result<()> {
@@ -295,10 +238,9 @@ impl Schema {
                 table,
                 column,
                 declared,
-            } => {
-                let column = self.column_mut(*table, *column)?;
-                (column.ty, column.domain) = (declared.base(), declared.as_domain());
-            }
+            } => self.edit_column(*table, *column, |it| {
+                (it.ty, it.domain) = (declared.base(), declared.as_domain());
+            })?,
             SchemaChange::PutTypes(types) => {
                 for ty in types {
                     self.use_object(ty.last_object());
@@ -319,28 +261,24 @@ impl Schema {
         match change {
             SchemaChange::AddIndex { table, index } => {
                 self.use_object(index.id);
-                self.table_mut(*table)?.indexes.push(index.clone());
-                Ok(())
+                self.edit_table(*table, |it| it.indexes.push(index.clone()))
             }
-            SchemaChange::DropIndex { table, index } => {
-                let indexes = &mut self.table_mut(*table)?.indexes;
-                remove_one(indexes, |found| found.id == *index)
-            }
+            SchemaChange::DropIndex { table, index } => self.edit_table(*table, |it| {
+                remove_one(&mut it.indexes, |found| found.id == *index)
+            })?,
             SchemaChange::RenameIndex { table, index, name }
             | SchemaChange::RenameConstraint {
                 table,
                 constraint: index,
                 name,
-            } => self.table_mut(*table)?.rename_object(*index, name),
+            } => self.edit_table(*table, |it| it.rename_object(*index, name))?,
             SchemaChange::AddForeignKey { table, key } => {
                 self.use_object(key.id);
-                self.table_mut(*table)?.foreign_keys.push(key.clone());
-                Ok(())
+                self.edit_table(*table, |it| it.foreign_keys.push(key.clone()))
             }
             SchemaChange::AddCheck { table, check } => {
                 self.use_object(check.id);
-                self.table_mut(*table)?.checks.push(check.clone());
-                Ok(())
+                self.edit_table(*table, |it| it.checks.push(check.clone()))
             }
             SchemaChange::SetTriggers { table, enabled } => {
                 self.disabled_triggers
@@ -348,20 +286,19 @@ impl Schema {
                 self.disabled_triggers.extend((!enabled).then_some(*table));
                 Ok(())
             }
-            SchemaChange::Validate { table, constraint } => {
-                let table = self.table_mut(*table)?;
+            SchemaChange::Validate { table, constraint } => self.edit_table(*table, |table| {
                 for check in &mut table.checks {
                     check.not_valid &= check.id != *constraint;
                 }
                 for key in &mut table.foreign_keys {
                     key.not_valid &= key.id != *constraint;
                 }
-                Ok(())
-            }
+            }),
             SchemaChange::DropConstraint { table, constraint } => {
-                let table = self.table_mut(*table)?;
-                remove_one(&mut table.foreign_keys, |key| key.id == *constraint)
-                    .or_else(|_| remove_one(&mut table.checks, |check| check.id == *constraint))
+                self.edit_table(*table, |table| {
+                    remove_one(&mut table.foreign_keys, |key| key.id == *constraint)
+                        .or_else(|_| remove_one(&mut table.checks, |check| check.id == *constraint))
+                })?
             }
             _ => Err(Error::internal("a schema change of an unknown kind")),
         }
@@ -389,11 +326,18 @@ impl Schema {
     }
 
     fn drop_column(&mut self, table: TableId, column: ColumnId) -> Result<()> {
-        let columns = &mut self.table_mut(table)?.columns;
-        remove_one(columns, |found| found.id == column)?;
-        let owner = Some((table, column));
-        self.sequences.retain(|_, sequence| sequence.owner != owner);
+        self.edit_table(table, |it| {
+            remove_one(&mut it.columns, |found| found.id == column)
+        })??;
+        self.drop_owned_sequences(table, |it| it.owner == Some((table, column)));
         Ok(())
+    }
+
+    fn drop_owned_sequences(&mut self, table: TableId, is_dropped: impl Fn(&Sequence) -> bool) {
+        let dropped = self.sequences_of(table).filter(|it| is_dropped(it));
+        for id in Vec::from_iter(dropped.map(|it| it.id)) {
+            self.sequences.remove(&id);
+        }
     }
 
     fn add_primary_key(
@@ -402,11 +346,12 @@ impl Schema {
         key: PrimaryKey,
         columns: &[ColumnId],
     ) -> Result<()> {
-        let table = self.table_mut(id)?;
-        let replaced = std::mem::replace(&mut table.key, key);
-        for column in &mut table.columns {
-            column.not_null |= columns.contains(&column.id);
-        }
+        let replaced = self.edit_table(id, |table| {
+            for column in &mut table.columns {
+                column.not_null |= columns.contains(&column.id);
+            }
+            std::mem::replace(&mut table.key, key)
+        })?;
         match replaced {
             PrimaryKey::Hidden { column, sequence } => {
                 self.drop_column(id, column)?;
@@ -432,18 +377,21 @@ impl Schema {
         *next = (id.0 + 1).max(*next);
     }
 
-    fn table_mut(&mut self, id: TableId) -> Result<&mut Table> {
-        let table = self.tables.get_mut(&id);
-        table
-            .map(Arc::make_mut)
-            .ok_or_else(|| mismatch("table", id.0))
+    fn edit_table<T>(&mut self, id: TableId, edit: impl FnOnce(&mut Table) -> T) -> Result<T> {
+        let edited = self.tables.update(id, edit);
+        edited.ok_or_else(|| mismatch("table", id.0))
     }
 
-    fn column_mut(&mut self, table: TableId, id: ColumnId) -> Result<&mut Column> {
-        let mut columns = self.table_mut(table)?.columns.iter_mut();
-        columns
-            .find(|column| column.id == id)
-            .ok_or_else(|| mismatch("column", u32::from(id.0)))
+    fn edit_column(
+        &mut self,
+        table: TableId,
+        id: ColumnId,
+        edit: impl FnOnce(&mut Column),
+    ) -> Result<()> {
+        self.edit_table(table, |it| {
+            it.columns.iter_mut().find(|it| it.id == id).map(edit)
+        })?
+        .ok_or_else(|| mismatch("column", u32::from(id.0)))
     }
 }
 
@@ -503,6 +451,8 @@ fn mismatch(what: &str, id: u32) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::privilege::Role;
+    use crate::catalog::rights::{Rights, RightsChange};
     use crate::catalog::schema::{Check, IndexColumn, IndexKey};
     use crate::types::{Type, Value};
 
@@ -552,7 +502,7 @@ mod tests {
     }
 
     fn names(schema: &Schema) -> Vec<&str> {
-        let columns = &schema.tables[&TABLE].columns;
+        let columns = &schema.table(TABLE).unwrap().columns;
         columns.iter().map(|column| column.name.as_str()).collect()
     }
 
@@ -577,10 +527,58 @@ mod tests {
         let both = first.apply(&[add, key]).unwrap();
         assert_eq!((both.version.0, both.next_object), (2, 16391));
         assert_eq!(names(&both), ["a", "b"]);
-        assert!(both.tables[&TABLE].columns[1].not_null);
+        assert!(both.table(TABLE).unwrap().columns[1].not_null);
         assert!(both.sequences.is_empty());
         let none = both.apply(&[SchemaChange::DropTable(TABLE)]).unwrap();
         assert!(none.tables.is_empty());
+    }
+
+    #[test]
+    fn comments_and_rights_go_with_their_objects() {
+        use CommentTarget::{Column, Constraint, Relation};
+
+        let (table, constraint) = (TABLE, ObjectId(16390));
+        let check = Check {
+            id: constraint,
+            name: "positive".to_owned(),
+            not_valid: false,
+            expression: "a > 0".to_owned(),
+        };
+        let mut changes = create();
+        changes.push(SchemaChange::AddCheck { table, check });
+        let (own, sequence) = (ObjectId(TABLE.0), ObjectId(16385));
+        let targets = [Relation(own), Relation(sequence), Constraint(constraint)];
+        let columns = [1, 2, 9].map(|id| Column(table, ColumnId(id)));
+        changes.extend(targets.into_iter().chain(columns).map(|on| {
+            let remark = Remark::Text(Some("text".to_owned()));
+            SchemaChange::Comment { on, remark }
+        }));
+        changes.extend([own.0, sequence.0, 99_999].map(|oid| {
+            let owner = Some(Role::DatabaseOwner);
+            let rights = Box::new(Rights {
+                owner,
+                ..Rights::default()
+            });
+            SchemaChange::Rights(RightsChange::Put(oid, rights))
+        }));
+        let full = Schema::empty().apply(&changes).unwrap();
+        let left = |changes: &[_]| {
+            let after = full.apply(changes).unwrap();
+            (after.comments.len(), after.rights.len())
+        };
+        let drop_column = |id| SchemaChange::DropColumn {
+            table,
+            column: ColumnId(id),
+        };
+        assert_eq!(left(&[]), (5, 2));
+        assert_eq!(
+            left(&[SchemaChange::DropConstraint { table, constraint }]),
+            (4, 2)
+        );
+        assert_eq!(left(&[drop_column(1)]), (4, 2));
+        assert_eq!(left(&[drop_column(2)]), (3, 1));
+        assert_eq!(left(&[SchemaChange::DropSequence(sequence)]), (4, 1));
+        assert_eq!(left(&[SchemaChange::DropTable(table)]), (0, 0));
     }
 
     #[test]
@@ -618,10 +616,10 @@ mod tests {
                 },
             ])
             .unwrap();
-        assert_eq!(with.tables[&table].checks[0].name, "positive");
+        assert_eq!(with.table(table).unwrap().checks[0].name, "positive");
         let drop = SchemaChange::DropConstraint { table, constraint };
         let without = with.apply(std::slice::from_ref(&drop)).unwrap();
-        assert!(without.tables[&table].checks.is_empty());
+        assert!(without.table(table).unwrap().checks.is_empty());
         assert!(without.apply(&[drop]).is_err());
         assert!(with.apply(&create()).is_err());
     }

@@ -112,8 +112,8 @@ impl Schema {
     /// The schema as clients see it.
     pub fn without_arrivals(&self) -> Schema {
         let mut visible = self.clone();
-        visible.tables.retain(|id, _| !self.is_arriving(id.0));
-        visible.sequences.retain(|id, _| !self.is_arriving(id.0));
+        visible.tables.retain(|id| !self.is_arriving(id.0));
+        visible.sequences.retain(|id| !self.is_arriving(id.0));
         visible.arrivals.clear();
         visible
     }

@@ -14,8 +14,10 @@ pub mod defaults;
 pub mod extension;
 pub mod group;
 pub mod index_method;
+pub mod indexed;
 mod namespace;
 mod naming;
+mod orphans;
 pub mod partition;
 mod partition_lookup;
 pub mod privilege;
@@ -27,6 +29,8 @@ pub mod routine;
 mod routine_lookup;
 mod row_type;
 pub mod schema;
+mod search;
+pub mod shared_map;
 pub mod temporary;
 pub mod trigger;
 mod type_lookup;
@@ -45,6 +49,7 @@ use crate::types::id::{
     UserId,
 };
 use schema::Schema;
+use shared_map::SharedMap;
 
 /// The name of the data cluster that shows the system itself.
 pub const SYSTEM_CLUSTER: &str = "pyql";
@@ -194,7 +199,7 @@ pub struct Cluster {
     pub created_by: String,
     pub schema: Arc<Schema>,
     /// The position of each sequence.
-    pub counters: BTreeMap<ObjectId, Counter>,
+    pub counters: Counters,
     pub replicas: BTreeMap<ReplicaId, Replica>,
     /// Whether it lives on joined databases alone: nodes keep no replicas of it, once
     /// a database has one in sync.
@@ -232,7 +237,7 @@ pub struct SchemaUndo {
     pub index: Index,
     pub transaction: TransactionId,
     pub schema: Arc<Schema>,
-    pub counters: BTreeMap<ObjectId, Counter>,
+    pub counters: Counters,
 }
 
 /// The position of a sequence: PostgreSQL's `last_value` and `is_called`.
@@ -243,7 +248,7 @@ pub struct Counter {
 }
 
 /// The positions of sequences.
-pub type Counters = BTreeMap<ObjectId, Counter>;
+pub type Counters = SharedMap<ObjectId, Counter>;
 
 impl Counter {
     /// The position of a sequence from which no value was taken yet.
@@ -491,7 +496,7 @@ impl Catalog {
             created: String::new(),
             created_by: String::new(),
             schema: Arc::default(),
-            counters: BTreeMap::new(),
+            counters: Counters::default(),
             replicas: BTreeMap::new(),
             no_embedded: false,
             settled: None,

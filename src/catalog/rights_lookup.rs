@@ -21,11 +21,13 @@ static OF_PUBLIC: LazyLock<Rights> = LazyLock::new(|| {
     }
 });
 
-/// The rights on an object for which none are recorded.
-fn initial(oid: u32) -> &'static Rights {
-    match oid == Namespace::Public.oid() {
-        true => &OF_PUBLIC,
-        false => &USUAL,
+impl Rights {
+    /// The rights on an object for which none are recorded.
+    pub(super) fn initial(oid: u32) -> &'static Rights {
+        match oid == Namespace::Public.oid() {
+            true => &OF_PUBLIC,
+            false => &USUAL,
+        }
     }
 }
 
@@ -33,7 +35,7 @@ impl Schema {
     pub fn rights_of(&self, oid: u32) -> &Rights {
         self.rights
             .get(&oid)
-            .map_or_else(|| initial(oid), |it| &**it)
+            .map_or_else(|| Rights::initial(oid), |it| &**it)
     }
 
     /// The owner of an object, as in [`Rights::owner`]. The sequence of a column belongs to the
@@ -63,9 +65,7 @@ impl Schema {
     /// The oid of the table or type of which an index, a constraint or the relation of a
     /// composite type is a part.
     pub fn whole_of(&self, part: ObjectId) -> Option<u32> {
-        let mut tables = self.tables.values();
-        let table = tables.find(|it| it.objects().any(|it| it == part));
-        table.map(|it| it.id.0).or_else(|| {
+        self.table_with_part(part).map(|it| it.id.0).or_else(|| {
             let mut types = self.types.values();
             let found = types.find(|it| {
                 it.relation() == Some(part.0) || it.checks.iter().any(|it| it.id == part)
@@ -99,7 +99,7 @@ impl Schema {
         if let Some(it) = self.namespaces().find(|it| it.oid() == oid) {
             return ("schema", it.name().to_owned(), None);
         }
-        let relation = self.relations().find(|it| it.oid == oid);
+        let relation = self.relation_with(oid);
         let name = relation.map_or("", |it| it.name).to_owned();
         (self.kind_of(oid), name, relation.map(|it| *it.namespace))
     }
@@ -114,7 +114,7 @@ impl Schema {
 
     pub(super) fn change_rights(&mut self, change: &RightsChange) {
         match change {
-            RightsChange::Put(oid, rights) if **rights == *initial(*oid) => {
+            RightsChange::Put(oid, rights) if **rights == *Rights::initial(*oid) => {
                 self.rights.remove(oid);
             }
             RightsChange::Put(oid, rights) => {
@@ -127,23 +127,5 @@ impl Schema {
             }
             RightsChange::Defaults(id, None) => drop(self.default_grants.remove(id)),
         }
-    }
-
-    /// Removes the rights on objects and columns that no longer exist.
-    pub(super) fn remove_orphaned_rights(&mut self) {
-        let (mut all, mut defaults) = (
-            std::mem::take(&mut self.rights),
-            std::mem::take(&mut self.default_grants),
-        );
-        all.retain(|oid, rights| {
-            let heading = self.heading(TableId(*oid));
-            let exists = |id: &_| heading.is_some_and(|it| it.column(*id).is_some());
-            if !rights.columns.keys().all(exists) {
-                Arc::make_mut(rights).columns.retain(|id, _| exists(id));
-            }
-            self.has_object(*oid) && **rights != *initial(*oid)
-        });
-        defaults.retain(|_, it| it.namespace.is_none_or(|oid| self.has_object(oid)));
-        (self.rights, self.default_grants) = (all, defaults);
     }
 }

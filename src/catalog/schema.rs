@@ -11,11 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
+use super::indexed::Indexed;
 pub use super::namespace::Namespace;
 use super::partition::Partitioning;
 use super::properties::{Collation, Properties};
 use super::rights::{DefaultGrants, Rights};
 use super::routine::Routine;
+use super::shared_map::SharedMap;
 use super::trigger::Trigger;
 use super::user_type::UserType;
 use crate::types::Type;
@@ -43,10 +45,10 @@ pub struct Schema {
     pub created_namespaces: BTreeSet<Namespace>,
     #[serde(default)]
     pub is_public_dropped: bool,
-    pub tables: BTreeMap<TableId, Arc<Table>>,
+    pub tables: Indexed<Table>,
     #[serde(default)]
     pub views: BTreeMap<TableId, Arc<View>>,
-    pub sequences: BTreeMap<ObjectId, Arc<Sequence>>,
+    pub sequences: Indexed<Sequence>,
     /// The tables after DISABLE TRIGGER ALL. Foreign keys from and to them are deferred.
     #[serde(default)]
     pub disabled_triggers: BTreeSet<TableId>,
@@ -54,10 +56,10 @@ pub struct Schema {
     pub types: BTreeMap<ObjectId, Arc<UserType>>,
     /// The texts of COMMENT ON.
     #[serde(default)]
-    pub comments: BTreeMap<CommentTarget, String>,
+    pub comments: SharedMap<CommentTarget, String>,
     /// The properties of the objects that have other than the default ones.
     #[serde(default)]
-    pub properties: BTreeMap<CommentTarget, Properties>,
+    pub properties: SharedMap<CommentTarget, Properties>,
     /// The unfinished joins of databases that bring tables, by the databases' uuids.
     #[serde(default)]
     pub arrivals: BTreeMap<uuid::Uuid, Arrival>,
@@ -67,14 +69,14 @@ pub struct Schema {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routines: BTreeMap<ObjectId, Arc<Routine>>,
     /// For each table that has some, in the order of their names.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub triggers: BTreeMap<TableId, Vec<Arc<Trigger>>>,
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub triggers: SharedMap<TableId, Vec<Arc<Trigger>>>,
     /// For each table that is partitioned or a partition.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partitioning: BTreeMap<TableId, Arc<Partitioning>>,
     /// By oid, for the objects that have other rights than at first.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub rights: BTreeMap<u32, Arc<Rights>>,
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub rights: SharedMap<u32, Arc<Rights>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub default_grants: BTreeMap<ObjectId, DefaultGrants>,
 }
@@ -437,14 +439,6 @@ impl Schema {
         }
     }
 
-    /// Finds a table by name. The comparison is case-sensitive, since the
-    /// parser has already folded the case.
-    pub fn table_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Table>> {
-        self.tables
-            .values()
-            .find(|table| table.namespace == namespace && table.name == name)
-    }
-
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables.get(&id)
     }
@@ -461,12 +455,6 @@ impl Schema {
         self.tables.values().filter(|it| !self.is_arriving(it.id.0))
     }
 
-    pub fn sequence_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Sequence>> {
-        self.sequences
-            .values()
-            .find(|it| it.name == name && it.namespace == namespace)
-    }
-
     /// All namespaces, those of the system included.
     pub fn namespaces(&self) -> impl Iterator<Item = Namespace> {
         let public = (!self.is_public_dropped).then_some(Namespace::Public);
@@ -480,23 +468,23 @@ impl Schema {
 
     /// Everything that has a row in `pg_class`. These objects share their names.
     pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
-        let of_tables = self
-            .tables
-            .values()
-            .chain(self.view_headings())
-            .flat_map(|table| table.relations());
+        self.relations_among(self.tables.values(), self.sequences.values())
+    }
 
+    /// The relations of some tables and sequences, and those of all views and types.
+    pub(super) fn relations_among<'a>(
+        &'a self,
+        tables: impl Iterator<Item = &'a Arc<Table>>,
+        sequences: impl Iterator<Item = &'a Arc<Sequence>>,
+    ) -> impl Iterator<Item = Relation<'a>> {
+        let tables = tables.chain(self.view_headings());
+        let of_tables = tables.flat_map(|table| table.relations());
         let of_tables = of_tables.chain(self.composite_relations());
-        of_tables.chain(self.sequences.values().map(|it| Relation {
+        of_tables.chain(sequences.map(|it| Relation {
             oid: it.id.0,
             namespace: &it.namespace,
             name: &it.name,
         }))
-    }
-
-    pub fn relation_named(&self, namespace: Namespace, name: &str) -> Option<Relation<'_>> {
-        self.relations()
-            .find(|it| it.name == name && *it.namespace == namespace)
     }
 
     /// The extensions that exist, those of the system included.
@@ -538,17 +526,6 @@ impl Schema {
     pub fn type_collation(&self, ty: &Type) -> Option<Collation> {
         self.properties_of(CommentTarget::Type(ObjectId(ty.element().oid())))
             .collation
-    }
-
-    /// The foreign keys that refer to `parent`, each with its table.
-    pub fn children_of(&self, parent: TableId) -> impl Iterator<Item = (&Arc<Table>, &ForeignKey)> {
-        self.tables.values().flat_map(move |table| {
-            let keys = table
-                .foreign_keys
-                .iter()
-                .filter(move |key| key.parent == parent);
-            keys.map(move |key| (table, key))
-        })
     }
 }
 

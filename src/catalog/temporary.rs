@@ -32,12 +32,12 @@ impl Schema {
     pub fn with_temporary(self: &Arc<Self>, temporary: &Schema, version: SchemaVersion) -> Schema {
         let mut both = Schema::clone(self);
         both.created_namespaces.insert(Namespace::Temporary);
-        both.tables.extend(temporary.tables.clone());
+        both.tables.add_all(&temporary.tables);
         both.disabled_triggers.extend(&temporary.disabled_triggers);
-        both.sequences.extend(temporary.sequences.clone());
-        both.comments.extend(temporary.comments.clone());
-        both.properties.extend(temporary.properties.clone());
-        both.rights.extend(temporary.rights.clone());
+        both.sequences.add_all(&temporary.sequences);
+        both.comments.add_all(&temporary.comments);
+        both.properties.add_all(&temporary.properties);
+        both.rights.add_all(&temporary.rights);
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
         both.routines.extend(temporary.routines.clone());
@@ -46,7 +46,7 @@ impl Schema {
             triggers.retain(|it| it.calls_built_in() || both.routines.contains_key(&it.routine));
             both.triggers.insert(*table, triggers);
         }
-        both.adopt_labels();
+        both.adopt_labels(temporary);
         both.hide_outdated(temporary);
         both.next_temporary = temporary.next_temporary;
         both.extends = Some((self.clone(), version));
@@ -54,11 +54,10 @@ impl Schema {
     }
 
     /// Gives temporary columns the labels that other sessions have added to their enums.
-    fn adopt_labels(&mut self) {
-        for table in self.tables.values_mut().filter(|it| it.id.is_temporary()) {
-            for place in 0..table.columns.len() {
-                let ty = &table.columns[place].ty;
-                if let Type::Defined(old) = ty.element()
+    fn adopt_labels(&mut self, temporary: &Schema) {
+        for table in temporary.tables.values() {
+            for (place, column) in table.columns.iter().enumerate() {
+                if let Type::Defined(old) = column.ty.element()
                     && let Some(new) = self.types.get(&ObjectId(old.oid)).map(|it| &it.defined)
                     && new.labels().len() > old.labels().len()
                     && old
@@ -66,9 +65,11 @@ impl Schema {
                         .iter()
                         .all(|it| new.labels().iter().any(|new| new.value == it.value))
                 {
-                    let column = &mut Arc::make_mut(table).columns[place];
-                    column.ty = column.ty.with_definition(new);
-                    column.domain = column.domain.as_ref().map(|it| it.with_definition(new));
+                    self.tables.update(table.id, |table| {
+                        let column = &mut table.columns[place];
+                        column.ty = column.ty.with_definition(new);
+                        column.domain = column.domain.as_ref().map(|it| it.with_definition(new));
+                    });
                 }
             }
         }
@@ -105,7 +106,7 @@ impl Schema {
                 .iter()
                 .all(|(oid, columns)| match self.heading(TableId(*oid)) {
                     Some(table) => columns.iter().all(|id| table.column(*id).is_some()),
-                    None => self.relations().any(|it| it.oid == *oid),
+                    None => self.relation_with(*oid).is_some(),
                 })
     }
 

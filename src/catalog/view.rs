@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::schema::{Namespace, Schema, Table, View, ViewKind};
-use crate::types::id::{ColumnId, TableId};
+use crate::types::id::{ColumnId, ObjectId, TableId};
 use crate::types::settings::Io;
 use crate::types::{Type, Value, text};
 
@@ -80,7 +80,7 @@ impl Schema {
             Some(view) if view.is_materialized() => "materialized view",
             Some(_) => "view",
             None if self.tables.contains_key(&TableId(oid)) => "table",
-            None if self.sequences.keys().any(|id| id.0 == oid) => "sequence",
+            None if self.sequences.contains_key(&ObjectId(oid)) => "sequence",
             None => "index",
         }
     }

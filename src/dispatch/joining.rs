@@ -168,7 +168,7 @@ impl Dispatch {
         }
         let remote =
             self.to_program(applicant.program(), applicant.database, (other, NO_REPLICA))?;
-        remote.release(Counters::new()).await;
+        remote.release(Counters::default()).await;
         match remote.describe().await {
             Ok(found) if found.cluster.is_none() => Ok(()),
             _ => Err(Error::new(

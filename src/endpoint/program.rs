@@ -229,7 +229,7 @@ impl Program {
         };
         let replica = self.replica(cluster_id).await;
         let opened = replica.map_err(|fault| failed(fault.to_string()))?;
-        self.end(&*opened.replica, Counters::new()).await;
+        self.end(&*opened.replica, Counters::default()).await;
         match cluster().await {
             Ok(None) => Ok(()),
             Ok(Some(_)) => Err(failed("see the messages before".to_owned())),

@@ -126,7 +126,7 @@ impl DataCluster {
         tasks: TaskSet,
     ) -> Arc<DataCluster> {
         let (runtime, log) = (replicas.runtime.clone(), replicas.log.clone());
-        let counters = Arc::new(Counters::new(definition.counters.clone()));
+        let counters = Arc::new(Counters::new(&definition.counters));
         let id = definition.id;
         let sequencer =
             Sequencer::start(log.clone(), replicas.clone(), counters.clone(), id, &tasks);

@@ -32,10 +32,10 @@ struct State {
 }
 
 impl Counters {
-    pub fn new(values: BTreeMap<ObjectId, Counter>) -> Counters {
+    pub fn new(values: &crate::catalog::Counters) -> Counters {
         Counters {
             state: Mutex::new(State {
-                values,
+                values: values.iter().map(|(id, it)| (*id, *it)).collect(),
                 dirty: BTreeSet::new(),
             }),
         }

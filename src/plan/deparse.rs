@@ -656,7 +656,7 @@ pub fn object_name(oid: i64, ty: &Type, schema: &Schema) -> Option<String> {
     let oid = u32::try_from(oid).ok()?;
     match ty {
         Type::Regclass => {
-            let found = schema.relations().find(|it| it.oid == oid)?;
+            let found = schema.relation_with(oid)?;
             Some(stored_name(*found.namespace, found.name))
         }
         Type::Regtype => {

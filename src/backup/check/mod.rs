@@ -57,7 +57,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
         .values()
         .try_for_each(|it| check_user_type(it, &schema))?;
     tables::check(&schema)?;
-    check_storable(&Schema::empty(), &schema)?;
+    check_storable(&schema, schema.tables.keys().copied())?;
     check_routines(&schema)?;
     check_rights(&schema)?;
     check_view_order(&schema)?;

@@ -41,7 +41,8 @@ impl Evaluator<'_> {
             self.count_hidden_keys(change).await?;
         }
         check_format(&statement.changes, &self.schema, &self.context.catalog)?;
-        check_storable(&self.schema, &self.schema.apply(&statement.changes)?)?;
+        let changed = statement.changes.iter().filter_map(SchemaChange::table);
+        check_storable(&self.schema.apply(&statement.changes)?, changed)?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
             let counter = Counter {

@@ -137,11 +137,7 @@ impl Evaluator<'_> {
     /// TRUNCATE … RESTART IDENTITY: restarts the sequences that the tables own.
     /// Other transactions see this after the commit.
     fn restart_sequences(&mut self, tables: &[TableId]) {
-        let owned = self.schema.sequences.values().filter(|sequence| {
-            let owner = sequence.owner;
-            owner.is_some_and(|(table, _)| tables.contains(&table))
-        });
-        for sequence in owned {
+        for sequence in tables.iter().flat_map(|it| self.schema.sequences_of(*it)) {
             let counter = Counter::before_first(sequence);
             self.transaction.sequences.own(sequence.id, counter);
         }

@@ -53,12 +53,14 @@ impl Evaluator<'_> {
             (true, None) => return Err(Error::internal("a temporary object has no session").into()),
             (false, _) => self.take_stored_change(change).await?,
         };
-        let transaction = &*self.transaction;
-        for (id, sequence) in &after.sequences {
-            if !before.sequences.contains_key(id) && !transaction.sequences.owns(*id) {
-                let counter = Counter::before_first(sequence);
-                transaction.sequences.own(*id, counter);
-            }
+        let own = &self.transaction.sequences;
+        if let SchemaChange::CreateSequence(sequence)
+        | SchemaChange::AlterSequence(sequence)
+        | SchemaChange::DropPrimaryKey { sequence, .. } = change
+            && !before.sequences.contains_key(&sequence.id)
+            && !own.owns(sequence.id)
+        {
+            own.own(sequence.id, Counter::before_first(sequence));
         }
         self.schema = after;
         let SchemaChange::AddColumn { table, column, .. } = change else {

@@ -98,7 +98,7 @@ fn draft(table: &Ordinary) -> String {
 /// Reads all rows, and finds types that hold them.
 async fn choose_types(session: &mut Session, schema: &Arc<Schema>) -> Result<Tables> {
     let mut tables = Tables::new();
-    for (id, table) in &schema.tables {
+    for (id, table) in schema.tables.iter() {
         let (layout, mut pages, mut contents) =
             (Layout::of(table), Pages::after(None), Contents::default());
         while let Some(rows) = layout.next_page(session, ALL, &mut pages).await? {

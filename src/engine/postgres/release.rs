@@ -85,8 +85,8 @@ fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<
     }
     // Stored texts name the objects of extensions without their schema.
     statements.push(format!("SET LOCAL search_path = {}", path.join(", ")));
-    let sequences = schema.sequences.values().filter(|it| !it.hidden);
-    for sequence in sequences.clone() {
+    let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
+    for sequence in &sequences {
         let is_used = counters.contains_key(&sequence.id)
             || !columns_of(sequence, schema, &context).is_empty();
         if is_used && !is_of_identity(sequence, schema) {
@@ -331,7 +331,7 @@ fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
                 () if schema.sequences.contains_key(&id) => "SEQUENCE",
                 () => "INDEX",
             };
-            let relation = schema.relations().find(|it| it.oid == id.0)?;
+            let relation = schema.relation_with(id.0)?;
             Some(format!(
                 "{kind} {}",
                 relation.namespace.qualify(relation.name)

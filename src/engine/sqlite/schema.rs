@@ -19,9 +19,6 @@ mod tests;
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write as _;
-use std::sync::Arc;
-
-use foldhash::fast::RandomState;
 
 use super::quote;
 use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
@@ -57,35 +54,27 @@ pub fn storage_type(ty: &Type) -> &'static str {
 
 /// Refuses schemas, before they are logged, that a file cannot store correctly:
 /// names that SQLite treats as equal (it ignores ASCII case) or reserves for
-/// itself, and foreign keys between types that are stored differently. The schema
-/// `before` has passed this check.
-pub fn check_storable(before: &Schema, schema: &Schema) -> Result<()> {
-    let is_old = |table: &Arc<Table>| {
-        let old = before.table(table.id);
-        old.is_some_and(|old| Arc::ptr_eq(old, table))
-    };
-    let changed = schema.tables.values().filter(|it| !is_old(it));
-    let changed: BTreeSet<TableId> = changed.map(|it| it.id).collect();
-    let mut names = HashSet::with_capacity_and_hasher(schema.tables.len(), RandomState::default());
-    for table in schema.tables.values() {
-        // MySQL may ignore the case of all letters.
-        let lower = table.flat_name().to_lowercase();
-        let is_reserved = lower.starts_with("sqlite_") || lower.starts_with("_pyql_");
+/// itself, and foreign keys between types that are stored differently. Only the `changed`
+/// tables are checked.
+pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -> Result<()> {
+    for table in BTreeSet::from_iter(changed)
+        .iter()
+        .flat_map(|id| schema.table(*id))
+    {
+        let folded = table.folded_name();
+        let is_reserved = folded.starts_with("sqlite_") || folded.starts_with("_pyql_");
         if is_reserved && !schema.is_arriving(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
-        if !names.insert(lower) {
-            let what = format!("a second table named {} apart from case", table.name);
+        if let Some(second) = schema.tables_named_like(table).nth(1) {
+            let what = format!("a second table named {} apart from case", second.name);
             return Err(Error::unsupported(what));
         }
-        let is_changed = changed.contains(&table.id);
-        if is_changed {
-            check_column_names(table)?;
-            check_key_types(table)?;
-        }
-        let keys = table.foreign_keys.iter();
-        for key in keys.filter(|it| is_changed || changed.contains(&it.parent)) {
-            check_foreign_types(table, key, schema)?;
+        check_column_names(table)?;
+        check_key_types(table)?;
+        let own = table.foreign_keys.iter().map(|key| (table, key));
+        for (child, key) in own.chain(schema.children_of(table.id)) {
+            check_foreign_types(child, key, schema)?;
         }
     }
     Ok(())

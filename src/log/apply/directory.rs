@@ -372,7 +372,7 @@ impl Machine {
             created: created.clone(),
             created_by: created_by.clone(),
             schema: Arc::new(Schema::empty()),
-            counters: BTreeMap::new(),
+            counters: Default::default(),
             replicas: known,
             no_embedded: false,
             settled: None,

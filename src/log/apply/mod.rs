@@ -27,7 +27,9 @@ use super::command::{Answer, Batch, Command, PieceEntry, PieceList, SchemaEntry}
 use crate::catalog::schema::Schema;
 use crate::catalog::{Catalog, Cluster, SchemaUndo, Settled};
 use crate::error::{Error, Result, SqlState};
-use crate::types::id::{Boot, ClusterId, Index, NodeId, SchemaVersion, Term, TransactionId};
+use crate::types::id::{
+    Boot, ClusterId, Index, NodeId, ObjectId, SchemaVersion, Term, TransactionId,
+};
 use crate::types::piece::Piece;
 
 /// The number of reverted schema versions that are stored for each data
@@ -335,9 +337,7 @@ impl Machine {
                         schema: cluster.schema.clone(),
                         counters: cluster.counters.clone(),
                     });
-                    cluster
-                        .counters
-                        .retain(|id, _| schema.sequences.contains_key(id));
+                    remove_dropped_counters(cluster, entry, &schema);
                     cluster.schema = Arc::new(schema);
                     cluster.counters.extend(entry.counters.iter().copied());
                     store_agreed_chain(cluster, entry.settled);
@@ -457,6 +457,17 @@ impl Machine {
     }
 }
 
+/// Removes the counters of the sequences that an entry drops. `next` is the schema after it.
+fn remove_dropped_counters(cluster: &mut Cluster, entry: &SchemaEntry, next: &Schema) {
+    let is_kept = |id: &ObjectId| next.sequences.contains_key(id);
+    let Some(touched) = cluster.schema.touched_by(&entry.all_changes()) else {
+        return cluster.counters.retain(|id, _| is_kept(id));
+    };
+    for id in touched.into_iter().map(ObjectId).filter(|id| !is_kept(id)) {
+        cluster.counters.remove(&id);
+    }
+}
+
 /// Stores a chain that replicas agreed on, if it is newer.
 fn store_agreed_chain(cluster: &mut Cluster, settled: Option<Settled>) {
     if let Some(new) = settled
@@ -488,8 +499,9 @@ fn revert_schema_change(cluster: &mut Cluster, at: Index, transaction: Transacti
     // Sequences keep their positions, so that no value is returned twice.
     let moved = std::mem::replace(&mut cluster.counters, undo.counters);
     let known = moved
-        .into_iter()
-        .filter(|(id, _)| schema.sequences.contains_key(id));
+        .iter()
+        .filter(|(id, _)| schema.sequences.contains_key(id))
+        .map(|(id, counter)| (*id, *counter));
     cluster.counters.extend(known);
     cluster.schema = Arc::new(schema);
     cluster.voided_versions.push(voided);

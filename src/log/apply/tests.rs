@@ -285,13 +285,13 @@ fn counters_and_settled_chains_are_stored() {
     let held = run.0.state();
     run.apply(&write(two));
     let cluster = run.cluster();
-    assert_eq!(cluster.counters[&ObjectId(1)], counter(9));
-    assert_eq!(cluster.counters[&ObjectId(2)], counter(1));
+    assert_eq!(cluster.counters.get(&ObjectId(1)), Some(&counter(9)));
+    assert_eq!(cluster.counters.get(&ObjectId(2)), Some(&counter(1)));
     assert_eq!(cluster.settled, settled(3));
     // The snapshot of a reader does not change, and it shares the schema with
     // the next one.
     let old = held.catalog.cluster(CLUSTER).expect("it was made").clone();
-    assert_eq!(old.counters[&ObjectId(1)], counter(5));
+    assert_eq!(old.counters.get(&ObjectId(1)), Some(&counter(5)));
     assert!(Arc::ptr_eq(&old.schema, &cluster.schema));
 }
 

@@ -109,7 +109,7 @@ impl<'a> Definer<'a> {
         if owned.is_none_or(|it| self.actor().owns(before, it)) {
             return Ok(());
         }
-        let is_named = before.relations().any(|it| it.oid == oid);
+        let is_named = before.relation_with(oid).is_some();
         let (kind, name) = match before.describe(owned.filter(|_| !is_named).unwrap_or(oid)) {
             (kind @ ("function" | "type"), name, Some(it)) => (kind, self.shown(it, &name)),
             (kind, name, _) => (kind, name),

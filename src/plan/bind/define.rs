@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::naming::Names;
+use super::naming::{Assigned, Names};
 use super::scope::{Clause, Item, Scope};
 use super::{Binder, Binding};
 use crate::catalog::change::SchemaChange;
@@ -56,8 +56,8 @@ pub(super) struct Definer<'a> {
     pub(super) on_commit: Option<(TableId, OnCommit)>,
     /// The namespace of the object that is created or altered.
     pub(super) namespace: Namespace,
-    /// The names in use there, collected when they are first needed.
-    pub(super) names: Option<Names>,
+    /// The names that the statement has assigned there.
+    pub(super) names: Assigned,
     /// Whether the statement names its table with ONLY, and so leaves out the partitions.
     pub(super) is_only: bool,
 }
@@ -82,7 +82,7 @@ impl Binder<'_> {
             next_object: self.binding.schema.next_object,
             next_temporary: 0,
             on_commit: None,
-            names: None,
+            names: Assigned::default(),
             is_only: false,
             namespace: Namespace::Public,
         };
@@ -196,24 +196,25 @@ impl<'a> Definer<'a> {
         Arc::make_mut(&mut self.schema).apply_one(&change)?;
         self.check_persistence(&change)?;
         self.next_object = self.next_object.max(self.schema.next_object);
-        let names = self.names.take();
-        self.names = names.and_then(|mut names| names.follow(&change).then_some(names));
+        self.names.follow(&change);
         self.changes.push(change);
         Ok(())
     }
 
     /// Returns the names in use in the working copy, including those assigned
     /// since.
-    pub(super) fn names(&mut self) -> &mut Names {
-        let schema = &self.schema;
-        self.names
-            .get_or_insert_with(|| Names::of(schema, self.namespace))
+    pub(super) fn names(&mut self) -> Names<'_> {
+        Names {
+            schema: &self.schema,
+            namespace: self.namespace,
+            assigned: &mut self.names,
+        }
     }
 
     /// Lets the following names be those of a namespace.
     pub(super) fn enter(&mut self, namespace: Namespace) {
         if namespace != self.namespace {
-            (self.namespace, self.names) = (namespace, None);
+            (self.namespace, self.names) = (namespace, Assigned::default());
         }
     }
 

@@ -94,10 +94,9 @@ impl Definer<'_> {
         let name = match name {
             Some(name) => name.text.clone(),
             None => {
-                domain
-                    .checks
-                    .iter()
-                    .for_each(|it| self.names().take_constraint(&it.name));
+                for check in &domain.checks {
+                    self.names().take_constraint(&check.name);
+                }
                 self.names()
                     .new_constraint(&domain.defined.name, "", "check")
             }

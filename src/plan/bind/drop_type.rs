@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use super::drop::{SEVERAL, has_dependents};
-use super::redefine_type::index_texts;
 use crate::catalog::change::SchemaChange;
 use crate::error::Result;
 use crate::plan::parse::casts;
@@ -228,7 +227,7 @@ impl Definer<'_> {
             }
         }
         for index in &of.indexes {
-            let texts: Vec<&str> = index_texts(index).map(String::as_str).collect();
+            let texts: Vec<&str> = index.texts().map(String::as_str).collect();
             if self.names_type(&texts.join(", "), ty)? {
                 found.push((
                     format!("index {}", self.shown(of.namespace, &index.name)),

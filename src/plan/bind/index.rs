@@ -228,14 +228,7 @@ impl Definer<'_> {
     /// Finds an index or primary key by name. Returns its table and its id.
     pub(super) fn find_index(&self, path: &Path) -> Option<(TableId, ObjectId)> {
         let (namespace, name) = self.locate(path)?;
-        self.schema
-            .tables
-            .values()
-            .filter(|it| it.namespace == namespace)
-            .find_map(|table| {
-                let found = table.relations().skip(1).find(|index| index.name == name)?;
-                Some((table.id, ObjectId(found.oid)))
-            })
+        self.schema.index_named(namespace, name)
     }
 }
 

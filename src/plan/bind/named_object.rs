@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::redefine_type::index_texts;
 use crate::catalog::schema::{Namespace, Schema};
 use crate::plan::context::Context;
 use crate::plan::deparse::object_name;
@@ -26,8 +25,7 @@ pub(super) struct NamedObject {
 }
 
 impl NamedObject {
-    /// All that the texts of a schema name. The defaults of serial columns are many, and the
-    /// statements about sequences take care of them.
+    /// All that the texts of a schema name, except in the defaults of serial columns.
     pub(super) fn all_in(schema: &Schema) -> BTreeSet<NamedObject> {
         let mut all = BTreeSet::new();
         let mut add = |text: &String| {
@@ -39,13 +37,8 @@ impl NamedObject {
                 }));
             }
         };
-        for table in schema.tables.values().chain(schema.view_headings()) {
-            let defaults = table.columns.iter().flat_map(|it| &it.default);
-            defaults.filter(|it| !is_serial(it)).for_each(&mut add);
-            let generated = table.columns.iter().flat_map(|it| &it.generated);
-            let checks = table.checks.iter().map(|it| &it.expression);
-            let indexes = table.indexes.iter().flat_map(index_texts);
-            generated.chain(checks).chain(indexes).for_each(&mut add);
+        for table in schema.tables_naming_objects().chain(schema.view_headings()) {
+            table.texts().for_each(&mut add);
         }
         for ty in schema.types.values() {
             let checks = ty.checks.iter().map(|it| &it.expression);
@@ -114,10 +107,4 @@ impl Kind {
         };
         object_name(oid.into(), &ty, schema)
     }
-}
-
-fn is_serial(default: &str) -> bool {
-    let name = default.strip_prefix("nextval('");
-    let name = name.and_then(|it| it.strip_suffix("'::regclass)"));
-    name.is_some_and(|it| !it.contains('\''))
 }

@@ -327,10 +327,7 @@ impl Definer<'_> {
 
     /// The sequences that move and are dropped with a table.
     pub(super) fn owned_sequences(&self, table: TableId) -> Vec<Arc<Sequence>> {
-        let all = self.schema.sequences.values();
-        all.filter(|it| it.owner.is_some_and(|(owner, _)| owner == table))
-            .cloned()
-            .collect()
+        self.schema.sequences_of(table).cloned().collect()
     }
 
     pub(super) fn expect_free(&self, name: &str) -> Result<()> {

@@ -4,14 +4,12 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Namespace, PrimaryKey, Schema, Table};
+use crate::catalog::schema::{Namespace, Schema};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
 
-/// The names in use during a DDL statement. They are collected once, since a
-/// statement may create thousands of objects and must not search the schema for
-/// each.
+/// The names that a DDL statement has assigned in one namespace. The schema may not have them yet.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct Assigned {
     /// Tables, indexes and sequences share one namespace.
     relations: HashSet<String>,
     constraints: HashSet<String>,
@@ -20,47 +18,24 @@ pub(super) struct Names {
     last_numbers: HashMap<String, usize>,
 }
 
-impl Names {
-    /// Collects the names in a namespace.
-    pub(super) fn of(schema: &Schema, namespace: Namespace) -> Names {
-        let mut names = Names::default();
-        let relations = schema.relations().filter(|it| *it.namespace == namespace);
-        names
-            .relations
-            .extend(relations.map(|it| it.name.to_owned()));
-        let tables = schema
-            .tables
-            .values()
-            .filter(|it| it.namespace == namespace);
-        tables.for_each(|it| names.add_table(it));
-        names
-    }
+/// The names in use during a DDL statement.
+pub(super) struct Names<'a> {
+    pub(super) schema: &'a Schema,
+    pub(super) namespace: Namespace,
+    pub(super) assigned: &'a mut Assigned,
+}
 
-    /// Adds the name that the client specified for a new relation. Returns
-    /// `false` if it is already in use.
-    pub(super) fn take_relation(&mut self, name: &str) -> bool {
-        self.relations.insert(name.to_owned())
-    }
-
-    /// Adds the name of a constraint. Other tables may have a constraint with
-    /// the same name.
-    pub(super) fn take_constraint(&mut self, name: &str) {
-        self.constraints.insert(name.to_owned());
-    }
-
-    /// Adds the names that a schema change creates. Returns `false` if the
-    /// change may have removed names.
-    pub(super) fn follow(&mut self, change: &SchemaChange) -> bool {
+impl Assigned {
+    /// Forgets the names if a schema change may have removed some.
+    pub(super) fn follow(&mut self, change: &SchemaChange) {
         match change {
-            SchemaChange::CreateTable(table) => self.add_table(table),
-            SchemaChange::CreateSequence(sequence) => {
-                self.take_relation(&sequence.name);
-            }
-            SchemaChange::AddIndex { index, .. } => self.add_index(&index.name, index.constraint),
-            SchemaChange::AddPrimaryKey { name, .. } => self.add_index(name, true),
-            SchemaChange::AddForeignKey { key, .. } => self.take_constraint(&key.name),
-            SchemaChange::AddCheck { check, .. } => self.take_constraint(&check.name),
-            SchemaChange::AddColumn { .. }
+            SchemaChange::CreateTable(_)
+            | SchemaChange::CreateSequence(_)
+            | SchemaChange::AddIndex { .. }
+            | SchemaChange::AddPrimaryKey { .. }
+            | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::AddCheck { .. }
+            | SchemaChange::AddColumn { .. }
             | SchemaChange::SetType { .. }
             | SchemaChange::SetDefault { .. }
             | SchemaChange::SetNotNull { .. }
@@ -68,63 +43,58 @@ impl Names {
             | SchemaChange::Extension { .. }
             | SchemaChange::Arrival { .. }
             | SchemaChange::Comment { .. } => {}
-            _ => return false,
+            _ => *self = Assigned::default(),
         }
-        true
+    }
+}
+
+impl Names<'_> {
+    /// Adds the name that the client specified for a new relation. Returns
+    /// `false` if it is already in use.
+    pub(super) fn take_relation(&mut self, name: &str) -> bool {
+        self.schema.relation_named(self.namespace, name).is_none()
+            && self.assigned.relations.insert(name.to_owned())
     }
 
-    fn add_table(&mut self, table: &Table) {
-        self.relations.insert(table.name.clone());
-        for index in &table.indexes {
-            self.add_index(&index.name, index.constraint);
-        }
-        if let PrimaryKey::Declared { name, .. } = &table.key {
-            self.add_index(name, true);
-        }
-        let names = table.checks.iter().map(|check| &check.name);
-        let names = names.chain(table.foreign_keys.iter().map(|key| &key.name));
-        self.constraints.extend(names.cloned());
-    }
-
-    fn add_index(&mut self, name: &str, constraint: bool) {
-        self.relations.insert(name.to_owned());
-        if constraint {
-            self.constraints.insert(name.to_owned());
-        }
+    /// Adds the name of a constraint. Other tables may have a constraint with
+    /// the same name. Returns `false` if one has.
+    pub(super) fn take_constraint(&mut self, name: &str) -> bool {
+        self.assigned.constraints.insert(name.to_owned())
+            && !self.schema.has_constraint_named(self.namespace, name)
     }
 
     /// Returns `first_second_label`, with a number appended if a relation
     /// already has this name.
     pub(super) fn new_relation(&mut self, first: &str, second: &str, label: &str) -> String {
-        let taken = &mut self.relations;
-        numbered((first, second, label), taken, &mut self.last_numbers)
+        self.numbered((first, second, label), Names::take_relation)
     }
 
     /// Like `new_relation`, but for the names of constraints.
     pub(super) fn new_constraint(&mut self, first: &str, second: &str, label: &str) -> String {
-        let taken = &mut self.constraints;
-        numbered((first, second, label), taken, &mut self.last_numbers)
+        self.numbered((first, second, label), Names::take_constraint)
     }
-}
 
-/// Finds the first unused name and adds it. Relations and constraints can share
-/// `last_numbers`, since their labels differ.
-fn numbered(
-    (first, second, label): (&str, &str, &str),
-    used_names: &mut HashSet<String>,
-    last_numbers: &mut HashMap<String, usize>,
-) -> String {
-    let mut name = object_name(first, second, label);
-    let last = last_numbers.entry(name.clone()).or_default();
-    while *last > 0 || used_names.contains(&name) {
-        *last += 1;
-        name = object_name(first, second, &format!("{label}{last}"));
-        if !used_names.contains(&name) {
-            break;
+    /// Takes the first unused name. Relations and constraints can share
+    /// `last_numbers`, since their labels differ.
+    fn numbered(
+        &mut self,
+        (first, second, label): (&str, &str, &str),
+        take: fn(&mut Self, &str) -> bool,
+    ) -> String {
+        let plain = object_name(first, second, label);
+        let mut last = self.assigned.last_numbers.get(&plain).copied().unwrap_or(0);
+        if last == 0 && take(self, &plain) {
+            return plain;
+        }
+        loop {
+            last += 1;
+            let name = object_name(first, second, &format!("{label}{last}"));
+            if take(self, &name) {
+                self.assigned.last_numbers.insert(plain, last);
+                return name;
+            }
         }
     }
-    used_names.insert(name.clone());
-    name
 }
 
 /// Joins the parts with underscores. If the name is too long, the longer of the
@@ -175,9 +145,13 @@ mod tests {
 
     #[test]
     fn new_names_are_the_first_free_ones() {
-        let mut names = Names::default();
+        let mut names = Names {
+            schema: &Schema::empty(),
+            namespace: Namespace::Public,
+            assigned: &mut Assigned::default(),
+        };
         for taken in ["t_a_check", "t_a_check2"] {
-            names.constraints.insert(taken.to_owned());
+            names.take_constraint(taken);
         }
         let mut next = |first| names.new_constraint(first, "a", "check");
         assert_eq!(next("t"), "t_a_check1");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Index, IndexKey, Schema, Table};
+use crate::catalog::schema::{Column, Index, Schema, Table};
 use crate::catalog::user_type::UserType;
 use crate::error::{Error, Result};
 use crate::plan::deparse::identifier;
@@ -129,7 +129,7 @@ impl Definer<'_> {
             }
             let checks = table.checks.iter().map(|it| &it.expression);
             checks
-                .chain(table.indexes.iter().flat_map(index_texts))
+                .chain(table.indexes.iter().flat_map(Index::texts))
                 .try_for_each(|text| check(text, table, &Type::Unknown))?;
         }
         for domain in self.schema.types.values() {
@@ -145,15 +145,6 @@ impl Definer<'_> {
         }
         Ok(())
     }
-}
-
-/// The expressions and the condition of an index.
-pub(super) fn index_texts(index: &Index) -> impl Iterator<Item = &String> {
-    let keys = index.columns.iter().filter_map(|part| match &part.key {
-        IndexKey::Expression(text, _) => Some(text),
-        IndexKey::Column(_) => None,
-    });
-    keys.chain(&index.predicate)
 }
 
 impl Redefinition<'_> {

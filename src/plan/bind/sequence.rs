@@ -396,7 +396,10 @@ fn check_bounds(sequence: &Sequence) -> Result<()> {
 /// Finds the columns whose default refers to a sequence, each with its position.
 pub(super) fn users_of(schema: &Schema, sequence: &Sequence) -> Vec<(Arc<Table>, usize)> {
     let (name, mut users) = (regclass_text(sequence), Vec::new());
-    for table in schema.tables.values().chain(schema.view_headings()) {
+    for table in schema
+        .tables_with_default(&name)
+        .chain(schema.view_headings())
+    {
         for (place, column) in table.visible() {
             if column
                 .default

@@ -166,10 +166,9 @@ impl Definer<'_> {
             return Ok(());
         }
         let before = Arc::clone(&self.schema);
-        if !draft.sequences.is_empty() {
-            let sequences = draft.sequences.iter().cloned();
-            let sequences = sequences.map(|sequence| (sequence.id, Arc::new(sequence)));
-            Arc::make_mut(&mut self.schema).sequences.extend(sequences);
+        for sequence in &draft.sequences {
+            let sequences = &mut Arc::make_mut(&mut self.schema).sequences;
+            sequences.insert(sequence.id, Arc::new(sequence.clone()));
         }
         let bound = defaults.iter().try_for_each(|(id, expr)| {
             let at = draft

@@ -256,16 +256,27 @@ impl Definer<'_> {
         Ok(users)
     }
 
+    /// The tables and views that had triggers: `all`, or those that the statement may have changed.
+    fn tables_with_triggers(&self, all: bool) -> Vec<(TableId, Arc<Table>)> {
+        let before = self.binding.schema;
+        let ids = match before.touched_by(&self.changes).filter(|_| !all) {
+            Some(oids) => Vec::from_iter(oids.into_iter().map(TableId)),
+            None => before.triggers.keys().copied().collect(),
+        };
+        let ids = ids
+            .into_iter()
+            .filter(|it| before.triggers.contains_key(it));
+        ids.filter_map(|id| Some((id, before.heading(id)?.clone())))
+            .collect()
+    }
+
     /// Writes the new names of columns into the conditions. Fails if one has lost its meaning.
     pub(super) fn rewrite_triggers(&mut self) -> Result<()> {
         let before = self.binding.schema;
         let has_new_objects =
             before.types != self.schema.types || before.extensions != self.schema.extensions;
-        for (id, old) in before
-            .triggers
-            .keys()
-            .filter_map(|id| Some((*id, before.heading(*id)?)))
-        {
+        for (id, old) in self.tables_with_triggers(has_new_objects) {
+            let old = &old;
             let Some(new) = self
                 .schema
                 .heading(id)

@@ -141,7 +141,7 @@ pub(super) fn split_name(text: &str) -> Result<Vec<String>> {
 fn relation_with(oid: i64, context: &Context) -> Option<Relation<'_>> {
     let oid = u32::try_from(oid).ok()?;
     let mut schemas = context.schemas().into_iter();
-    schemas.find_map(|schema| schema.relations().find(|it| it.oid == oid))
+    schemas.find_map(|schema| schema.relation_with(oid))
 }
 
 /// Returns the name of a relation as regclass prints it, or the oid as text if

@@ -104,14 +104,13 @@ fn is_constraint(index: &Index) -> bool {
 /// Returns the schema with only what SQLite can have.
 fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, StorageError> {
     let mut ordinary = schema.clone();
-    for table in ordinary.tables.values_mut() {
-        let old = Arc::clone(table);
-        let table = Arc::make_mut(table);
+    for old in schema.tables.values() {
+        let mut table = Table::clone(old);
         table.indexes.retain(is_constraint);
         table
             .foreign_keys
             .retain(|it| !it.to_partitions && it.delete_columns.is_empty());
-        let key = key_columns(&old);
+        let key = key_columns(old);
         for column in &mut table.columns {
             // A table of SQLite needs a column.
             column.hidden &= old.visible().next().is_some();
@@ -131,11 +130,12 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 column.ty,
                 Type::Array(_) | Type::Defined(_) | Type::Packed(..)
             ) && !column.ty.is_citext()
-                || matches!(column.ty, Type::Numeric(_)) && !fits(connection, &old, column)?
+                || matches!(column.ty, Type::Numeric(_)) && !fits(connection, old, column)?
             {
                 column.ty = Type::Text;
             }
         }
+        ordinary.tables.insert(table.id, Arc::new(table));
     }
     Ok(ordinary)
 }

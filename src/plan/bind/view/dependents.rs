@@ -54,7 +54,7 @@ impl Definer<'_> {
 
     /// The kind and name of a relation in messages.
     fn relation_in_words(&self, oid: u32) -> String {
-        let relation = self.schema.relations().find(|it| it.oid == oid);
+        let relation = self.schema.relation_with(oid);
         let name = relation.map(|it| self.shown(*it.namespace, it.name));
         format!("{} {}", self.schema.kind_of(oid), name.unwrap_or_default())
     }

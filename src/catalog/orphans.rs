@@ -1,0 +1,138 @@
+//! Removes the comments, properties and rights of objects that no longer exist.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::change::SchemaChange;
+use super::rights::{Rights, RightsChange};
+use super::schema::{CommentTarget, Schema};
+use super::shared_map::SharedMap;
+use crate::types::id::{ColumnId, ObjectId, TableId};
+
+impl Schema {
+    /// The oids of the objects that changes may drop, or whose columns, comments or rights they
+    /// may change. `None` if that may be any.
+    pub fn touched_by(&self, changes: &[SchemaChange]) -> Option<BTreeSet<u32>> {
+        let (mut oids, mut tables) = (BTreeSet::new(), BTreeSet::new());
+        for change in changes {
+            match change {
+                SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => {
+                    oids.insert(it.id.0)
+                }
+                SchemaChange::DropPrimaryKey {
+                    table, sequence, ..
+                } => oids.insert(sequence.id.0) | tables.insert(*table),
+                SchemaChange::DropSequence(id) | SchemaChange::DropRoutine(id) => oids.insert(id.0),
+                SchemaChange::PutView(view) => oids.insert(view.id.0),
+                SchemaChange::DropView(id) => oids.insert(id.0),
+                SchemaChange::Rights(RightsChange::Put(oid, _)) => oids.insert(*oid),
+                SchemaChange::Comment { on, .. } => oids.insert(oid_of(*on)?),
+                SchemaChange::PutRoutine(_) | SchemaChange::CreateNamespace(_) => continue,
+                other => tables.insert(other.table()?),
+            };
+        }
+        for id in tables {
+            let parts = self.table(id).into_iter().flat_map(|it| it.objects());
+            let parts = parts.chain(self.sequences_of(id).map(|it| it.id));
+            oids.extend(parts.map(|it| it.0).chain([id.0]));
+        }
+        Some(oids)
+    }
+
+    /// Looks only at the objects that are [`touched`](Schema::touched_by).
+    pub(super) fn remove_orphans(&mut self, touched: Option<&BTreeSet<u32>>) {
+        for on in self.orphans(&self.comments, touched) {
+            self.comments.remove(&on);
+        }
+        for on in self.orphans(&self.properties, touched) {
+            self.properties.remove(&on);
+        }
+        let all = || self.rights.keys().copied().collect();
+        for oid in touched.map_or_else(all, BTreeSet::clone) {
+            self.remove_orphaned_rights(oid);
+        }
+        let mut defaults = std::mem::take(&mut self.default_grants);
+        defaults.retain(|_, it| it.namespace.is_none_or(|oid| self.has_object(oid)));
+        self.default_grants = defaults;
+    }
+
+    fn remove_orphaned_rights(&mut self, oid: u32) {
+        let Some(old) = self.rights.get(&oid) else {
+            return;
+        };
+        let heading = self.heading(TableId(oid));
+        let exists = |id: &ColumnId| heading.is_some_and(|it| it.column(*id).is_some());
+        let mut new = old.clone();
+        if !new.columns.keys().all(exists) {
+            Arc::make_mut(&mut new).columns.retain(|id, _| exists(id));
+        }
+        if !self.has_object(oid) || *new == *Rights::initial(oid) {
+            self.rights.remove(&oid);
+        } else if !Arc::ptr_eq(old, &new) {
+            self.rights.insert(oid, new);
+        }
+    }
+
+    fn orphans<V>(
+        &self,
+        remarks: &SharedMap<CommentTarget, V>,
+        touched: Option<&BTreeSet<u32>>,
+    ) -> Vec<CommentTarget> {
+        let mut targets = Vec::new();
+        if touched.is_none() {
+            targets.extend(remarks.keys());
+        }
+        for &oid in touched.into_iter().flatten() {
+            let first = CommentTarget::Column(TableId(oid), ColumnId(0));
+            let later = remarks.starting_at(first).map(|(on, _)| *on);
+            targets.extend(later.take_while(|on| oid_of(*on) == Some(oid)));
+            let kinds = [
+                CommentTarget::Relation,
+                CommentTarget::Constraint,
+                CommentTarget::Type,
+            ];
+            targets.extend(kinds.map(|kind| kind(ObjectId(oid))));
+        }
+        targets.retain(|on| remarks.contains_key(on) && !self.has_target(*on));
+        targets
+    }
+
+    fn has_target(&self, on: CommentTarget) -> bool {
+        let mut types = self.types.values();
+        match on {
+            CommentTarget::Database => true,
+            CommentTarget::Schema => !self.is_public_dropped,
+            CommentTarget::Namespace(oid) => {
+                self.created_namespaces.iter().any(|it| it.oid() == oid)
+            }
+            CommentTarget::Column(table, column) => {
+                let heading = self.table(table);
+                let heading = heading.or_else(|| self.views.get(&table)?.heading());
+                heading.is_some_and(|it| it.column(column).is_some())
+                    || types.any(|it| it.has_attribute(table.0, column.0))
+            }
+            CommentTarget::Relation(id) => {
+                self.tables.contains_key(&TableId(id.0))
+                    || self.views.contains_key(&TableId(id.0))
+                    || self.sequences.contains_key(&id)
+                    || self.table_with_part(id).is_some()
+            }
+            CommentTarget::Constraint(id) => {
+                self.table_with_part(id).is_some()
+                    || types.flat_map(|it| &it.checks).any(|it| it.id == id)
+            }
+            CommentTarget::Type(id) => self.types.contains_key(&id),
+        }
+    }
+}
+
+/// The oid of a target, or of its table. `None` for namespaces and the data cluster.
+fn oid_of(on: CommentTarget) -> Option<u32> {
+    match on {
+        CommentTarget::Relation(id) | CommentTarget::Constraint(id) | CommentTarget::Type(id) => {
+            Some(id.0)
+        }
+        CommentTarget::Column(table, _) => Some(table.0),
+        CommentTarget::Schema | CommentTarget::Namespace(_) | CommentTarget::Database => None,
+    }
+}

@@ -1,0 +1,199 @@
+//! Finds tables, indexes, constraints and sequences by the index of a schema.
+
+use std::sync::Arc;
+
+use super::indexed::{SearchKey, Searchable};
+use super::schema::{
+    ForeignKey, Index, IndexKey, Namespace, PrimaryKey, Relation, Schema, Sequence, Table,
+};
+use crate::types::id::{ObjectId, TableId};
+
+/// The end of a constant that names a relation, in a stored text.
+const REGCLASS: &str = "'::regclass";
+
+impl Searchable for Table {
+    type Id = TableId;
+
+    const FIRST_ID: TableId = TableId(0);
+
+    fn search_keys(&self, add: &mut dyn FnMut(SearchKey<'_>)) {
+        add(SearchKey::FoldedName(&self.folded_name()));
+        let names = self.relations().map(|it| it.name);
+        for name in names.chain(self.constraint_names()) {
+            add(SearchKey::Name(self.namespace.oid(), name));
+        }
+        self.objects().for_each(|it| add(SearchKey::Part(it)));
+        for key in &self.foreign_keys {
+            add(SearchKey::Refers(key.parent));
+        }
+        let defaults = self.columns.iter().flat_map(|it| &it.default);
+        defaults
+            .flat_map(|it| relation_constants(it))
+            .for_each(&mut *add);
+        if self.texts().any(|it| it.contains("'::reg")) {
+            add(SearchKey::NamesObjects);
+        }
+    }
+}
+
+impl Searchable for Sequence {
+    type Id = ObjectId;
+
+    const FIRST_ID: ObjectId = ObjectId(0);
+
+    fn search_keys(&self, add: &mut dyn FnMut(SearchKey<'_>)) {
+        add(SearchKey::Name(self.namespace.oid(), &self.name));
+        if let Some((table, _)) = self.owner {
+            add(SearchKey::Refers(table));
+        }
+    }
+}
+
+fn relation_constants(text: &str) -> impl Iterator<Item = SearchKey<'_>> {
+    let before = text.match_indices(REGCLASS).map(|(at, _)| &text[..at]);
+    before.filter_map(|it| it.rsplit('\'').next().map(SearchKey::DefaultNames))
+}
+
+impl Schema {
+    /// Finds a table by name. The comparison is case-sensitive, since the
+    /// parser has already folded the case.
+    pub fn table_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Table>> {
+        self.tables_around(namespace, name)
+            .find(|table| table.name == name)
+    }
+
+    pub fn sequence_named(&self, namespace: Namespace, name: &str) -> Option<&Arc<Sequence>> {
+        self.sequences
+            .candidates(SearchKey::Name(namespace.oid(), name))
+            .find(|it| it.name == name && it.namespace == namespace)
+    }
+
+    /// Finds an index or primary key by name, and its table.
+    pub fn index_named(&self, namespace: Namespace, name: &str) -> Option<(TableId, ObjectId)> {
+        self.tables_around(namespace, name).find_map(|table| {
+            let index = table.relations().skip(1).find(|it| it.name == name)?;
+            Some((table.id, ObjectId(index.oid)))
+        })
+    }
+
+    pub fn relation_named(&self, namespace: Namespace, name: &str) -> Option<Relation<'_>> {
+        let tables = self.tables_around(namespace, name);
+        self.relations_among(tables, self.sequence_named(namespace, name).into_iter())
+            .find(|it| it.name == name && *it.namespace == namespace)
+    }
+
+    pub fn relation_with(&self, oid: u32) -> Option<Relation<'_>> {
+        let id = ObjectId(oid);
+        let table = self
+            .table(TableId(oid))
+            .or_else(|| self.table_with_part(id));
+        self.relations_among(table.into_iter(), self.sequences.get(&id).into_iter())
+            .find(|it| it.oid == oid)
+    }
+
+    /// Whether some table has a constraint with this name.
+    pub fn has_constraint_named(&self, namespace: Namespace, name: &str) -> bool {
+        self.tables_around(namespace, name)
+            .any(|table| table.constraint_names().any(|it| it == name))
+    }
+
+    /// The tables whose flat names equal that of a table apart from case, itself included.
+    pub fn tables_named_like(&self, table: &Table) -> impl Iterator<Item = &Arc<Table>> {
+        let name = table.folded_name();
+        let tables = self.tables.candidates(SearchKey::FoldedName(&name));
+        tables.filter(move |it| it.folded_name() == name)
+    }
+
+    /// The table that has an index or constraint.
+    pub fn table_with_part(&self, part: ObjectId) -> Option<&Arc<Table>> {
+        let mut tables = self.tables.candidates(SearchKey::Part(part));
+        tables.find(|it| it.objects().any(|it| it == part))
+    }
+
+    /// The foreign keys that refer to `parent`, each with its table.
+    pub fn children_of(&self, parent: TableId) -> impl Iterator<Item = (&Arc<Table>, &ForeignKey)> {
+        let tables = self.tables.candidates(SearchKey::Refers(parent));
+        tables.flat_map(move |table| {
+            let keys = table.foreign_keys.iter();
+            keys.filter(move |key| key.parent == parent)
+                .map(move |key| (table, key))
+        })
+    }
+
+    /// The sequences that are dropped with a table.
+    pub fn sequences_of(&self, table: TableId) -> impl Iterator<Item = &Arc<Sequence>> {
+        let sequences = self.sequences.candidates(SearchKey::Refers(table));
+        sequences.filter(move |it| it.owner.is_some_and(|(owner, _)| owner == table))
+    }
+
+    /// The tables whose defaults may contain a constant such as `'t'::regclass`.
+    pub fn tables_with_default(&self, constant: &str) -> impl Iterator<Item = &Arc<Table>> {
+        let key = relation_constants(constant).last();
+        key.map(|it| self.tables.candidates(it))
+            .into_iter()
+            .flatten()
+    }
+
+    /// The tables whose [texts](Table::texts) may name objects by constants.
+    pub fn tables_naming_objects(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.tables.candidates(SearchKey::NamesObjects)
+    }
+
+    /// The tables that may have a name, or an index or constraint with it.
+    fn tables_around(
+        &self,
+        namespace: Namespace,
+        name: &str,
+    ) -> impl Iterator<Item = &Arc<Table>> + use<'_> {
+        let key = SearchKey::Name(namespace.oid(), name);
+        (self.tables.candidates(key)).filter(move |it| it.namespace == namespace)
+    }
+}
+
+impl Table {
+    /// Its flat name in lower case. MySQL may ignore the case of all letters.
+    pub fn folded_name(&self) -> String {
+        self.flat_name().to_lowercase()
+    }
+
+    pub fn constraint_names(&self) -> impl Iterator<Item = &str> {
+        let key = match &self.key {
+            PrimaryKey::Declared { name, .. } => Some(name),
+            _ => None,
+        };
+        let indexes = self.indexes.iter().filter(|it| it.constraint);
+        let names = key.into_iter().chain(indexes.map(|it| &it.name));
+        let names = names.chain(self.checks.iter().map(|it| &it.name));
+        (names.chain(self.foreign_keys.iter().map(|it| &it.name))).map(String::as_str)
+    }
+
+    /// Its expressions, except the defaults of serial columns. Those are many, and the statements
+    /// about sequences take care of them.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        let defaults = self.columns.iter().flat_map(|it| &it.default);
+        let generated = self.columns.iter().flat_map(|it| &it.generated);
+        let checks = self.checks.iter().map(|it| &it.expression);
+        let indexes = self.indexes.iter().flat_map(Index::texts);
+        (defaults.filter(|it| !is_serial(it)))
+            .chain(generated)
+            .chain(checks)
+            .chain(indexes)
+    }
+}
+
+impl Index {
+    /// Its expressions and its condition.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        let keys = self.columns.iter().filter_map(|part| match &part.key {
+            IndexKey::Expression(text, _) => Some(text),
+            IndexKey::Column(_) => None,
+        });
+        keys.chain(&self.predicate)
+    }
+}
+
+fn is_serial(default: &str) -> bool {
+    let name = default.strip_prefix("nextval('");
+    let name = name.and_then(|it| it.strip_suffix("'::regclass)"));
+    name.is_some_and(|it| !it.contains('\''))
+}
