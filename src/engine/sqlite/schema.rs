@@ -14,6 +14,7 @@
 //! canonical encoding of each entry; see `apply::side`.
 
 mod change;
+mod small_table;
 #[cfg(test)]
 mod tests;
 

@@ -59,8 +59,6 @@ pub struct Writer {
     standing: LogPosition,
     schema: Arc<Schema>,
     tables: Tables,
-    /// Whether the file belongs to a user, see [`user_file`].
-    is_users: bool,
     /// Whether foreign keys are enforced; `None` if that is not known.
     checks_foreign_keys: Option<bool>,
     /// Prepared entries, whose database transaction is still open.
@@ -151,12 +149,11 @@ impl Writer {
         }))?;
         Ok(Writer {
             path: path.to_owned(),
-            database: Database::new(connection),
+            database: Database::of_file(connection, is_users),
             watch,
             standing,
             tables: Tables::new(Arc::clone(&schema)),
             schema,
-            is_users,
             checks_foreign_keys: None,
             prepared: None,
             work: None,
@@ -388,7 +385,7 @@ impl Writer {
         let on = if wanted { "ON" } else { "OFF" };
         self.database
             .execute(&format!("PRAGMA foreign_keys = {on}"), [])?;
-        if self.is_users {
+        if self.database.is_users() {
             let ignored = if wanted { "OFF" } else { "ON" };
             self.database
                 .run(&format!("PRAGMA writable_schema = {ignored}"))?;
@@ -449,7 +446,7 @@ impl Writer {
                     then,
                     pieces,
                 };
-                if self.is_users {
+                if self.database.is_users() {
                     let connection = self.database.connection();
                     user_file::make_room_for(connection, &work, schema).map_err(failed)?;
                 }

@@ -10,6 +10,7 @@ use rusqlite::{CachedStatement, Connection, Params, Row, Statement, ffi};
 /// statements fail.
 pub(in crate::engine::sqlite) struct Database {
     connection: Connection,
+    is_users: bool,
     #[cfg(test)]
     pub(in crate::engine::sqlite) injection: std::cell::RefCell<Option<Injection>>,
 }
@@ -35,11 +36,21 @@ pub(in crate::engine::sqlite) enum Manner {
 
 impl Database {
     pub(in crate::engine::sqlite) fn new(connection: Connection) -> Database {
+        Database::of_file(connection, false)
+    }
+
+    pub(in crate::engine::sqlite) fn of_file(connection: Connection, is_users: bool) -> Database {
         Database {
             connection,
+            is_users,
             #[cfg(test)]
             injection: std::cell::RefCell::new(None),
         }
+    }
+
+    /// Whether the file belongs to a user, who may have added objects to it.
+    pub(in crate::engine::sqlite) fn is_users(&self) -> bool {
+        self.is_users
     }
 
     pub(in crate::engine::sqlite) fn connection(&self) -> &Connection {

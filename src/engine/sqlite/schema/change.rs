@@ -6,12 +6,14 @@
 //! transaction. Whether existing rows satisfy a new constraint was checked
 //! before the entry was logged.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRITABLE_SCHEMA};
 use rusqlite::params_from_iter;
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
+use super::small_table::Replacement;
 use super::{
     all_names, create_index, create_side_table, create_table, foreign_key, has_side_table,
     index_name, names, side_table_name, storage_type,
@@ -134,6 +136,15 @@ impl Step<'_> {
 
     fn rename_column(&self, id: TableId, column: ColumnId, name: &str) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
+        if self.rename_if_small(id)? {
+            return Ok(());
+        }
+        if (table.column(column)).is_some_and(|it| means_rowid(&it.name) || means_rowid(name)) {
+            let keys = self.after.children_of(id);
+            let keys = keys.filter(|(_, key)| key.parent_columns.contains(&column));
+            let tables = BTreeSet::from_iter(keys.map(|(child, _)| child.id).chain([id]));
+            return tables.into_iter().try_for_each(|it| self.rebuild(it));
+        }
         let column = names(table, &[column]);
         self.sql(&format!(
             "ALTER TABLE {} RENAME COLUMN {column} TO {}",
@@ -150,11 +161,38 @@ impl Step<'_> {
 
     /// Renames a table in two steps, since SQLite refuses a name that differs only in case.
     fn rename(&self, id: TableId) -> Result<(), StorageError> {
+        if self.rename_if_small(id)? {
+            return Ok(());
+        }
         let old = quote(&self.table_before(id)?.flat_name());
         let new = quote(&self.table_after(id)?.flat_name());
         self.sql(&format!(
             "ALTER TABLE {old} RENAME TO {REBUILT}; ALTER TABLE {REBUILT} RENAME TO {new}"
         ))
+    }
+
+    /// Gives a small table and its columns their new names, unless other tables contain these.
+    fn rename_if_small(&self, id: TableId) -> Result<bool, StorageError> {
+        let (old, mut children) = (self.table_before(id)?, self.before.children_of(id));
+        Ok(children.all(|(child, _)| child.id == id)
+            && self.replace_if_small(&old.flat_name(), &all_names(old), id)?)
+    }
+
+    /// See [`Replacement`].
+    fn replace_if_small(
+        &self,
+        from: &str,
+        sources: &str,
+        id: TableId,
+    ) -> Result<bool, StorageError> {
+        let new = self.table_after(id)?;
+        let replacement = Replacement {
+            from,
+            sources,
+            new,
+            create: &self.definition(new, &new.flat_name()),
+        };
+        replacement.run_if_small(self.database, self.after.tables.len())
     }
 
     fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
@@ -163,10 +201,17 @@ impl Step<'_> {
         self.sql(&format!("DROP TABLE {}", quote(&table.flat_name())))
     }
 
-    /// Adds a column with the same constant in all rows. The rows are not
-    /// rewritten.
+    /// Adds a column with the same constant in all rows. The rows of a large
+    /// table are not rewritten.
     fn add_column(&self, id: TableId, column: &Column, fill: &Value) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
+        let sources = self.sources(id, fill)?;
+        if self.replace_if_small(&table.flat_name(), &sources, id)? {
+            return Ok(());
+        }
+        if means_rowid(&column.name) {
+            return self.rebuild_from(id, &sources);
+        }
         let mut definition = format!("{} {}", quote(&column.name), storage_type(&column.ty));
         if !fill.is_null() {
             let not_null = if column.not_null { " NOT NULL" } else { "" };
@@ -255,32 +300,46 @@ impl Step<'_> {
 
     /// Creates the table again with its new definition, and copies its rows.
     fn rebuild(&self, id: TableId) -> Result<(), StorageError> {
+        self.rebuild_from(id, &self.sources(id, &Value::Null)?)
+    }
+
+    fn rebuild_from(&self, id: TableId, sources: &str) -> Result<(), StorageError> {
         let (old, new) = (self.table_before(id)?, self.table_after(id)?);
         self.create_rebuilt(new)?;
-        let mut sources = Vec::new();
-        for column in &new.columns {
-            sources.push(match old.column(column.id) {
-                Some(column) => quote(&column.name),
-                None => source_of_new(old, new, column),
-            });
-        }
         self.sql(&format!(
-            "INSERT INTO {REBUILT} ({}) SELECT {} FROM {}",
+            "INSERT INTO {REBUILT} ({}) SELECT {sources} FROM {}",
             all_names(new),
-            sources.join(", "),
             quote(&old.flat_name())
         ))?;
         self.take_place(old, new)
     }
 
+    /// The values of a table's columns after the change, as expressions over those before it.
+    fn sources(&self, id: TableId, fill: &Value) -> Result<String, StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let sources = new.columns.iter().map(|it| match old.column(it.id) {
+            Some(column) => quote(&column.name),
+            None => source_of_new(old, new, it, fill),
+        });
+        Ok(Vec::from_iter(sources).join(", "))
+    }
+
     fn create_rebuilt(&self, new: &Table) -> Result<(), StorageError> {
+        self.sql(&self.definition(new, REBUILT))
+    }
+
+    /// The statement that creates a table into which the old rows will be copied.
+    fn definition(&self, new: &Table, name: &str) -> String {
         let rows = self.entry.table(new.id).map(Arc::as_ref);
-        self.sql(&create_table(new, self.after, REBUILT, rows))
+        create_table(new, self.after, name, rows)
     }
 
     fn take_place(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
         self.drop_side_tables(old)?;
         self.sql(&format!("DROP TABLE {}", quote(&old.flat_name())))?;
+        if self.replace_if_small(REBUILT, &all_names(new), new.id)? {
+            return (new.indexes.iter()).try_for_each(|it| self.create_side_table(new, it));
+        }
         self.sql(&format!(
             "ALTER TABLE {REBUILT} RENAME TO {}",
             quote(&new.flat_name())
@@ -299,6 +358,10 @@ impl Step<'_> {
         if let Some(sql) = create_index(table, index) {
             self.sql(&sql)?;
         }
+        self.create_side_table(table, index)
+    }
+
+    fn create_side_table(&self, table: &Arc<Table>, index: &Index) -> Result<(), StorageError> {
         if has_side_table(index) {
             self.sql(&create_side_table(index.id))?;
             fill_side_table(self.database, table, self.after, index)?;
@@ -343,14 +406,21 @@ impl Step<'_> {
 /// The expression for a column that the old table lacks. A hidden key numbers
 /// the rows in the order of the old key, so that every replica uses the same
 /// numbers.
-fn source_of_new(old: &Table, new: &Table, column: &Column) -> String {
+fn source_of_new(old: &Table, new: &Table, column: &Column, fill: &Value) -> String {
     match &new.key {
         PrimaryKey::Hidden { column: hidden, .. } if *hidden == column.id => {
             let key = names(old, &super::key_columns(old));
             format!("row_number() OVER (ORDER BY {key})")
         }
-        _ => "NULL".to_owned(),
+        _ => literal(fill),
     }
+}
+
+/// Whether ALTER TABLE may refuse a column with this name, since it could hide the rowid.
+fn means_rowid(name: &str) -> bool {
+    ["oid", "rowid", "_rowid_"]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name))
 }
 
 /// Formats a stored value as an SQL literal.
