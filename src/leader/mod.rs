@@ -22,6 +22,7 @@ pub mod claim;
 pub mod cluster;
 pub mod conversion;
 pub mod deferral;
+mod gathering;
 pub mod logged_locks;
 pub mod order;
 pub mod pieces;

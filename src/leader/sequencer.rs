@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use super::gathering::Gathering;
 use super::order::{Content, Order};
 use super::pieces::{self, ENTRY_BYTES_MAX, abandon, log_piece};
 use super::refused::{Refused, cancelled, dropped, no_access};
@@ -36,15 +37,6 @@ const BATCH_TRANSACTIONS_MAX: usize = 512;
 /// The maximum number of entries that some in-sync replica has not applied yet.
 /// It is low so that waiting transactions are combined into larger entries.
 const UNAPPLIED_MAX: u64 = 1;
-
-/// The maximum number of times that the sequencer yields to other tasks before
-/// it forms an entry, so that transactions that are about to be submitted are
-/// included.
-const GATHER_TURNS: usize = 8;
-
-/// The number of consecutive yields without a new submission after which the
-/// sequencer stops yielding. Each yield wakes an idle thread of the runtime.
-const GATHER_IDLE_TURNS: usize = 2;
 
 /// A transaction that waits for the sequencer.
 struct Submission {
@@ -150,19 +142,6 @@ impl Sequencer {
     }
 }
 
-/// Yields to tasks that are about to submit transactions.
-async fn gather(queue: &mpsc::Receiver<Submission>) {
-    let (mut came, mut idle) = (queue.len(), 0);
-    for _ in 0..GATHER_TURNS {
-        tokio::task::yield_now().await;
-        idle = if queue.len() == came { idle + 1 } else { 0 };
-        if idle == GATHER_IDLE_TURNS {
-            return;
-        }
-        came = queue.len();
-    }
-}
-
 fn outcome_unknown() -> Error {
     Error::new(
         SqlState::OUTCOME_UNKNOWN,
@@ -190,7 +169,8 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
-        let (mut waiting, mut was_alone) = (Vec::new(), false);
+        let (mut waiting, mut gathering) = (Vec::new(), Gathering::default());
+        let runtime = self.replicas.runtime.clone();
         loop {
             tokio::select! {
                 biased;
@@ -198,18 +178,10 @@ impl Worker {
                 count = queue.recv_many(&mut waiting, BATCH_TRANSACTIONS_MAX) => if count == 0 { return },
             }
             self.wait_for_replicas(&stop).await;
-            // A single client need not wait for others.
-            if !was_alone || waiting.len() + queue.len() > 1 {
-                gather(&queue).await;
-            }
-            while let Ok(next) = queue.try_recv() {
-                waiting.push(next);
-                if waiting.len() >= BATCH_TRANSACTIONS_MAX {
-                    break;
-                }
-            }
-            was_alone = waiting.len() == 1;
+            (gathering.gather(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
+            let count = waiting.len();
             self.order(std::mem::take(&mut waiting)).await;
+            gathering.logged(count + queue.len(), runtime.now());
         }
     }
 
