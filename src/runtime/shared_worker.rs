@@ -1,7 +1,7 @@
 //! A [`Worker`] whose short jobs may run on the thread that sends them.
 //!
 //! Waking another thread, and being woken by it, takes longer than such a job. But the sender's
-//! thread runs other tasks too, so after a slow job the worker's thread does all for a while.
+//! thread runs other tasks too, so after slow jobs the worker's thread does all for a while.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,6 +18,10 @@ const BRIEF_MAX: Duration = Duration::from_millis(2);
 /// The pause after a slow job, as a multiple of its time, and at most.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Pauses begin only when they add up to this. A job is also slow if its thread was preempted,
+/// which happens now and then on any busy machine.
+const PAUSE_FORGIVEN: Duration = Duration::from_millis(2500);
 
 /// Serves jobs `J` with the state `S`, in the order in which they are sent.
 pub struct SharedWorker<S, J> {
@@ -51,7 +55,7 @@ impl<S: Send + 'static, J: Send + 'static> SharedWorker<S, J> {
         mut run: impl FnMut(&mut S, Vec<J>) -> Next + Send + 'static,
     ) -> std::io::Result<SharedWorker<S, J>> {
         let shared = Arc::new(Shared {
-            state: Mutex::new(Some((state, runtime.now()))),
+            state: Mutex::new(Some((state, runtime.now() - PAUSE_FORGIVEN))),
             queued: AtomicUsize::new(0),
         });
         let owner = Owner(shared.clone());
@@ -102,7 +106,7 @@ impl<S: Send + 'static, J: Send + 'static> SharedWorker<S, J> {
         };
         let took = self.runtime.now().since(began);
         if took > BRIEF_MAX {
-            *from = began + took + PAUSE_MAX.min(took * PAUSE_FACTOR);
+            *from = after_pause(*from, began, took);
         }
         ran
     }
@@ -118,11 +122,32 @@ impl<S: Send + 'static, J: Send + 'static> SharedWorker<S, J> {
     }
 }
 
+/// The time from which senders may run jobs again after a slow one.
+fn after_pause(earlier: Instant, began: Instant, took: Duration) -> Instant {
+    earlier.max(began - PAUSE_FORGIVEN) + took + PAUSE_MAX.min(took * PAUSE_FACTOR)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    #[test]
+    fn rare_slow_jobs_cause_no_pause_and_frequent_ones_get_little_time() {
+        let (start, took) = (Instant::current(), Duration::from_millis(10));
+        let slow_jobs = |every: Duration| {
+            let (mut from, mut count) = (start - PAUSE_FORGIVEN, 0);
+            for now in (0..1000).map(|it| start + every * it) {
+                if from <= now {
+                    (from, count) = (after_pause(from, now, took), count + 1);
+                }
+            }
+            count
+        };
+        assert_eq!(slow_jobs(Duration::from_secs(1)), 1000);
+        assert!(slow_jobs(took) < 30);
+    }
 
     #[test]
     fn jobs_keep_their_order_and_a_panic_ends_the_worker() {
