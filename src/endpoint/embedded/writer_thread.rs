@@ -336,7 +336,9 @@ impl WriterThread {
     /// applied.
     fn take_pins(&mut self, at: Index) {
         for (pin, reply) in self.pins.extract_if(.., |(pin, _)| pin.at <= at) {
-            let _ = reply.send(pin.waiting.pin().map_err(unreadable));
+            let schema = self.writer.as_ref().map(|it| it.schema().clone());
+            let pinned = pin.waiting.pin().map(|it| it.with_schema(schema));
+            let _ = reply.send(pinned.map_err(unreadable));
         }
     }
 

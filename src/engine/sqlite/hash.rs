@@ -117,6 +117,8 @@ pub struct Waiting(Connection);
 pub struct Pinned {
     connection: Connection,
     index: Index,
+    /// The schema in the snapshot, if that need not be read from it.
+    schema: Option<Arc<Schema>>,
 }
 
 impl Waiting {
@@ -131,6 +133,7 @@ impl Waiting {
         Ok(Pinned {
             connection: self.0,
             index,
+            schema: None,
         })
     }
 }
@@ -140,13 +143,23 @@ impl Pinned {
         self.index
     }
 
-    /// Hashes a piece. `None` if there is no such table.
-    pub fn sum(&self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
-        let schema = stored_schema::load(&self.connection).map_err(|error| match error {
+    /// Tells the schema in the snapshot. Reading a large one takes longer than hashing a piece.
+    pub fn with_schema(self, schema: Option<Arc<Schema>>) -> Pinned {
+        Pinned { schema, ..self }
+    }
+
+    fn stored_schema(&self) -> Result<Arc<Schema>, StorageError> {
+        stored_schema::load(&self.connection).map_err(|error| match error {
             // The schema exists, and it was readable when it was written.
             StorageError::Failed(message) => StorageError::Unreadable(message),
             other => other,
-        })?;
+        })
+    }
+
+    /// Hashes a piece. `None` if there is no such table.
+    pub fn sum(&self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
+        let known = self.schema.clone();
+        let schema = known.map_or_else(|| self.stored_schema(), Ok)?;
         let Some(table) = schema.table(piece.table) else {
             return Ok(None);
         };

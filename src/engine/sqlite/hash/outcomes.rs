@@ -26,6 +26,10 @@ pub fn sum(
     after: Option<&[Value]>,
     limit: u64,
 ) -> Result<Sum, StorageError> {
+    if after.is_none() {
+        // Damage to it would otherwise go unnoticed until the file is opened again.
+        pinned.stored_schema()?;
+    }
     let (after, limit) = range(at, after, limit);
     let sql = "SELECT log_index, outcomes FROM _pyql_outcomes \
                WHERE log_index > ?1 ORDER BY log_index LIMIT ?2";
