@@ -21,11 +21,14 @@ impl Dispatch {
         self.repeat("choose routes", CHOOSE_EVERY, |dispatch| async move {
             let mut nodes: Vec<_> = dispatch.catalog().nodes.keys().copied().collect();
             nodes.retain(|it| *it != dispatch.node && !dispatch.log.is_quiet(*it));
-            let members: Vec<_> = dispatch
-                .clusters
-                .iter()
-                .flat_map(|it| it.replicas.members())
-                .collect();
+            let mut members = Vec::new();
+            for cluster in dispatch.catalog().clusters.values() {
+                if cluster.replicas.values().any(|it| it.place.is_remote())
+                    && let Some(open) = dispatch.clusters.get(&cluster.id)
+                {
+                    members.extend(open.replicas.members());
+                }
+            }
             let choosing = join_all(members.iter().map(|it| it.endpoint.choose_route(&nodes)));
             dispatch.tasks.token().run_until_cancelled(choosing).await;
         });

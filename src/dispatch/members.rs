@@ -163,6 +163,9 @@ impl Dispatch {
 
     async fn tend(&self) -> Result<()> {
         let catalog = self.catalog();
+        if self.tended.lock().as_ptr() == Arc::as_ptr(&catalog) {
+            return Ok(());
+        }
         for (cluster, node) in missing(&catalog) {
             let endpoint = self.runtime.random_uuid();
             let place = Place::Embedded(node.id);
@@ -176,7 +179,9 @@ impl Dispatch {
         for (cluster, replica) in surplus(&catalog, self.node) {
             self.remove_replica(cluster, replica).await?;
         }
-        self.open_clusters().await
+        self.open_clusters().await?;
+        *self.tended.lock() = Arc::downgrade(&catalog);
+        Ok(())
     }
 }
 

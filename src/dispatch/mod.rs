@@ -117,6 +117,8 @@ pub struct Dispatch {
     /// Held while data clusters are opened, so that each replica's file is
     /// opened only once.
     opening: tokio::sync::Mutex<()>,
+    /// The last catalog for which all replicas were added, removed and opened.
+    tended: parking_lot::Mutex<Weak<Catalog>>,
     /// Held while a node is admitted or dismissed, so that each decision knows the one before.
     admitting: tokio::sync::Mutex<()>,
     /// The databases that are bringing tables, by their uuids.
@@ -209,6 +211,7 @@ impl Dispatch {
             clusters: DashMap::new(),
             system_cluster: OnceLock::new(),
             opening: tokio::sync::Mutex::new(()),
+            tended: Default::default(),
             admitting: tokio::sync::Mutex::new(()),
             system: Arc::new(System::new()),
             compaction: Recurring::default(),

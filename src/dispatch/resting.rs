@@ -1,7 +1,9 @@
 //! Looks for data clusters that nobody uses, so that they cost nothing.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::Dispatch;
 
@@ -10,15 +12,21 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Dispatch {
     pub(super) fn start_resting(self: &Arc<Self>) {
-        self.repeat("rest", LOOK_EVERY, |dispatch| async move {
-            let now = dispatch.runtime.now();
+        let seen = Mutex::new(Weak::new());
+        self.repeat("rest", LOOK_EVERY, move |dispatch| {
+            let (now, catalog) = (dispatch.runtime.now(), dispatch.catalog());
+            let before = std::mem::replace(&mut *seen.lock(), Arc::downgrade(&catalog));
+            let has_changed = before.as_ptr() != Arc::as_ptr(&catalog);
             for cluster in &dispatch.clusters {
                 let replicas = &cluster.replicas;
                 if replicas.is_stalled() {
                     replicas.rest.note_use();
                 }
-                replicas.rest.consider(replicas.definition(), now);
+                if has_changed || !replicas.rest.is_undisturbed() {
+                    replicas.rest.consider(replicas.definition(), now);
+                }
             }
+            std::future::ready(())
         });
     }
 }

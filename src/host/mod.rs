@@ -7,9 +7,10 @@
 
 pub mod delivery;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -48,6 +49,8 @@ pub struct Host {
     started: Instant,
     has_caught_up: AtomicBool,
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
+    /// The number of replicas that have been opened.
+    opened: AtomicU64,
     /// Held while a replica is opened, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
 }
@@ -68,16 +71,21 @@ impl Host {
             started: runtime.now(),
             has_caught_up: AtomicBool::new(false),
             replicas: DashMap::new(),
+            opened: AtomicU64::new(0),
             opening: tokio::sync::Mutex::new(()),
         });
         let (stop, sweeping) = (tasks.token().clone(), host.clone());
         tasks.spawn("remove dropped replicas", async move {
-            let mut left = found::replicas(&sweeping.directory);
-            loop {
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    () = sweeping.runtime.sleep(SWEEP_EVERY) => sweeping.remove_dropped(&mut left).await,
+            let (mut left, mut swept) = (found::replicas(&sweeping.directory), None);
+            let pause = || stop.run_until_cancelled(sweeping.runtime.sleep(SWEEP_EVERY));
+            while pause().await.is_some() {
+                // A replica may be opened after the entry that has dropped it.
+                let state = (
+                    *sweeping.log.applied().borrow(),
+                    sweeping.opened.load(Ordering::Acquire),
+                );
+                if swept.replace(state) != Some(state) {
+                    sweeping.remove_dropped(&mut left).await;
                 }
             }
         });
@@ -108,6 +116,7 @@ impl Host {
         };
         let opened = Arc::new(Embedded::open(config, &self.runtime).await?);
         self.replicas.insert(id, opened.clone());
+        self.opened.fetch_add(1, Ordering::Release);
         Ok(opened)
     }
 
@@ -152,10 +161,9 @@ impl Host {
     /// were there at the start and have not been opened: they may have been dropped meanwhile.
     async fn remove_dropped(&self, left: &mut Vec<(ClusterId, ReplicaId)>) {
         let catalog = self.log.state().catalog.clone();
-        let exists = |id: &ReplicaId| {
-            let mut clusters = catalog.clusters.values();
-            clusters.any(|cluster| cluster.replicas.contains_key(id))
-        };
+        let existing = catalog.clusters.values().flat_map(|it| it.replicas.keys());
+        let existing = BTreeSet::from_iter(existing);
+        let exists = |id: &ReplicaId| existing.contains(id);
         left.retain(|(_, id)| !self.replicas.contains_key(id));
         // The entry that creates a later one may not have been applied here yet.
         let is_dropped = |(_, id): &mut (_, ReplicaId)| id.0 < catalog.next_replica && !exists(id);

@@ -54,6 +54,11 @@ impl Rest {
         *self.is_resting.borrow()
     }
 
+    /// Whether it goes on resting unless its definition changes.
+    pub fn is_undisturbed(&self) -> bool {
+        self.is_resting() && !self.is_used.load(Ordering::Relaxed)
+    }
+
     /// The time until the next check that is due every `usual` at the beginning of a rest.
     pub(super) fn pause(&self, usual: Duration, now: Instant) -> Duration {
         let last_use = self.last_use.lock().as_ref().map_or(now, |(at, _)| *at);

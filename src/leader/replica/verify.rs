@@ -28,7 +28,7 @@ use crate::types::id::{Index, TableId};
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 
 /// So much longer it is when the data cluster has begun to rest.
-const RESTING_PAUSE: Duration = Duration::from_secs(25);
+const RESTING_PAUSE: Duration = Duration::from_secs(75);
 
 /// The length of the pause after a piece, as a multiple of the time it took.
 const REST_FACTOR: f64 = 30.0;
@@ -170,7 +170,7 @@ impl Replicas {
         };
         self.agreed
             .lock()
-            .keep_tables(|table| tables.contains(&table));
+            .keep_tables(|table| tables.binary_search(&table).is_ok());
         let total = tables.len() as u64;
         let subjects = tables.into_iter().map(Subject::Table);
         for (done, subject) in (0..).zip(subjects.chain([Subject::Outcomes])) {
