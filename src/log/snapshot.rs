@@ -93,7 +93,8 @@ pub(super) async fn current(machine: &StateMachine) -> Result<Option<Snapshot<Gr
         next = some.last().map_or(end, |entry| entry.log_id.index + 1);
         entries.extend(some);
     }
-    encode_snapshot(meta, state, first, entries).map(Some)
+    let encode = move || encode_snapshot(meta, state, first, entries);
+    machine.runtime().blocking(encode).await.map(Some)
 }
 
 /// Installs the snapshot of another node.
@@ -102,9 +103,13 @@ pub(super) async fn install(
     meta: &SnapshotMeta,
     data: Vec<u8>,
 ) -> Result<(), String> {
-    let unreadable = |error| format!("the snapshot cannot be read: {error}");
-    let sent: SentSnapshot = codec::decode(&data).map_err(unreadable)?;
-    let contents = Contents::decode(meta, &sent.state)?;
+    let described = meta.clone();
+    let decode = move || {
+        let unreadable = |error| format!("the snapshot cannot be read: {error}");
+        let sent: SentSnapshot = codec::decode(&data).map_err(unreadable)?;
+        Contents::decode(&described, &sent.state).map(|contents| (sent, contents))
+    };
+    let (sent, contents) = machine.runtime().blocking(decode).await?;
     machine
         .store()
         .install(meta, sent.state, sent.first, &sent.entries)
