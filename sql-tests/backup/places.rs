@@ -6,12 +6,12 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{Query, State};
+use axum::extract::{Query, Request, State};
 use axum::http::{Method, StatusCode, Uri};
 use parking_lot::Mutex;
 
 use super::{Tool, databases, dumped};
-use crate::cluster::{Sandbox, send_signal};
+use crate::cluster::{Sandbox, http, send_signal};
 use crate::endpoints::run;
 
 const SECRET: &str = "not-to-be-shown";
@@ -215,4 +215,38 @@ async fn scheduled_backups_keep_the_last_ones() {
         "has the state",
     );
     tool.says(&format!("backup verify --from here/{last}"), "intact");
+}
+
+/// Passes a call on to the node at `url`, and adds the warning of a leader that could not restore
+/// the backup. No schema is known that causes it.
+async fn add_warning(State(url): State<String>, request: Request) -> (StatusCode, Vec<u8>) {
+    let (head, body) = request.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await;
+    let call = http().request(head.method, format!("{url}{}", head.uri));
+    let answer = call.headers(head.headers).body(body.expect("a body"));
+    let answer = answer.send().await.expect("the node answers");
+    let (status, body) = (answer.status(), answer.bytes().await.expect("a body"));
+    match serde_json::from_slice::<serde_json::Value>(&body) {
+        Ok(mut progress) if progress.get("notes").is_some() => {
+            progress["notes"] = serde_json::json!(["it could not be restored"]);
+            (status, progress.to_string().into_bytes())
+        }
+        _ => (status, body.to_vec()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_cannot_be_restored_replaces_no_other() {
+    let sandbox = Sandbox::start();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let address = listener.local_addr().expect("it is bound");
+    let routes = axum::Router::new().fallback(add_warning);
+    tokio::spawn(axum::serve(listener, routes.with_state(sandbox.url())).into_future());
+    let tool = Tool::new(&sandbox, "demo", "demo1234");
+    let good = tool.backup("here");
+    let backup = "backup --cluster company --to here --keep 1";
+    tool.fails(&format!("{backup} --url {address}"), "cannot restore it");
+    tool.says("backup list --from here", &good);
+    tool.says(backup, &format!("deleted {good}"));
 }
