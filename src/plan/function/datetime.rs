@@ -9,7 +9,7 @@ use super::rows::zero_step;
 use super::{Accumulator, Call, Series};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
-use crate::types::datetime::zone::{Zone, parse_offset};
+use crate::types::datetime::zone::{InvalidOffset, Zone, parse_offset};
 use crate::types::datetime::{self, arithmetic, field, make};
 use crate::types::{Interval, Type, Value};
 
@@ -528,11 +528,19 @@ fn make_timestamptz(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Finds a zone. Unlike in `AT TIME ZONE`, a bare offset counts east of
 /// Greenwich.
 fn zone_or_offset(name: &str) -> Result<Zone> {
-    let offset = match name.starts_with(['+', '-']) {
-        true => parse_offset(name),
-        false => None,
-    };
-    offset.map_or_else(|| Zone::of(name), |seconds| Ok(Zone::Fixed(seconds)))
+    let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    if name.starts_with(|c: char| c.is_ascii_digit()) {
+        let message = format!("invalid input syntax for type numeric time zone: \"{name}\"");
+        return Err(invalid(message)
+            .hint("Numeric time zones must have \"-\" or \"+\" as first character."));
+    }
+    match parse_offset(name) {
+        Ok(seconds) => Ok(Zone::Fixed(seconds)),
+        Err(InvalidOffset::Range) => Err(invalid(format!(
+            "numeric time zone \"{name}\" out of range"
+        ))),
+        Err(InvalidOffset::Syntax) => Zone::of(name),
+    }
 }
 
 fn make_interval(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {

@@ -246,8 +246,8 @@ pub(crate) fn zone_names(view: &CatalogView) -> Rows {
     Rows::new(&["name", "abbrev", "utc_offset", "is_dst"], rows.collect())
 }
 
-pub(crate) fn zone_abbreviations(_: &CatalogView) -> Rows {
-    let rows = zone::abbreviations().map(zone_meaning);
+pub(crate) fn zone_abbreviations(view: &CatalogView) -> Rows {
+    let rows = zone::abbreviations(view.context.transaction_time).map(zone_meaning);
     Rows::new(&["abbrev", "utc_offset", "is_dst"], rows.collect())
 }
 

@@ -66,7 +66,7 @@ pub fn write_timestamptz(timestamp: i64, settings: &Settings, out: &mut String) 
     // The session's zone was checked when it was set.
     let zone = Zone::of(&settings.time_zone).unwrap_or(Zone::UTC);
     let offset = zone.offset_at(timestamp);
-    // This never saturates: an offset is less than a day, and timestamps end
+    // This never saturates: an offset is less than a week, and timestamps end
     // further than that from the limits of i64.
     let civil = Civil::from_timestamp(
         timestamp.saturating_add(i64::from(offset) * MICROSECONDS_PER_SECOND),

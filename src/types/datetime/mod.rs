@@ -4,11 +4,13 @@
 //! Time zones come from the IANA database that was current when the program was
 //! built. It is part of the program, so that all nodes of one version agree.
 
+mod abbreviation;
 pub mod arithmetic;
 pub mod field;
 pub mod format;
 pub mod make;
 pub mod parse;
+mod posix;
 pub mod timetz;
 pub mod zone;
 

@@ -1,11 +1,13 @@
 //! Parser for dates and times. ISO 8601 has a fast path; PostgreSQL's other
 //! formats are split into fields and interpreted.
 //!
-//! Not handled: ISO week dates and ordinal dates (`YYYY.DDD`, `YYYYDDD`), which
-//! are refused.
+//! Not handled, and refused: ISO week dates, labelled fields (`y2001m02d04`), and `now`,
+//! `epoch` or `infinity` beside other fields.
 
 mod decode;
+mod parts;
 mod token;
+mod word;
 
 use super::zone::Zone;
 use super::{
@@ -58,7 +60,7 @@ pub fn date(text: &str, io: Io<'_>) -> Result<i32> {
         }
         NamedTime::Infinity => Ok(i32::MAX),
         NamedTime::NegativeInfinity => Ok(i32::MIN),
-        NamedTime::At(decoded) => check_date(decoded.civil.days()).map_err(|_| {
+        NamedTime::At(decoded) => check_date(decoded.days).map_err(|_| {
             Error::new(
                 SqlState::DATETIME_FIELD_OVERFLOW,
                 format!("date out of range: \"{text}\""),
@@ -78,7 +80,7 @@ pub fn time(text: &str, io: Io<'_>) -> Result<i64> {
             let local = zone.to_local(io.transaction_time)?;
             Ok(local.rem_euclid(MICROSECONDS_PER_DAY))
         }
-        NamedTime::At(decoded) => Ok(decoded.civil.time),
+        NamedTime::At(decoded) => Ok(decoded.time),
         NamedTime::Infinity | NamedTime::NegativeInfinity => Err(bad_format(Target::Time, text)),
     }
 }
@@ -88,13 +90,9 @@ pub fn timetz(text: &str, io: Io<'_>) -> Result<Timetz> {
     let (zone, now) = (Zone::of(&io.settings.time_zone)?, io.transaction_time);
     match decode::decode(text, Target::Timetz, io)? {
         NamedTime::Now => Timetz::from_utc(now, zone.offset_at(now)),
-        NamedTime::At(Decoded { civil, zone: named }) => {
-            let zone = named.unwrap_or(zone);
-            match civil.month {
-                // The text has no date.
-                0 => Timetz::today(civil.time, &zone, now),
-                _ => Timetz::new(civil.time, zone.offset_of_local(civil.timestamp()?)),
-            }
+        NamedTime::At(decoded) => {
+            let zone = decoded.zone.as_ref().unwrap_or(&zone);
+            Timetz::new(decoded.time, zone.offset_of_local(decoded.local()?))
         }
         NamedTime::Infinity | NamedTime::NegativeInfinity => Err(bad_format(Target::Timetz, text)),
     }
@@ -112,7 +110,10 @@ pub fn timestamp(text: &str, io: Io<'_>) -> Result<i64> {
         NamedTime::Now => Zone::of(&io.settings.time_zone)?.to_local(io.transaction_time),
         NamedTime::Infinity => Ok(i64::MAX),
         NamedTime::NegativeInfinity => Ok(i64::MIN),
-        NamedTime::At(decoded) => decoded.civil.timestamp().map_err(|_| out_of_range(text)),
+        NamedTime::At(decoded) => decoded
+            .local()
+            .and_then(check_timestamp)
+            .map_err(|_| out_of_range(text)),
     }
 }
 
@@ -153,13 +154,7 @@ pub fn names_current_time(text: &str, ty: &Type) -> bool {
 }
 
 fn instant_of(decoded: &Decoded, io: Io<'_>) -> Result<i64> {
-    // The local time may be out of range although the instant is not.
-    let local = decoded
-        .civil
-        .days()
-        .checked_mul(MICROSECONDS_PER_DAY)
-        .and_then(|midnight| midnight.checked_add(decoded.civil.time))
-        .ok_or_else(super::timestamp_out_of_range)?;
+    let local = decoded.local()?;
     match &decoded.zone {
         Some(zone) => zone.to_instant(local),
         None => Zone::of(&io.settings.time_zone)?.to_instant(local),
@@ -223,7 +218,7 @@ fn iso_timestamp(text: &str) -> Option<(i64, Option<i32>)> {
     let offset = match zone {
         "" => None,
         "Z" => Some(0),
-        offset => Some(super::zone::parse_offset(offset)?),
+        offset => Some(super::zone::parse_offset(offset).ok()?),
     };
     Some((midnight + time, offset))
 }

@@ -5,11 +5,14 @@
 //! text an offset counts east.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 
+use super::abbreviation::Abbreviation;
+use super::posix::PosixZone;
 use super::{
     Civil, DAYS_PER_CYCLE, MICROSECONDS_PER_DAY, MICROSECONDS_PER_SECOND, UNIX_EPOCH,
     check_timestamp, is_infinite, timestamp_out_of_range,
@@ -18,8 +21,8 @@ use crate::error::{Error, Result, SqlState};
 use crate::types::interval::Interval;
 use crate::types::settings::IntervalStyle;
 
-/// Offsets of 16 hours and more are refused, as PostgreSQL does.
-const MAXIMUM_OFFSET_SECONDS: i32 = 16 * 3600;
+/// The largest number of hours in an offset, as in PostgreSQL.
+const OFFSET_HOURS_MAX: u32 = 15;
 /// The years that the time zone database covers. Other years are mapped to them
 /// by whole 400-year cycles of the calendar.
 const KNOWN_YEARS: std::ops::RangeInclusive<i32> = -9000..=9000;
@@ -29,7 +32,11 @@ const KNOWN_YEARS: std::ops::RangeInclusive<i32> = -9000..=9000;
 pub enum Zone {
     /// Seconds east of Greenwich.
     Fixed(i32),
+    /// A POSIX form without summer time: seconds east of Greenwich, and the abbreviation.
+    Labelled(i32, Arc<str>),
     Named(TimeZone),
+    /// The standard time of a zone, also while the zone has summer time.
+    Standard(TimeZone),
 }
 
 thread_local! {
@@ -63,8 +70,20 @@ impl Zone {
     /// Seconds east of Greenwich at an instant.
     pub fn offset_at(&self, timestamp: i64) -> i32 {
         match self {
-            Zone::Fixed(seconds) => *seconds,
+            Zone::Fixed(seconds) | Zone::Labelled(seconds, _) => *seconds,
             Zone::Named(zone) => zone.to_offset(instant(timestamp)).seconds(),
+            Zone::Standard(zone) => standard_offset(zone, instant(timestamp)),
+        }
+    }
+
+    /// Whether the offset is the same at all times.
+    pub(super) fn is_constant(&self) -> bool {
+        match self {
+            Zone::Fixed(_) | Zone::Labelled(..) => true,
+            Zone::Named(zone) | Zone::Standard(zone) => {
+                zone.following(Timestamp::UNIX_EPOCH).next().is_none()
+                    && zone.preceding(Timestamp::UNIX_EPOCH).next().is_none()
+            }
         }
     }
 
@@ -77,7 +96,8 @@ impl Zone {
                 super::format::write_offset(*seconds, &mut out);
                 out
             }
-            Zone::Named(zone) => zone
+            Zone::Labelled(_, label) => label.to_string(),
+            Zone::Named(zone) | Zone::Standard(zone) => zone
                 .to_offset_info(instant(timestamp))
                 .abbreviation()
                 .to_owned(),
@@ -113,7 +133,12 @@ impl Zone {
     /// Seconds east of Greenwich at a local time.
     pub fn offset_of_local(&self, local: i64) -> i32 {
         let zone = match self {
-            Zone::Fixed(seconds) => return *seconds,
+            Zone::Fixed(seconds) | Zone::Labelled(seconds, _) => return *seconds,
+            Zone::Standard(zone) => {
+                let offset = Zone::Named(zone.clone()).offset_of_local(local);
+                let shift = i64::from(offset) * MICROSECONDS_PER_SECOND;
+                return self.offset_at(local.saturating_sub(shift));
+            }
             Zone::Named(zone) => zone,
         };
         let seconds = into_known_years(local).div_euclid(MICROSECONDS_PER_SECOND);
@@ -129,62 +154,20 @@ impl Zone {
     }
 }
 
-/// Abbreviations with their offset in PostgreSQL's default set, in quarters of
-/// an hour.
-const ABBREVIATIONS: &[(&str, i32)] = &[
-    ("ACDT", 42),
-    ("ACST", 38),
-    ("ADT", -12),
-    ("AEDT", 44),
-    ("AEST", 40),
-    ("AKDT", -32),
-    ("AKST", -36),
-    ("AST", -16),
-    ("AWST", 32),
-    ("BST", 4),
-    ("CDT", -20),
-    ("CEST", 8),
-    ("CET", 4),
-    ("CETDST", 8),
-    ("CST", -24),
-    ("EAT", 12),
-    ("EDT", -16),
-    ("EEST", 12),
-    ("EET", 8),
-    ("EETDST", 12),
-    ("EST", -20),
-    ("GMT", 0),
-    ("HKT", 32),
-    ("HST", -40),
-    ("IDT", 12),
-    ("IST", 8),
-    ("JST", 36),
-    ("KST", 36),
-    ("MDT", -24),
-    ("MEST", 8),
-    ("MET", 4),
-    ("METDST", 8),
-    ("MEZ", 4),
-    ("MSD", 16),
-    ("MSK", 12),
-    ("MST", -28),
-    ("NZDT", 52),
-    ("NZST", 48),
-    ("PDT", -28),
-    ("PKT", 20),
-    ("PST", -32),
-    ("SAST", 8),
-    ("SGT", 32),
-    ("UCT", 0),
-    ("UT", 0),
-    ("UTC", 0),
-    ("WADT", 32),
-    ("WAST", 28),
-    ("WET", 0),
-    ("WETDST", 4),
-    ("Z", 0),
-    ("ZULU", 0),
-];
+/// The offset that the abbreviation of a zone's standard time had last before an instant, or
+/// else first after it.
+fn standard_offset(zone: &TimeZone, at: Timestamp) -> i32 {
+    let today = zone.to_offset_info(Timestamp::MAX);
+    let then = zone.to_offset_info(at);
+    if then.abbreviation() == today.abbreviation() {
+        return then.offset().seconds();
+    }
+    let mut changes = zone.preceding(at).chain(zone.following(at));
+    let change = changes.find(|change| change.abbreviation() == today.abbreviation());
+    change
+        .map_or(then.offset(), |change| change.offset())
+        .seconds()
+}
 
 /// A name of a time zone, and what it means at a moment.
 pub struct Listed {
@@ -210,92 +193,94 @@ pub fn names(moment: i64) -> impl Iterator<Item = Listed> {
     })
 }
 
-/// The abbreviations that are accepted in input.
-pub fn abbreviations() -> impl Iterator<Item = Listed> {
-    ABBREVIATIONS.iter().map(|(name, quarters)| Listed {
-        name: (*name).to_owned(),
-        abbreviation: (*name).to_owned(),
-        offset: quarters * 900,
-        is_summer_time: name.ends_with("DT") || name.ends_with("DST") || SUMMER.contains(name),
+/// The abbreviations that are accepted in input, with their offsets at a moment.
+pub fn abbreviations(moment: i64) -> impl Iterator<Item = Listed> {
+    Abbreviation::all().filter_map(move |(name, meaning)| {
+        let zone = of_abbreviation(meaning)?;
+        let is_summer_time = match &zone {
+            Zone::Named(zone) => zone.to_offset_info(instant(moment)).dst().is_dst(),
+            _ => matches!(meaning, Abbreviation::Summer(_)),
+        };
+        Some(Listed {
+            name: name.to_owned(),
+            abbreviation: name.to_owned(),
+            offset: zone.offset_at(moment),
+            is_summer_time,
+        })
     })
 }
 
-/// The abbreviations for summer time whose ending does not tell it.
-const SUMMER: [&str; 6] = ["BST", "CEST", "EEST", "MEST", "MSD", "WEST"];
-
-/// The offset of an abbreviation in seconds east of Greenwich.
-pub fn abbreviation(word: &str) -> Option<i32> {
-    ABBREVIATIONS
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(word))
-        .map(|(_, quarters)| quarters * 900)
+/// Why a text is no offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InvalidOffset {
+    Syntax,
+    Range,
 }
 
 /// Reads `+02`, `-0330`, `+05:30` or `+01:02:03` as seconds, negative for `-`.
-pub fn parse_offset(text: &str) -> Option<i32> {
-    let (sign, digits) = match text.as_bytes().first()? {
-        b'+' => (1, &text[1..]),
-        b'-' => (-1, &text[1..]),
-        _ => return None,
+pub fn parse_offset(text: &str) -> Result<i32, InvalidOffset> {
+    let (sign, digits) = match text.as_bytes() {
+        [b'+', b'0'..=b'9', ..] => (1, &text[1..]),
+        [b'-', b'0'..=b'9', ..] => (-1, &text[1..]),
+        _ => return Err(InvalidOffset::Syntax),
     };
-    let mut parts = digits.split(':');
-    let first = parts.next()?;
-    if first.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit() || b == b':') {
-        return None;
+    let (first, mut rest) = leading_number(digits);
+    let mut parts = [first, 0, 0];
+    if rest.is_empty() && digits.len() > 2 {
+        parts = [first / 100, first % 100, 0];
     }
-    let (hours, minutes, seconds): (i32, i32, i32) = match (first.len(), parts.next(), parts.next())
-    {
-        (1 | 2, minutes, seconds) => (
-            first.parse().ok()?,
-            minutes.map_or(Some(0), |m| m.parse().ok())?,
-            seconds.map_or(Some(0), |s| s.parse().ok())?,
-        ),
-        (3 | 4, None, None) => {
-            let (hours, minutes) = first.split_at(first.len() - 2);
-            (hours.parse().ok()?, minutes.parse().ok()?, 0)
+    for part in &mut parts[1..] {
+        if let Some(after) = rest.strip_prefix(':') {
+            (*part, rest) = leading_number(after);
         }
-        (6, None, None) => (
-            first[..2].parse().ok()?,
-            first[2..4].parse().ok()?,
-            first[4..].parse().ok()?,
-        ),
-        _ => return None,
-    };
-    if parts.next().is_some() || hours > 99 || minutes > 59 || seconds > 59 {
-        return None;
     }
-    let total: i32 = hours * 3600 + minutes * 60 + seconds;
-    (total < MAXIMUM_OFFSET_SECONDS).then_some(sign * total)
+    let [hours, minutes, seconds] = parts;
+    if hours > OFFSET_HOURS_MAX || minutes > 59 || seconds > 59 {
+        return Err(InvalidOffset::Range);
+    }
+    if !rest.is_empty() {
+        return Err(InvalidOffset::Syntax);
+    }
+    Ok(sign * (hours * 3600 + minutes * 60 + seconds) as i32)
+}
+
+/// The value of the digits at the start of a text, and the text after them.
+fn leading_number(text: &str) -> (u32, &str) {
+    let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let number = digits.bytes().fold(0_u32, |number, digit| {
+        number
+            .saturating_mul(10)
+            .saturating_add(u32::from(digit - b'0'))
+    });
+    (number, rest)
 }
 
 fn find(name: &str) -> Option<Zone> {
-    let name = name.trim();
-    if let Some(seconds) = abbreviation(name) {
-        return Some(Zone::Fixed(seconds));
+    match Abbreviation::find(name) {
+        Some(meaning) => of_abbreviation(meaning),
+        None => in_database(name).map(Zone::Named).or_else(|| posix(name)),
     }
-    if let Ok(zone) = TimeZone::get(name) {
-        return Some(Zone::Named(zone));
-    }
-    of_offset(name)
 }
 
-/// A zone that says its own offset: `+02`, a POSIX form, or what [`fixed_name`] gives.
-fn of_offset(name: &str) -> Option<Zone> {
-    if let Some(seconds) = parse_offset(name) {
-        return Some(Zone::Fixed(-seconds));
-    }
-    posix(name).or_else(|| {
-        let (_, offset) = name.strip_prefix('<')?.split_once('>')?;
-        parse_offset(offset).map(|seconds| Zone::Fixed(-seconds))
-    })
+fn in_database(name: &str) -> Option<TimeZone> {
+    TimeZone::get(name).ok().filter(|zone| !zone.is_unknown())
 }
 
-/// Reads POSIX time zones: `UTC+2`, `<+02>-02`, `CET-1CEST,M3.5.0,M10.5.0/3`.
+fn of_abbreviation(meaning: Abbreviation) -> Option<Zone> {
+    match meaning {
+        Abbreviation::Standard(seconds) | Abbreviation::Summer(seconds) => {
+            Some(Zone::Fixed(seconds))
+        }
+        Abbreviation::Zone(name) => in_database(name).map(Zone::Named),
+        Abbreviation::StandardOf(name) => in_database(name).map(Zone::Standard),
+    }
+}
+
 fn posix(name: &str) -> Option<Zone> {
-    if !name.bytes().any(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    TimeZone::posix(name).ok().map(Zone::Named)
+    Some(match PosixZone::parse(&name.to_ascii_uppercase())? {
+        PosixZone::Constant { offset, label } => Zone::Labelled(offset, label.into()),
+        PosixZone::Changing(zone) => Zone::Named(zone),
+    })
 }
 
 fn instant(timestamp: i64) -> Timestamp {
@@ -324,13 +309,10 @@ fn into_known_years(timestamp: i64) -> i64 {
 /// The name under which SET TIME ZONE keeps a zone; `None` when there is none.
 /// Abbreviations are no zones.
 pub fn setting_name(name: &str) -> Option<String> {
-    if name.trim() != name {
-        return None;
+    match in_database(name) {
+        Some(zone) => Some(zone.iana_name().unwrap_or(name).to_owned()),
+        None => posix(name).map(|_| name.to_ascii_uppercase()),
     }
-    if let Ok(zone) = TimeZone::get(name) {
-        return Some(zone.iana_name().unwrap_or(name).to_owned());
-    }
-    of_offset(name).map(|_| name.to_ascii_uppercase())
 }
 
 /// The name by which [`Zone::of`] finds the zone of a setting: some zones with

@@ -12,13 +12,14 @@ use crate::limits::spend;
 use crate::plan::function::Call;
 use crate::plan::function::arguments::text;
 use crate::plan::function::definition::{Definition, scalar};
-use crate::types::Value;
 use crate::types::datetime::zone::Zone;
 use crate::types::datetime::{self, Civil, JULIAN_EPOCH_DAYS};
+use crate::types::{Type, Value, cast};
 
 pub(super) const FUNCTIONS: &[Definition] = &[
     scalar("to_date", "text text -> date", |_, a| {
         let read = Reading::run(text(&a[0])?, text(&a[1])?)?;
+        read.offset(text(&a[0])?)?;
         datetime::check_date(read.local(text(&a[0])?)?.0).map(Value::Date)
     })
     .stable(),
@@ -32,46 +33,92 @@ pub(super) const FUNCTIONS: &[Definition] = &[
                 .checked_mul(datetime::MICROSECONDS_PER_DAY)
                 .and_then(|midnight| midnight.checked_add(time))
                 .ok_or_else(|| out_of_range(text(&a[0]).map_or("", |t| t)))?;
-            let zone = match read.offset {
+            let zone = match read.offset(text(&a[0])?)? {
                 Some(seconds) => Zone::Fixed(seconds),
                 None => Zone::of(&call.context.settings.time_zone)?,
             };
-            zone.to_instant(local).map(Value::Timestamptz)
+            let instant = Value::Timestamptz(zone.to_instant(local)?);
+            cast::fit(instant, &Type::Timestamptz(read.precision), false)
         },
     )
     .stable(),
 ];
 
-/// The values of the fields read so far.
+/// The values of the fields read so far. As in PostgreSQL, zero counts as no value, so that the
+/// month `00` is January.
 #[derive(Default)]
 struct Reading {
-    year: Option<i64>,
-    /// Whether the field of the year has fewer than four digits.
-    short_year: bool,
-    century: Option<i64>,
-    before_christ: bool,
-    month: Option<i64>,
-    day: Option<i64>,
-    day_of_year: Option<i64>,
-    week: Option<i64>,
-    week_of_month: Option<i64>,
-    weekday: Option<i64>,
-    iso_year: Option<i64>,
-    iso_week: Option<i64>,
-    iso_weekday: Option<i64>,
-    iso_day: Option<i64>,
-    julian: Option<i64>,
-    hour: Option<i64>,
-    twelve: bool,
-    afternoon: Option<bool>,
-    minute: Option<i64>,
-    second: Option<i64>,
-    second_of_day: Option<i64>,
-    fraction: i64,
-    zone_sign: i32,
-    zone_hours: Option<i32>,
-    zone_minutes: Option<i32>,
-    offset: Option<i32>,
+    calendar: Option<Calendar>,
+    year: i64,
+    /// Whether the field of the year has at most two digits, so that a century can complete it.
+    is_short_year: bool,
+    century: i64,
+    before_christ: i64,
+    month: i64,
+    day: i64,
+    day_of_year: i64,
+    week: i64,
+    week_of_month: i64,
+    /// From 1 for Sunday.
+    weekday: i64,
+    julian: i64,
+    hour: i64,
+    has_twelve_hours: bool,
+    afternoon: i64,
+    minute: i64,
+    second: i64,
+    second_of_day: i64,
+    milliseconds: i64,
+    microseconds: i64,
+    /// The number of fractional digits to which the result is rounded.
+    precision: Option<u8>,
+    /// 1 for east of Greenwich, -1 for west.
+    zone_sign: i64,
+    zone_hours: i64,
+    zone_minutes: i64,
+}
+
+/// How a template counts years, weeks and days.
+#[derive(Clone, Copy, PartialEq)]
+enum Calendar {
+    Gregorian,
+    IsoWeeks,
+}
+
+impl Calendar {
+    fn of(kind: Kind) -> Option<Calendar> {
+        match kind {
+            Kind::IsoYear(_) | Kind::IsoWeek | Kind::IsoDayOfYear | Kind::IsoDayOfWeek => {
+                Some(Calendar::IsoWeeks)
+            }
+            Kind::Year(_)
+            | Kind::CommaYear
+            | Kind::Month
+            | Kind::MonthName
+            | Kind::MonthShort
+            | Kind::RomanMonth
+            | Kind::Week
+            | Kind::WeekOfMonth
+            | Kind::DayOfYear
+            | Kind::DayOfMonth
+            | Kind::DayOfWeek => Some(Calendar::Gregorian),
+            _ => None,
+        }
+    }
+}
+
+/// Stores the value of a field, unless an earlier field has given another one.
+fn set(slot: &mut i64, value: i64, field: &Field) -> Result<()> {
+    if *slot != 0 && *slot != value {
+        let name = field.name;
+        return Err(Error::new(
+            SqlState::INVALID_DATETIME_FORMAT,
+            format!("conflicting values for \"{name}\" field in formatting string"),
+        )
+        .detail("This value contradicts a previous setting for the same field type."));
+    }
+    *slot = value;
+    Ok(())
 }
 
 fn invalid(value: &str, field: &Field) -> Error {
@@ -115,6 +162,16 @@ impl Source<'_> {
         if let Some(c) = self.rest.chars().next() {
             self.rest = &self.rest[c.len_utf8()..];
         }
+    }
+
+    /// Reads the sign of an offset. Without one, `was_minus` decides.
+    fn sign(&mut self, was_minus: bool) -> i64 {
+        let is_written = self.rest.starts_with(['+', '-', ' ']);
+        let is_minus = self.rest.starts_with('-') || (!is_written && was_minus);
+        if is_written {
+            self.skip();
+        }
+        if is_minus { -1 } else { 1 }
     }
 
     /// Parses a number of `width` digits, or of any length if `open` is set.
@@ -163,6 +220,22 @@ impl Source<'_> {
         Ok((value.into(), used))
     }
 
+    /// Parses a year such as `2,024`.
+    fn year_with_comma(&mut self, field: &Field) -> Result<i64> {
+        let (thousands, _) = self.integer(9, true, field)?;
+        self.rest = self
+            .rest
+            .strip_prefix(',')
+            .ok_or_else(|| invalid(self.rest, field))?;
+        let digits = self
+            .rest
+            .bytes()
+            .take(3)
+            .take_while(u8::is_ascii_digit)
+            .count();
+        Ok(thousands * 1000 + self.integer(digits.max(1), false, field)?.0)
+    }
+
     /// Parses one of these names, either in full or by its first letters.
     /// Returns its position in the list.
     fn name(&mut self, names: &[&str], short: Option<usize>, field: &Field) -> Result<i64> {
@@ -190,6 +263,7 @@ impl Reading {
     fn run(source: &str, template: &str) -> Result<Reading> {
         let template = Template::of(template)?;
         let mut read = Reading::default();
+        let whole = source;
         let mut source = Source { rest: source };
         let mut extra = 0_i64;
         for (place, piece) in template.pieces.iter().enumerate() {
@@ -223,8 +297,13 @@ impl Reading {
                 }
                 Piece::Field(field) => {
                     let open = field.fill || !digits_follow(field, template.pieces.get(place + 1));
+                    if field.kind == Kind::ZoneHours {
+                        // A minus that was skipped beyond the template's separators is the sign.
+                        let skipped = &whole[..whole.len() - source.rest.len()];
+                        read.zone_sign = source.sign(extra > 0 && skipped.ends_with('-'));
+                    }
                     read.field(field, &mut source, open)?;
-                    if field.ordinal.is_some() {
+                    if field.ordinal.is_some() && field.kind.is_digits() {
                         source.skip();
                         source.skip();
                     }
@@ -234,169 +313,109 @@ impl Reading {
                 }
             }
         }
-        read.offset = read.zone_hours.or(read.zone_minutes).map(|_| {
-            let seconds = read.zone_hours.unwrap_or(0) * 3600 + read.zone_minutes.unwrap_or(0) * 60;
-            if read.zone_sign < 0 {
-                -seconds
-            } else {
-                seconds
-            }
-        });
         Ok(read)
     }
 
     fn field(&mut self, field: &Field, source: &mut Source<'_>, open: bool) -> Result<()> {
-        let mut integer = |width| source.integer(width, open, field);
-        let target = match field.kind {
-            Kind::Year(_) | Kind::IsoYear(_) | Kind::CommaYear => {
-                return self.year_field(field, source, open);
-            }
-            Kind::Month => (&mut self.month, 2),
-            Kind::DayOfMonth => (&mut self.day, 2),
-            Kind::DayOfYear => (&mut self.day_of_year, 3),
-            Kind::Week => (&mut self.week, 2),
-            Kind::WeekOfMonth => (&mut self.week_of_month, 1),
-            Kind::IsoWeek => (&mut self.iso_week, 2),
-            Kind::IsoDayOfYear => (&mut self.iso_day, 3),
-            Kind::IsoDayOfWeek => (&mut self.iso_weekday, 1),
-            Kind::DayOfWeek => (&mut self.weekday, 1),
-            Kind::Century => (&mut self.century, 2),
-            Kind::Julian => {
-                self.julian = Some(source.integer(10, true, field)?.0);
-                return Ok(());
-            }
-            Kind::Hour24 => (&mut self.hour, 2),
-            Kind::Hour12 => {
-                self.twelve = true;
-                (&mut self.hour, 2)
-            }
-            Kind::Minute => (&mut self.minute, 2),
-            Kind::Second => (&mut self.second, 2),
-            Kind::SecondOfDay => (&mut self.second_of_day, 5),
-            Kind::Quarter => {
-                integer(1)?;
-                return Ok(());
-            }
-            Kind::Milliseconds => {
-                let (value, digits) = integer(3)?;
-                self.fraction += value * 10_i64.pow(6_u32.saturating_sub(digits as u32));
-                return Ok(());
-            }
-            Kind::Microseconds | Kind::Fraction(_) => {
-                let width = match field.kind {
-                    Kind::Fraction(width) => width as usize,
-                    _ => 6,
-                };
-                let (value, digits) = integer(width)?;
-                self.fraction += value * 10_i64.pow(6_u32.saturating_sub(digits as u32));
-                return Ok(());
-            }
-            _ => return self.name_field(field, source, open),
-        };
-        let (place, width) = target;
-        let value = integer(width)?.0;
-        match place {
-            Some(known) if *known != value => Err(Error::new(
+        if let Some(calendar) = Calendar::of(field.kind)
+            && *self.calendar.get_or_insert(calendar) != calendar
+        {
+            return Err(Error::new(
                 SqlState::INVALID_DATETIME_FORMAT,
-                format!(
-                    "conflicting values for \"{}\" field in formatting string",
-                    field.name
-                ),
+                "invalid combination of date conventions",
             )
-            .detail("This value contradicts a previous setting for the same field type.")),
-            _ => {
-                *place = Some(value);
-                Ok(())
-            }
+            .hint("Do not mix Gregorian and ISO week date conventions in a formatting template."));
         }
-    }
-
-    fn year_field(&mut self, field: &Field, source: &mut Source<'_>, open: bool) -> Result<()> {
-        let (width, iso) = match field.kind {
-            Kind::IsoYear(width) => (width, true),
-            Kind::Year(width) => (width, false),
-            _ => {
-                let (thousands, _) = source.integer(9, true, field)?;
-                if let Some(rest) = source.rest.strip_prefix(',') {
-                    source.rest = rest;
-                }
-                self.year = Some(thousands * 1000 + source.integer(3, false, field)?.0);
-                return Ok(());
-            }
+        self.has_twelve_hours |= matches!(
+            field.kind,
+            Kind::Hour12 | Kind::Meridiem | Kind::DottedMeridiem
+        );
+        let mut integer = |width| source.integer(width, open, field);
+        let scaled = |(value, digits): (i64, usize), places: usize| {
+            value * 10_i64.pow(places.saturating_sub(digits) as u32)
         };
-        let (mut year, digits) = source.integer(width as usize, open, field)?;
-        self.short_year |= width < 4;
-        // A year with fewer than four digits stands for the one closest to
-        // 2020.
-        if width < 4 && digits < 4 {
-            year += match year {
-                0..70 => 2000,
-                70..100 => 1900,
-                100..520 => 2000,
-                520..1000 => 1000,
-                _ => 0,
-            };
-        }
-        match iso {
-            true => self.iso_year = Some(year),
-            false => self.year = Some(year),
-        }
-        Ok(())
+        let (slot, value) = match field.kind {
+            Kind::Year(width) | Kind::IsoYear(width) => {
+                self.is_short_year = width <= 2;
+                (&mut self.year, full_year(integer(width as usize)?, width))
+            }
+            Kind::Month => (&mut self.month, integer(2)?.0),
+            Kind::DayOfMonth => (&mut self.day, integer(2)?.0),
+            Kind::DayOfYear | Kind::IsoDayOfYear => (&mut self.day_of_year, integer(3)?.0),
+            Kind::Week | Kind::IsoWeek => (&mut self.week, integer(2)?.0),
+            Kind::WeekOfMonth => (&mut self.week_of_month, integer(1)?.0),
+            Kind::IsoDayOfWeek => (&mut self.weekday, integer(1)?.0.min(7) % 7 + 1),
+            Kind::DayOfWeek => (&mut self.weekday, integer(1)?.0),
+            Kind::Century => (&mut self.century, integer(2)?.0),
+            Kind::Julian => (&mut self.julian, integer(1)?.0),
+            Kind::Hour24 | Kind::Hour12 => (&mut self.hour, integer(2)?.0),
+            Kind::Minute => (&mut self.minute, integer(2)?.0),
+            Kind::Second => (&mut self.second, integer(2)?.0),
+            Kind::SecondOfDay => (&mut self.second_of_day, integer(field.name.len())?.0),
+            Kind::Quarter => return integer(1).map(drop),
+            Kind::Milliseconds => (&mut self.milliseconds, scaled(integer(3)?, 3)),
+            Kind::Microseconds => (&mut self.microseconds, scaled(integer(6)?, 6)),
+            Kind::Fraction(width) => {
+                self.precision = Some(width as u8);
+                (&mut self.microseconds, scaled(integer(width as usize)?, 6))
+            }
+            Kind::ZoneHours => (&mut self.zone_hours, integer(2)?.0),
+            Kind::ZoneMinutes => {
+                if self.zone_sign == 0 {
+                    self.zone_sign = 1;
+                }
+                (&mut self.zone_minutes, integer(2)?.0)
+            }
+            Kind::CommaYear => {
+                self.is_short_year = false;
+                (&mut self.year, source.year_with_comma(field)?)
+            }
+            _ => return self.name_field(field, source),
+        };
+        set(slot, value, field)
     }
 
-    fn name_field(&mut self, field: &Field, source: &mut Source<'_>, open: bool) -> Result<()> {
-        match field.kind {
-            Kind::MonthName => self.month = Some(source.name(&MONTHS, None, field)? + 1),
-            Kind::MonthShort => self.month = Some(source.name(&MONTHS, Some(3), field)? + 1),
-            Kind::RomanMonth => self.month = Some(source.name(&ROMAN_MONTHS, None, field)? + 1),
-            Kind::DayName => self.weekday = Some(source.name(&DAYS, None, field)? + 1),
-            Kind::DayShort => self.weekday = Some(source.name(&DAYS, Some(3), field)? + 1),
-            Kind::Meridiem => self.afternoon = Some(source.name(&["am", "pm"], None, field)? == 1),
-            Kind::DottedMeridiem => {
-                self.afternoon = Some(source.name(&["a.m.", "p.m."], None, field)? == 1);
-            }
-            Kind::Era => self.before_christ = source.name(&["ad", "bc"], None, field)? == 1,
-            Kind::DottedEra => {
-                self.before_christ = source.name(&["a.d.", "b.c."], None, field)? == 1;
-            }
-            Kind::ZoneHours => {
-                self.zone_sign = if source.rest.starts_with('-') { -1 } else { 1 };
-                if source.rest.starts_with(['+', '-', ' ']) {
-                    source.skip();
-                }
-                self.zone_hours = Some(source.integer(2, open, field)?.0 as i32);
-            }
-            Kind::ZoneMinutes => {
-                self.zone_minutes = Some(source.integer(2, open, field)?.0 as i32);
-            }
+    fn name_field(&mut self, field: &Field, source: &mut Source<'_>) -> Result<()> {
+        let mut name = |names: &[&str], short| source.name(names, short, field);
+        let (slot, value) = match field.kind {
+            Kind::MonthName => (&mut self.month, name(&MONTHS, None)? + 1),
+            Kind::MonthShort => (&mut self.month, name(&MONTHS, Some(3))? + 1),
+            Kind::RomanMonth => (&mut self.month, name(&ROMAN_MONTHS, None)? + 1),
+            Kind::DayName => (&mut self.weekday, name(&DAYS, None)? + 1),
+            Kind::DayShort => (&mut self.weekday, name(&DAYS, Some(3))? + 1),
+            Kind::Meridiem => (&mut self.afternoon, name(&["am", "pm"], None)?),
+            Kind::DottedMeridiem => (&mut self.afternoon, name(&["a.m.", "p.m."], None)?),
+            Kind::Era => (&mut self.before_christ, name(&["ad", "bc"], None)?),
+            Kind::DottedEra => (&mut self.before_christ, name(&["a.d.", "b.c."], None)?),
             _ => {
+                let name = field.name;
                 return Err(Error::new(
                     SqlState::FEATURE_NOT_SUPPORTED,
-                    format!(
-                        "formatting field \"{}\" is only supported in to_char",
-                        field.name
-                    ),
+                    format!("formatting field \"{name}\" is only supported in to_char"),
                 ));
             }
+        };
+        set(slot, value, field)
+    }
+
+    /// Returns the seconds east of Greenwich, if the template has an offset.
+    fn offset(&self, source: &str) -> Result<Option<i32>> {
+        if !(0..16).contains(&self.zone_hours) || !(0..60).contains(&self.zone_minutes) {
+            return Err(Error::new(
+                SqlState(*b"22009"),
+                format!("time zone displacement out of range: \"{source}\""),
+            ));
         }
-        if matches!(field.kind, Kind::Meridiem | Kind::DottedMeridiem) {
-            self.twelve = true;
-        }
-        Ok(())
+        let seconds = self.zone_sign * (self.zone_hours * 3600 + self.zone_minutes * 60);
+        Ok((self.zone_sign != 0).then_some(seconds as i32))
     }
 
     /// Returns the days since 2000-01-01 and the microseconds of the day.
     fn local(&self, source: &str) -> Result<(i64, i64)> {
-        let days = self.days(source)?;
-        let (mut hour, mut minute, mut second) = (
-            self.hour.unwrap_or(0),
-            self.minute.unwrap_or(0),
-            self.second.unwrap_or(0),
-        );
-        if let Some(of_day) = self.second_of_day {
-            (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
-        }
-        if self.twelve {
+        let mut hour = or_else(self.hour, self.second_of_day / 3600);
+        let minute = or_else(self.minute, self.second_of_day / 60 % 60);
+        let second = or_else(self.second, self.second_of_day % 60);
+        if self.has_twelve_hours {
             if !(1..=12).contains(&hour) {
                 return Err(Error::new(
                     SqlState::INVALID_DATETIME_FORMAT,
@@ -404,102 +423,108 @@ impl Reading {
                 )
                 .hint("Use the 24-hour clock, or give an hour between 1 and 12."));
             }
-            hour = hour % 12 + if self.afternoon == Some(true) { 12 } else { 0 };
+            hour = hour % 12 + 12 * self.afternoon;
         }
+        let days = self.days(source)?;
+        let fraction = self.milliseconds * 1000 + self.microseconds;
         let fits = (0..24).contains(&hour)
             && (0..60).contains(&minute)
             && (0..60).contains(&second)
-            && (0..1_000_000).contains(&self.fraction);
+            && (0..1_000_000).contains(&fraction);
         if !fits {
             return Err(out_of_range(source));
         }
         let seconds = hour * 3600 + minute * 60 + second;
-        Ok((days, seconds * 1_000_000 + self.fraction))
+        Ok((days, seconds * 1_000_000 + fraction))
     }
 
     fn days(&self, source: &str) -> Result<i64> {
-        if let Some(julian) = self.julian {
-            return Ok(julian - i64::from(JULIAN_EPOCH_DAYS));
+        let year = i32::try_from(self.astronomical_year()).map_err(|_| out_of_range(source))?;
+        let mut date = match self.julian {
+            0 => Civil {
+                year,
+                month: 1,
+                day: 1,
+                time: 0,
+            },
+            julian => Civil::from_days(julian - i64::from(JULIAN_EPOCH_DAYS)),
+        };
+        let is_iso = self.calendar == Some(Calendar::IsoWeeks);
+        if is_iso && self.week != 0 {
+            let after_monday = (or_else(self.weekday, 2) + 5).rem_euclid(7);
+            return Ok(iso_year_start(date.year) + (self.week - 1) * 7 + after_monday);
         }
-        let gregorian = self.year.is_some() || self.month.is_some() || self.day.is_some();
-        if let Some(year) = self.iso_year {
-            if gregorian {
+        let first_day_of = |week: i64| if week == 0 { 0 } else { (week - 1) * 7 + 1 };
+        let mut month = or_else(self.month, date.month.into());
+        let mut day = or_else(
+            first_day_of(self.week_of_month),
+            or_else(self.day, date.day.into()),
+        );
+        let day_of_year = or_else(first_day_of(self.week), self.day_of_year);
+        if day_of_year != 0 && (month <= 1 || day <= 1) {
+            if date.year == 0 && self.before_christ == 0 {
                 return Err(Error::new(
                     SqlState::INVALID_DATETIME_FORMAT,
-                    "invalid combination of date conventions",
-                )
-                .hint(
-                    "Do not mix Gregorian and ISO week date conventions in a formatting template.",
+                    "cannot calculate day of year without year information",
                 ));
             }
-            let start = iso_year_start(year as i32);
-            if let Some(day) = self.iso_day {
-                return Ok(start + day - 1);
+            if is_iso {
+                return Ok(iso_year_start(date.year) + day_of_year - 1);
             }
-            let (week, day) = (self.iso_week.unwrap_or(1), self.iso_weekday.unwrap_or(1));
-            return match (1..=53).contains(&week) && (1..=7).contains(&day) {
-                true => Ok(start + (week - 1) * 7 + day - 1),
-                false => Err(out_of_range(source)),
+            let start = Civil {
+                month: 1,
+                day: 1,
+                ..date
             };
+            let counted = Civil::from_days(start.days() + day_of_year - 1);
+            if counted.year != date.year {
+                return Err(out_of_range(source));
+            }
+            if month <= 1 {
+                month = counted.month.into();
+            }
+            if day <= 1 {
+                day = counted.day.into();
+            }
         }
-        if self.iso_week.is_some() || self.iso_day.is_some() {
-            return Err(Error::unsupported(
-                "an ISO week without its year in a template",
-            ));
-        }
-        let year = self.astronomical_year();
-        let year = i32::try_from(year).map_err(|_| out_of_range(source))?;
-        let start = Civil {
-            year,
-            month: 1,
-            day: 1,
-            time: 0,
-        };
-        if let (Some(day), None) = (self.day_of_year, self.month) {
-            let length = 365 + i64::from(datetime::is_leap_year(year));
-            return match (1..=length).contains(&day) {
-                true => Ok(start.days() + day - 1),
-                false => Err(out_of_range(source)),
-            };
-        }
-        if let (Some(week), None, None) = (self.week, self.month, self.day) {
-            return Ok(start.days() + (week - 1) * 7);
-        }
-        let month = self.month.unwrap_or(1);
-        let day = match (self.day, self.week_of_month) {
-            (Some(day), _) => day,
-            (None, Some(week)) => (week - 1) * 7 + 1,
-            (None, None) => 1,
-        };
-        let valid = (1..=12).contains(&month)
-            && (1..=i64::from(datetime::days_of_month(year, month as u32))).contains(&day);
-        if !valid {
+        let is_valid = (1..=12).contains(&month)
+            && (1..=i64::from(datetime::days_of_month(date.year, month as u32))).contains(&day);
+        if !is_valid {
             return Err(out_of_range(source));
         }
-        Ok(Civil {
-            year,
-            month: month as u32,
-            day: day as u32,
-            time: 0,
-        }
-        .days())
+        date.month = month as u32;
+        date.day = day as u32;
+        Ok(date.days())
     }
 
+    /// The year, in which 0 is 1 BC.
     fn astronomical_year(&self) -> i64 {
-        match (self.year, self.century) {
-            (Some(year), Some(century)) if self.short_year => {
-                let year = year % 100;
-                match year {
-                    0 => century * 100,
-                    _ => (century - 1) * 100 + year,
-                }
+        let era = if self.before_christ == 0 { 1 } else { -1 };
+        let century = self.century * era;
+        let year = match self.year {
+            0 if century < 0 => century * 100,
+            0 if century > 0 => (century - 1) * 100 + 1,
+            year if century != 0 && self.is_short_year => {
+                century.signum() * ((century.abs() - 1) * 100 + or_else(year % 100, 100))
             }
-            (Some(year), _) if self.before_christ && year > 0 => 1 - year,
-            (Some(year), _) if year < 0 => year + 1,
-            (Some(year), _) => year,
-            (None, Some(century)) => (century - 1) * 100 + 1,
-            (None, None) => 0,
-        }
+            year => year * era,
+        };
+        year + i64::from(year < 0)
+    }
+}
+
+/// The value of a field, or a default if it has none.
+fn or_else(value: i64, default: i64) -> i64 {
+    if value == 0 { default } else { value }
+}
+
+/// Completes a year of fewer than four digits to the one closest to 2020.
+fn full_year((year, digits): (i64, usize), width: u32) -> i64 {
+    match year {
+        _ if width == 4 || digits >= 4 => year,
+        ..70 | 100..520 => year + 2000,
+        70..100 => year + 1900,
+        _ => year + 1000,
     }
 }
 
