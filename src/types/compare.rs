@@ -32,10 +32,7 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         (Value::Json(a), Value::Json(b)) => a.as_bytes().cmp(b.as_bytes()),
         (Value::Jsonb(a), Value::Jsonb(b)) => json::compare(a, b),
         (Value::Enum(a), Value::Enum(b)) => super::label::rank(a).cmp(super::label::rank(b)),
-        (Value::Citext(a), Value::Citext(b)) => {
-            let lower = |byte: u8| byte.to_ascii_lowercase();
-            a.bytes().map(lower).cmp(b.bytes().map(lower))
-        }
+        (Value::Citext(a), Value::Citext(b)) => super::unicode::compare_ignoring_case(a, b),
         (Value::Array(a), Value::Array(b)) => compare_arrays(a, b),
         (Value::Record(a), Value::Record(b)) => compare_lists(a, b),
         (Value::Packed(kind, a), Value::Packed(_, b)) => {

@@ -160,7 +160,7 @@ fn encode_key_value(value: &Value, out: &mut Vec<u8>) {
         }
         Value::Jsonb(text) => put_bytes(tag::JSONB, json::key_form(text).as_bytes(), out),
         Value::Enum(text) => put_bytes(tag::ENUM, super::label::rank(text).as_bytes(), out),
-        Value::Citext(text) => put_bytes(tag::CITEXT, text.to_ascii_lowercase().as_bytes(), out),
+        Value::Citext(text) => put_bytes(tag::CITEXT, super::unicode::lower(text).as_bytes(), out),
         Value::Array(array) => put_array(&array.unpadded(), encode_key_value, out),
         Value::Record(values) => put_record(values, encode_key_value, out),
         Value::Packed(kind, parts) => put_record(kind.compared(parts), encode_key_value, out),

@@ -37,6 +37,7 @@ mod testing;
 pub mod text;
 pub mod two_phase;
 pub mod ty;
+pub mod unicode;
 pub mod value;
 pub mod write;
 

@@ -96,7 +96,7 @@ pub enum Shape {
     /// A domain over this type. It occurs only in declarations: values and expressions have
     /// the [`Type::base`].
     Domain(Type),
-    /// Text that is compared without regard to the case of ASCII letters.
+    /// Text that is compared without regard to case.
     Citext,
     /// Keys with values; see [`super::hstore`].
     Hstore,

@@ -90,6 +90,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     }
     session.run(edits::CREATE).await?;
     session.run(privileges::CREATE).await?;
+    session.run(&super::stored::CREATE_FOLD_CASE).await?;
     let position = format!(
         "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
     );

@@ -66,6 +66,11 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
+    // The function stays if an index over it could not be replaced.
+    let drop = "SAVEPOINT completion; DROP FUNCTION IF EXISTS pyql.fold_case";
+    if session.run(drop).await.is_err() {
+        session.run("ROLLBACK TO completion").await?;
+    }
     session
         .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
         .await
@@ -227,7 +232,7 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
         let is_plain =
             index.options.include.is_empty() && index.options.classes.iter().all(Option::is_none);
         let is_complete = is_plain && citext.is_none() && !has_side_table(index);
-        // On a server without citext this fails, and the index over `lower` stays.
+        // On a server without citext this fails, and the index over `fold_case` stays.
         let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
         let (name, of) = (quote(&index.name), table.qualified());
         let qualified = table.namespace.qualify(&index.name);

@@ -89,11 +89,26 @@ pub(super) fn listed(number: usize, ty: &Type) -> String {
 
 /// The expression by which the server finds equal values.
 pub(super) fn compared(value: &str, ty: &Type) -> String {
-    match ty.is_citext() {
-        true => format!("lower({value} COLLATE \"C\")"),
-        false => value.to_owned(),
+    if ty.is_citext() {
+        format!("(pyql.fold_case({value}) COLLATE \"C\")")
+    } else {
+        value.to_owned()
     }
 }
+
+/// Creates the function by which citext is compared. The server's own `lower` depends on its
+/// locale, so the function lists all letters that pyql puts in lower case.
+pub(super) static CREATE_FOLD_CASE: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+    // No later plane of Unicode has letters with case.
+    let pairs = ('A'..='\u{1ffff}').map(|c| (c, crate::types::unicode::to_lower(c)));
+    let (upper, lower): (String, String) = pairs.filter(|(c, lower)| c != lower).unzip();
+    format!(
+        "CREATE OR REPLACE FUNCTION pyql.fold_case(text) RETURNS text \
+         LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE AS $$ BEGIN RETURN \
+         CASE WHEN octet_length($1) = length($1) THEN lower($1 COLLATE \"C\") \
+         ELSE translate($1, '{upper}', '{lower}') END; END $$"
+    )
+});
 
 /// The condition that a column of `t` equals the value from a list.
 pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {

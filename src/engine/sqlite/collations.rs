@@ -1,5 +1,5 @@
-//! Collations that SQLite lacks: for numeric, interval, jsonb, arrays and
-//! records. They must be registered on a connection before it uses a replica's
+//! Collations that SQLite lacks: for numeric, interval, citext, jsonb, arrays
+//! and records. They must be registered on a connection before it uses a replica's
 //! file.
 //!
 //! Strings that do not encode a value of the type also have a fixed order,
@@ -11,12 +11,13 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::values;
-use crate::types::{Value, compare};
+use crate::types::{Value, compare, unicode};
 
 /// Registers all collations on a connection.
 pub fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_collation("pyql_numeric", compare::compare_numeric_texts)?;
     connection.create_collation("pyql_interval", compare::compare_interval_texts)?;
+    connection.create_collation("pyql_citext", unicode::compare_ignoring_case)?;
     connection.create_collation("pyql_jsonb", jsonb)?;
     connection.create_collation("pyql_value", canonical)
 }

@@ -38,7 +38,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Interval(_) => "TEXT COLLATE pyql_interval",
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
-        ty if ty.is_citext() => "TEXT COLLATE NOCASE",
+        ty if ty.is_citext() => "TEXT COLLATE pyql_citext",
         ty if matches!(ty, Type::Array(_) | Type::Packed(..)) || ty.is_composite() => {
             "TEXT COLLATE pyql_value"
         }

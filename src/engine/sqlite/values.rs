@@ -13,7 +13,7 @@
 //! | interval | TEXT in PostgreSQL's form, collation `pyql_interval` |
 //! | jsonb | TEXT, canonical, collation `pyql_jsonb` |
 //! | enums | TEXT: rank and label, byte order |
-//! | citext | TEXT, collation `NOCASE` |
+//! | citext | TEXT, collation `pyql_citext` |
 //! | arrays, records, packed types | TEXT: the canonical encoding in hex, collation `pyql_value` |
 //!
 //! Not handled: a value with the wrong storage class, which another program
@@ -266,7 +266,7 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Interval(_) => Some("pyql_interval"),
         Type::Jsonb => Some("pyql_jsonb"),
         Type::Packed(..) => Some("pyql_value"),
-        Type::Defined(_) if ty.is_citext() => Some("NOCASE"),
+        Type::Defined(_) if ty.is_citext() => Some("pyql_citext"),
         Type::Defined(_) if ty.is_composite() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {
             Some("pyql_value")

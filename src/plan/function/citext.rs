@@ -5,7 +5,7 @@ use super::definition::{Definition, rows, scalar};
 use super::{Call, FunctionBody, like, regex, string};
 use crate::error::{Error, Result};
 use crate::types::array::element;
-use crate::types::{Row, Value};
+use crate::types::{Row, Value, unicode};
 
 /// Defines the operators, each as the function of the same name for text, before other rows.
 macro_rules! with_operators {
@@ -70,7 +70,7 @@ fn flagged(arguments: &[Value], place: usize) -> Result<Vec<Value>> {
 }
 
 fn lower(value: &Value) -> Result<Value> {
-    Ok(Value::text(text(value)?.to_ascii_lowercase()))
+    Ok(Value::text(string::lower(text(value)?)?))
 }
 
 /// A regular expression that matches exactly this text.
@@ -115,7 +115,12 @@ fn translate(call: &Call<'_>, a: &[Value]) -> Result<Value> {
         call,
         &[a[0].clone(), lower(&a[1])?, a[2].clone()],
     )?;
-    let upper = Value::text(text(&a[1])?.to_ascii_uppercase());
+    let upper = Value::text(
+        text(&a[1])?
+            .chars()
+            .map(unicode::to_upper)
+            .collect::<String>(),
+    );
     of_text("translate", call, &[once, upper, a[2].clone()])
 }
 

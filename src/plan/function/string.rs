@@ -12,6 +12,7 @@ use super::definition::{Definition, scalar};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::{append, check_value, spend};
 use crate::plan::evaluate::cast;
+use crate::types::unicode;
 use crate::types::{MAXIMUM_BYTES, Type, Value, text as text_io};
 
 pub(super) const TABLES: &[&[Definition]] = &[CASE, LENGTHS, PARTS, EDITS, BYTES, JOINS];
@@ -29,7 +30,7 @@ macro_rules! plain {
 const CASE: &[Definition] = &[
     plain!("lower", lower),
     plain!("upper", |source| {
-        rewrite(source, |c, out| out.push(single(c, c.to_uppercase())))
+        rewrite(source, |c, out| out.push(unicode::to_upper(c)))
     }),
     plain!("initcap", capitalise),
     plain!("reverse", reverse),
@@ -246,15 +247,6 @@ fn concat(call: &Call<'_>, arguments: &[Value], from: usize, separator: &str) ->
     Ok(Value::text(out))
 }
 
-/// Returns the character in the other case if that is a single character, like
-/// `towupper` in C. So `ß` does not change.
-fn single(c: char, mut other: impl Iterator<Item = char>) -> char {
-    match (other.next(), other.next()) {
-        (Some(only), None) => only,
-        _ => c,
-    }
-}
-
 /// The length of the parts in which long texts are rewritten. The limits of the
 /// statement are checked between them.
 const PART_BYTES: usize = 64 << 10;
@@ -274,17 +266,17 @@ fn rewrite(source: &str, mut write: impl FnMut(char, &mut String)) -> Result<Str
 }
 
 pub(super) fn lower(text: &str) -> Result<String> {
-    rewrite(text, |c, out| out.push(single(c, c.to_lowercase())))
+    rewrite(text, |c, out| out.push(unicode::to_lower(c)))
 }
 
 fn capitalise(text: &str) -> Result<String> {
     let mut in_word = false;
     rewrite(text, |c, out| {
         match in_word {
-            true => out.push(single(c, c.to_lowercase())),
-            false => out.push(single(c, c.to_uppercase())),
+            true => out.push(unicode::to_lower(c)),
+            false => out.push(unicode::to_upper(c)),
         }
-        in_word = c.is_alphanumeric();
+        in_word = unicode::is_alphanumeric(c);
     })
 }
 

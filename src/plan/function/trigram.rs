@@ -1,6 +1,4 @@
 //! The extension pg_trgm: how many groups of three characters two texts share.
-//!
-//! Words consist of ASCII letters and digits, as in PostgreSQL with the locale "C".
 
 use std::collections::BTreeSet;
 
@@ -10,7 +8,7 @@ use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use crate::error::Result;
 use crate::limits::{check_value, spend};
-use crate::types::{Type, Value};
+use crate::types::{Type, Value, unicode};
 use Extent::{Part, Whole, Words};
 
 const NUMBER: &str = "text text -> float4";
@@ -18,9 +16,13 @@ const TEST: &str = "text text -> bool";
 
 pub(super) const TABLE: &[Definition] = &[
     scalar("show_trgm", "text -> text[]", |_, a| {
-        let all = distinct(&a[0])?.into_iter();
-        let texts = all.map(|it| Value::text(String::from_utf8_lossy(&it)));
-        Ok(one_dimensional(Type::Text, texts.collect()))
+        let mut all: Vec<[u8; 3]> = distinct(&a[0])?.into_iter().map(compact).collect();
+        // PostgreSQL sorts them as signed bytes.
+        all.sort_unstable_by_key(|bytes| bytes.map(u8::cast_signed));
+        Ok(one_dimensional(
+            Type::Text,
+            all.into_iter().map(printed).collect(),
+        ))
     }),
     scalar("set_limit", "float4 -> float4", |call, a| {
         let value = (float(&a[0])? as f32).to_string();
@@ -94,7 +96,7 @@ pub(super) const TABLE: &[Definition] = &[
 /// The work that adding a trigram to a set counts as.
 const TRIGRAM_UNITS: usize = 32;
 
-type Trigram = [u8; 3];
+type Trigram = [char; 3];
 
 /// How much of the second text is compared with the first.
 #[derive(Clone, Copy, PartialEq)]
@@ -119,7 +121,7 @@ impl Extent {
     /// Tries each end of a part. As in PostgreSQL, its start never moves back.
     fn best_part(self, wanted: &BTreeSet<Trigram>, all: &[Trigram]) -> Result<f32> {
         let may_end = |end: &usize| match self {
-            Words => all[*end][2] == b' ',
+            Words => all[*end][2] == ' ',
             _ => wanted.contains(&all[*end]),
         };
         let (mut start, mut best) = (0, 0_f32);
@@ -129,7 +131,7 @@ impl Extent {
                 spend(TRIGRAM_UNITS)?;
                 shared += usize::from(found.insert(*trigram) && wanted.contains(trigram));
                 let similarity = ratio(shared, wanted, &found);
-                if similarity >= here && (self == Part || trigram[1] == b' ') {
+                if similarity >= here && (self == Part || trigram[1] == ' ') {
                     (start, here) = (at, similarity);
                 }
             }
@@ -161,19 +163,47 @@ impl Extent {
 /// The trigrams of a text in order. Each word has two blanks before it and one after it.
 fn trigrams(value: &Value) -> Result<Vec<Trigram>> {
     let text = text(value)?;
-    check_value(text.len() * size_of::<Trigram>())?;
-    let (mut all, mut last) = (Vec::new(), [b' '; 3]);
-    for byte in text.bytes().chain([b' ']) {
-        spend(size_of::<Trigram>())?;
-        if byte.is_ascii_alphanumeric() {
-            last = [last[1], last[2], byte.to_ascii_lowercase()];
+    check_value(text.chars().count() * size_of::<Trigram>())?;
+    let mut all = Vec::new();
+    let mut last = [' '; 3];
+    for c in text.chars().chain([' ']) {
+        spend(last.len())?;
+        if unicode::is_alphanumeric(c) {
+            last = [last[1], last[2], unicode::to_lower(c)];
             all.push(last);
-        } else if last[2] != b' ' {
-            all.push([last[1], last[2], b' ']);
-            last = [b' '; 3];
+        } else if last[2] != ' ' {
+            all.push([last[1], last[2], ' ']);
+            last = [' '; 3];
         }
     }
     Ok(all)
+}
+
+/// The three bytes for which `show_trgm` stands: the characters if they are ASCII, else a part of
+/// their checksum. That is PostgreSQL's CRC-32 with the table of one bit order and the shifts of
+/// the other.
+fn compact(trigram: Trigram) -> [u8; 3] {
+    let text = String::from_iter(trigram);
+    if let Ok(bytes) = text.as_bytes().try_into() {
+        return bytes;
+    }
+    let table = |index: u32| (0..8).fold(index, |n, _| (n >> 1) ^ ((n & 1) * 0xedb8_8320));
+    let checksum = text.bytes().fold(u32::MAX, |sum, byte| {
+        table((sum >> 24) ^ u32::from(byte)) ^ (sum << 8)
+    });
+    let [first, second, third, _] = (!checksum).to_le_bytes();
+    [first, second, third]
+}
+
+fn printed(bytes: [u8; 3]) -> Value {
+    if bytes
+        .iter()
+        .all(|b| b.is_ascii_alphanumeric() || *b == b' ')
+    {
+        return Value::text(String::from_utf8_lossy(&bytes));
+    }
+    let [first, second, third] = bytes;
+    Value::text(format!("0x{first:02x}{second:02x}{third:02x}"))
 }
 
 fn distinct(value: &Value) -> Result<BTreeSet<Trigram>> {

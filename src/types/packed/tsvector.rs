@@ -148,7 +148,11 @@ impl Vector {
             while reader.take(if positions.is_empty() { ':' } else { ',' }) {
                 push(&mut positions, read_position(&mut reader)?)?;
             }
-            if !positions.is_empty() && reader.next_if(|it| !word::is_blank(it)).is_some() {
+            if !positions.is_empty()
+                && reader
+                    .next_if(|it| !crate::types::unicode::is_space(it))
+                    .is_some()
+            {
                 return Err(reader.syntax_error());
             }
             vector.add(&word, positions)?;

@@ -3,6 +3,7 @@
 use super::kind::Kind;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
+use crate::types::unicode::is_space;
 
 /// The maximum length of a lexeme in bytes.
 pub const WORD_BYTES_MAX: usize = 2046;
@@ -26,7 +27,7 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     /// Skips blanks, and returns whether anything follows.
     pub(super) fn has_more(&mut self) -> bool {
-        self.rest = self.rest.trim_start_matches(is_blank);
+        self.rest = self.rest.trim_start_matches(is_space);
         !self.rest.is_empty()
     }
 
@@ -53,7 +54,7 @@ impl Reader<'_> {
         let mut word = String::new();
         loop {
             let ends = |it: char| {
-                is_blank(it)
+                is_space(it)
                     || (it == ':' && (is_query || !word.is_empty()))
                     || (is_query && OPERATORS.contains(&it))
             };
@@ -85,10 +86,6 @@ impl Reader<'_> {
             format!("{what}: \"{}\"", self.whole),
         )
     }
-}
-
-pub fn is_blank(letter: char) -> bool {
-    letter.is_ascii_whitespace() || letter == '\x0b'
 }
 
 /// The number of a weight, from 0 for D to 3 for A.

@@ -135,9 +135,6 @@ SELECT 'column ' || a.attname || ' of table ' || c.relname
 FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
 WHERE c.relnamespace = 'public'::regnamespace AND a.attgenerated = 's' AND NOT a.attisdropped
 UNION ALL
-SELECT 'citext ignores the case of ASCII letters only in a data cluster'
-FROM pg_extension WHERE extname = 'citext'
-UNION ALL
 SELECT 'table ' || c.relname || ' is ignored: it belongs to an extension'
 FROM pg_class c JOIN pg_depend e ON e.objid = c.oid
 WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p')

@@ -335,7 +335,7 @@ impl Translator {
             return Ok(false);
         }
         match c {
-            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.out.text.extend(['\\', c]),
+            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.out.text.push_str(&escaped_class(c)),
             '1'..='9' => {
                 return Err(Error::unsupported(
                     "a back reference in a regular expression",
@@ -362,21 +362,26 @@ impl Translator {
             't' => return Ok('\t'),
             'v' => return Ok('\u{b}'),
             '0' => return Ok('\0'),
-            'x' => 2,
+            'x' => 255,
             'u' => 4,
             'U' => 8,
             c if c.is_alphanumeric() => return Err(invalid("invalid escape \\ sequence")),
             c => return Ok(c),
         };
-        let mut code = 0;
+        let start = self.place;
+        let mut code = 0_u32;
         for _ in 0..digits {
             let Some(digit) = self.peek().and_then(|c| c.to_digit(16)) else {
                 break;
             };
             self.place += 1;
-            code = code * 16 + digit;
+            code = code.saturating_mul(16).saturating_add(digit);
         }
-        char::from_u32(code).ok_or_else(|| invalid("invalid escape \\ sequence"))
+        let count = self.place - start;
+        let is_complete = count == digits || (c == 'x' && count > 0);
+        char::from_u32(code)
+            .filter(|_| is_complete)
+            .ok_or_else(|| invalid("invalid escape \\ sequence"))
     }
 
     /// Translates a bracket expression after `[`.
@@ -415,7 +420,7 @@ impl Translator {
                 }
                 '-' if !first && self.peek() != Some(']') => class.push('-'),
                 '\\' => match self.next().ok_or_else(unbalanced)? {
-                    c @ ('d' | 's' | 'w') => class.extend(['\\', c]),
+                    c @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') => class.push_str(&escaped_class(c)),
                     c => {
                         let literal = self.character_escape(c)?;
                         push_class_literal(&mut class, literal);
@@ -431,21 +436,34 @@ impl Translator {
     }
 }
 
+/// The class for `\d`, `\s` or `\w`; a capital stands for all other characters.
+fn escaped_class(letter: char) -> String {
+    let members = unicode_class(match letter.to_ascii_lowercase() {
+        'd' => "digit",
+        's' => "space",
+        _ => "word",
+    });
+    let negation = if letter.is_ascii_uppercase() { "^" } else { "" };
+    format!("[{negation}{members}]")
+}
+
+/// The members of a class in the locale C.UTF-8, in which only ASCII has digits: those of other
+/// scripts count as letters.
 fn unicode_class(name: &str) -> &'static str {
     match name {
-        "alnum" => "\\p{Alphabetic}\\p{Nd}",
-        "alpha" => "\\p{Alphabetic}",
-        "blank" => "\\t ",
-        "cntrl" => "\\p{Cc}",
+        "alnum" => r"\p{Alphabetic}\p{Nd}",
+        "alpha" => r"[\p{Alphabetic}\p{Nd}--0-9]",
+        "blank" => r"\t ",
+        "cntrl" => r"\p{Cc}",
         "digit" => "0-9",
-        "graph" => "\\p{L}\\p{M}\\p{N}\\p{S}\\p{P}",
-        "lower" => "\\p{Lowercase}",
-        "print" => "\\p{L}\\p{M}\\p{N}\\p{S}\\p{P} ",
-        "punct" => "[[:punct:]]",
-        "space" => "\\s",
-        "upper" => "\\p{Uppercase}",
+        "graph" => r"[^\p{Cc}\p{Cn}\p{Z}]\xA0\x{2007}\x{202F}",
+        "lower" => r"\p{Lowercase}",
+        "print" => r"[^\p{Cc}\p{Cn}\p{Zl}\p{Zp}]",
+        "punct" => r"[^\p{Cc}\p{Cn}\p{Z}\p{Alphabetic}\p{Nd}]\xA0\x{2007}\x{202F}",
+        "space" => r"[\s--\x85\xA0\x{2007}\x{202F}]",
+        "upper" => r"\p{Uppercase}\p{Lt}",
         "xdigit" => "0-9A-Fa-f",
-        _ => "\\w",
+        _ => r"\p{Alphabetic}\p{Nd}_",
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds hosts, mail addresses, URLs and the paths of files in a text. Each function gets the
 //! place at which one may begin, and returns its end.
 
-use super::scan::{Text, is_blank};
+use super::scan::Text;
+use crate::types::unicode::is_space;
 
 /// A host, or a mail address.
 pub(super) enum Address {
@@ -44,7 +45,7 @@ fn labels(text: Text<'_>, start: usize) -> (usize, Option<usize>) {
     }
     let mut host = None;
     while let Some(next) = text.mark(end, ".-_").and_then(label) {
-        let letters = &text.0[end + 1..next];
+        let letters = &text.0.as_bytes()[end + 1..next];
         if text.at(end) == b'.' && letters.len() > 1 && letters.iter().all(u8::is_ascii_alphabetic)
         {
             host = text
@@ -120,7 +121,9 @@ fn directories(text: Text<'_>, mut at: usize) -> Option<Step> {
             byte if begins_name(byte) => return Some(Step::Name(after)),
             b'/' if after > at => at = after + 1,
             b'.' if text.has(at, "../") => (last, at) = (Some(Step::End(at + 2)), at + 3),
-            b'.' if text.has(at, "..") && (text.at(at + 2) == 0 || is_blank(text.at(at + 2))) => {
+            b'.' if text.has(at, "..")
+                && (text.at(at + 2) == 0 || is_space(text.char_at(at + 2))) =>
+            {
                 return Some(Step::End(at + 2));
             }
             _ => break,

@@ -8,9 +8,9 @@ use rust_stemmers::{Algorithm, Stemmer};
 use super::scan::Class;
 use super::tokens;
 use crate::error::Result;
-use crate::types::Value;
 use crate::types::packed::configuration::Configuration;
 use crate::types::packed::tsvector::{POSITIONS_MAX, Position, Vector};
+use crate::types::{Value, unicode};
 
 /// Longer words are not reduced to a stem.
 const STEMMED_BYTES_MAX: usize = 1000;
@@ -35,7 +35,7 @@ pub(super) fn is_counted(class: Class) -> bool {
 
 /// The lexeme of a token that is counted; `None` for a stop word.
 pub(super) fn lexeme(configuration: Configuration, class: Class, token: &str) -> Option<String> {
-    let lower = token.to_ascii_lowercase();
+    let lower = unicode::lower(token);
     let is_word = matches!(
         class,
         Class::Word

@@ -2,8 +2,8 @@
 
 use crate::error::{Error, Result, SqlState};
 use crate::limits::spend;
-use crate::types::packed::word::is_blank;
 use crate::types::settings::Io;
+use crate::types::unicode::is_space;
 use crate::types::{Type, Value, text};
 
 pub(super) struct Options {
@@ -38,7 +38,7 @@ impl Options {
         let mut rest = list.trim_start_matches(is_separator);
         while !rest.is_empty() {
             let (name, after) = rest.split_once('=').ok_or_else(malformed)?;
-            let (value, after) = value(after.trim_start_matches(is_blank)).ok_or_else(malformed)?;
+            let (value, after) = value(after.trim_start_matches(is_space)).ok_or_else(malformed)?;
             spend(rest.len() - after.len())?;
             options.set(name.trim_end().trim_matches('"'), value)?;
             rest = after.trim_start_matches(is_separator);
@@ -63,6 +63,9 @@ impl Options {
             "minwords" => self.least_words = number()?,
             "shortword" => self.short_word = number()?,
             "maxfragments" => self.most_fragments = number()?,
+            "startsel" | "stopsel" | "fragmentdelimiter" if value.len() > MARK_BYTES_MAX => {
+                return Err(invalid(&format!("value for \"{name}\" is too long")));
+            }
             "startsel" => self.before_match = value,
             "stopsel" => self.after_match = value,
             "fragmentdelimiter" => self.between_fragments = value,
@@ -79,6 +82,9 @@ impl Options {
         Ok(())
     }
 }
+
+/// The maximum length of the texts around matches and between fragments.
+const MARK_BYTES_MAX: usize = 32_767;
 
 /// Returns a value, which may be in quotes, and the text after it.
 fn value(text: &str) -> Option<(String, &str)> {
@@ -105,7 +111,7 @@ fn value(text: &str) -> Option<(String, &str)> {
 }
 
 fn is_separator(letter: char) -> bool {
-    letter == ',' || is_blank(letter)
+    letter == ',' || is_space(letter)
 }
 
 fn invalid(message: &str) -> Error {

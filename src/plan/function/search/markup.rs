@@ -1,7 +1,8 @@
 //! Finds the tags, comments and entities of HTML in a text. Each function gets the place at
 //! which one may begin, and returns its end.
 
-use super::scan::{Text, is_blank, is_letter_or_digit};
+use super::scan::Text;
+use crate::types::unicode::{is_alphanumeric, is_space};
 
 pub(super) fn entity(text: Text<'_>, at: usize) -> Option<usize> {
     let end = match text.mark(at + 1, "#") {
@@ -20,7 +21,7 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
         let mut end = at + 4;
         while !text.has(end, "-->") {
             end = text.skip(end + 1, |it| it != b'-');
-            text.0.get(end)?;
+            text.0.as_bytes().get(end)?;
         }
         return Some(end + 3);
     }
@@ -33,12 +34,12 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
     if text.has(end, "/>") {
         return Some(end + 2);
     }
-    if text.at(end) != b'>' && !is_blank(text.at(end)) {
+    if text.at(end) != b'>' && !is_space(text.char_at(end)) {
         return None;
     }
     if ["script", "style"]
         .iter()
-        .any(|it| text.0[start..end].eq_ignore_ascii_case(it.as_bytes()))
+        .any(|it| text.0[start..end].eq_ignore_ascii_case(it))
     {
         *is_in_script = !is_closing;
     }
@@ -48,14 +49,13 @@ pub(super) fn tag(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Option<
 fn name(text: Text<'_>, start: usize) -> Option<usize> {
     let first = text.at(start);
     (first.is_ascii_alphabetic() || b":_".contains(&first))
-        .then(|| text.skip(start, |it| is_letter_or_digit(it) || b":_.-".contains(&it)))
+        .then(|| text.skip_chars(start, |c| is_alphanumeric(c) || ":_.-".contains(c)))
 }
 
 fn attributes(text: Text<'_>, mut at: usize) -> Option<usize> {
-    let is_plain =
-        |it: u8| it.is_ascii_alphanumeric() || is_blank(it) || b"=-_#/:.&?%~".contains(&it);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || is_space(c) || "=-_#/:.&?%~".contains(c);
     loop {
-        at = text.skip(at, is_plain);
+        at = text.skip_chars(at, is_plain);
         let quote = match text.at(at) {
             b'>' => return Some(at + 1),
             quote @ (b'"' | b'\'') => quote,
@@ -63,7 +63,7 @@ fn attributes(text: Text<'_>, mut at: usize) -> Option<usize> {
         };
         loop {
             at = text.skip(at + 1, |it| it != quote && it != b'\\');
-            let is_closed = *text.0.get(at)? == quote;
+            let is_closed = *text.0.as_bytes().get(at)? == quote;
             at += 1;
             if is_closed {
                 break;

@@ -6,7 +6,8 @@ use crate::limits::spend;
 use crate::types::packed::configuration::Configuration;
 use crate::types::packed::tsquery::{Operator, Query, Word};
 use crate::types::packed::tsquery_text::{self, Part};
-use crate::types::packed::word::{OPERATORS, is_blank};
+use crate::types::packed::word::OPERATORS;
+use crate::types::unicode::{is_alphanumeric, is_space};
 
 const NEXT: Operator = Operator::Phrase(1);
 
@@ -58,17 +59,17 @@ fn web_operand(configuration: Configuration, text: &str) -> Result<(Part, &str)>
 }
 
 fn is_ignored(letter: char) -> bool {
-    is_blank(letter) || OPERATORS.contains(&letter)
+    is_space(letter) || OPERATORS.contains(&letter)
 }
 
 /// The text after an `or` at its start, if that is a word of its own and something follows.
 fn after_or(text: &str) -> Option<&str> {
     let (word, after) = text.split_at_checked(2)?;
-    let is_apart = |it: char| it.is_ascii() && !it.is_ascii_alphanumeric() && !"-_".contains(it);
+    let is_apart = |it: char| !is_alphanumeric(it) && !"-_".contains(it);
     let further = after
         .strip_prefix(is_apart)
         .filter(|_| word.eq_ignore_ascii_case("or"))?;
-    further.contains(|it| !is_blank(it)).then_some(after)
+    further.contains(|it| !is_space(it)).then_some(after)
 }
 
 /// Joins the lexemes of a text, each with the weights and the prefix mark of `like`.

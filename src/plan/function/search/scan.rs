@@ -1,5 +1,7 @@
 //! The characters of a text that is split into tokens, and the classes of tokens.
 
+use crate::types::unicode::{is_alphanumeric, is_mark};
+
 /// What a piece of a text is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Class {
@@ -20,22 +22,38 @@ pub(super) enum Class {
 
 /// A text in which the end looks like a zero byte.
 #[derive(Clone, Copy)]
-pub(super) struct Text<'a>(pub(super) &'a [u8]);
+pub(super) struct Text<'a>(pub(super) &'a str);
 
 impl Text<'_> {
     pub(super) fn at(self, place: usize) -> u8 {
-        self.0.get(place).copied().unwrap_or(0)
+        self.0.as_bytes().get(place).copied().unwrap_or(0)
+    }
+
+    /// The character that begins at a place.
+    pub(super) fn char_at(self, place: usize) -> char {
+        let first = self.0.get(place..).and_then(|rest| rest.chars().next());
+        first.unwrap_or_default()
+    }
+
+    /// The end of the characters that pass a test.
+    pub(super) fn skip_chars(self, from: usize, test: impl Fn(char) -> bool) -> usize {
+        let rest = self.0.get(from..).unwrap_or_default();
+        let count = rest.find(|c| !test(c)).unwrap_or(rest.len());
+        // The next token fails if the statement must end.
+        let _ = crate::limits::spend(count + 1);
+        from + count
     }
 
     pub(super) fn has(self, place: usize, start: &str) -> bool {
         self.0
+            .as_bytes()
             .get(place..)
             .is_some_and(|it| it.starts_with(start.as_bytes()))
     }
 
     /// The end of the bytes that pass a test.
     pub(super) fn skip(self, from: usize, test: impl Fn(u8) -> bool) -> usize {
-        let rest = self.0.get(from..).unwrap_or_default();
+        let rest = self.0.as_bytes().get(from..).unwrap_or_default();
         let count = rest.iter().take_while(|it| test(**it)).count();
         // The next token fails if the statement must end.
         let _ = crate::limits::spend(count + 1);
@@ -60,15 +78,7 @@ impl Text<'_> {
     }
 }
 
-/// In the locale C, all characters beyond ASCII are letters.
-pub(super) fn is_letter(byte: u8) -> bool {
-    byte.is_ascii_alphabetic() || !byte.is_ascii()
-}
-
-pub(super) fn is_letter_or_digit(byte: u8) -> bool {
-    is_letter(byte) || byte.is_ascii_digit()
-}
-
-pub(super) fn is_blank(byte: u8) -> bool {
-    crate::types::packed::word::is_blank(byte.into())
+/// Whether a character can be in a word. A mark cannot be its first one.
+pub(super) fn continues_word(c: char) -> bool {
+    is_alphanumeric(c) || is_mark(c)
 }

@@ -1,11 +1,12 @@
-//! Splits a text into tokens, as the default parser of PostgreSQL does in the locale C.
+//! Splits a text into tokens, as the default parser of PostgreSQL does in the locale C.UTF-8.
 
 use super::addresses::{self, Address, exponent};
 use super::markup;
-use super::scan::{Class, Text, is_letter, is_letter_or_digit};
+use super::scan::{Class, Text, continues_word};
 use crate::error::Result;
 use crate::limits::spend;
 use crate::types::packed::word::WORD_BYTES_MAX;
+use crate::types::unicode::is_alphanumeric;
 
 /// The work that a token counts as beside its bytes.
 const TOKEN_UNITS: usize = 128;
@@ -15,7 +16,7 @@ pub(super) fn split<'a>(
     whole: &'a str,
     mut take: impl FnMut(Class, &'a str) -> Result<()>,
 ) -> Result<()> {
-    let text = Text(whole.as_bytes());
+    let text = Text(whole);
     let mut emit = |class, start: usize, end: usize| {
         spend(TOKEN_UNITS)?;
         match whole.get(start..end) {
@@ -43,14 +44,14 @@ pub(super) fn split<'a>(
                 None => (Class::Name, end),
             },
             Found::Hyphenated(end) => {
-                let has_only_words = !text.0[at..end].iter().any(u8::is_ascii_digit);
+                let has_only_words = !text.0[at..end].contains(|c: char| c.is_ascii_digit());
                 emit(Class::Whole { has_only_words }, at, end)?;
                 while at < end {
-                    let part_end = text.skip(at, is_letter_or_digit);
+                    let part_end = text.skip_chars(at, continues_word);
                     emit(class_of(&text.0[at..part_end]), at, part_end)?;
                     at = part_end;
                     // A hyphen after the last part is no sign either.
-                    if text.at(at) == b'-' && is_letter_or_digit(text.at(at + 1)) {
+                    if text.at(at) == b'-' && continues_word(text.char_at(at + 1)) {
                         emit(Class::Blank, at, at + 1)?;
                         at += 1;
                     }
@@ -72,10 +73,11 @@ enum Found {
 }
 
 fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
+    let first = text.char_at(at);
     let (class, end) = match text.at(at) {
         b'<' => (Class::Tag, markup::tag(text, at, is_in_script)),
         _ if *is_in_script => (Class::Blank, None),
-        byte if is_letter_or_digit(byte) => return word_or_number(text, at),
+        _ if is_alphanumeric(first) => return word_or_number(text, at),
         b'-' | b'+' => match number(text, at + 1) {
             // A version has no sign.
             Some((_, true)) => (Class::Blank, Some(at + 1)),
@@ -85,12 +87,14 @@ fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
         b'/' | b'.' | b'~' => (Class::Name, addresses::path(text, at)),
         _ => (Class::Blank, None),
     };
-    let is_blank = |it: u8| {
-        it != b'<' && (*is_in_script || !(is_letter_or_digit(it) || b"-+&/".contains(&it)))
-    };
+    let is_blank =
+        |c: char| c != '<' && (*is_in_script || !(is_alphanumeric(c) || "-+&/".contains(c)));
     match end {
         Some(end) => Found::Single(class, end),
-        None => Found::Single(Class::Blank, text.skip(at + 1, is_blank)),
+        None => Found::Single(
+            Class::Blank,
+            text.skip_chars(at + first.len_utf8(), is_blank),
+        ),
     }
 }
 
@@ -115,7 +119,7 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
     if let Some((end, _)) = number(text, at).filter(|it| Some(it.0) != text.digits(at)) {
         return Found::Single(Class::Number, end);
     }
-    let end = text.skip(at, is_letter_or_digit);
+    let end = text.skip_chars(at, continues_word);
     let (class, is_ascii) = (class_of(&text.0[at..end]), text.0[at..end].is_ascii());
     let longer = match class {
         Class::Word if is_ascii && text.has(end, "://") => {
@@ -130,8 +134,10 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
     }
     let mut last = end;
     while let Some(start) = text.mark(last, "-") {
-        let further = text.skip(start, is_letter_or_digit);
-        if class_of(&text.0[start..further]) == Class::Number {
+        let further = text.skip_chars(start, continues_word);
+        if !is_alphanumeric(text.char_at(start))
+            || class_of(&text.0[start..further]) == Class::Number
+        {
             break;
         }
         last = further;
@@ -144,10 +150,10 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
 }
 
 /// The class of letters and digits. Without any letter, they are a number.
-fn class_of(bytes: &[u8]) -> Class {
-    match bytes.iter().filter(|it| is_letter(**it)).count() {
-        0 => Class::Number,
-        letters if letters == bytes.len() => Class::Word,
+fn class_of(word: &str) -> Class {
+    match word.bytes().filter(u8::is_ascii_digit).count() {
+        digits if digits == word.len() => Class::Number,
+        0 => Class::Word,
         _ => Class::Name,
     }
 }
