@@ -185,7 +185,7 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
             _ => out.extend_from_slice(&x.to_be_bytes()),
         },
         Value::Numeric(number) => send_numeric(number, out),
-        Value::Text(text) if text.is_empty() && *ty == Type::InternalChar => out.push(0),
+        Value::Text(text) if *ty == Type::InternalChar => out.push(super::text::single_byte(text)),
         Value::Text(text) if ty.is_hstore() => send_hstore(text, out),
         Value::Text(text) => {
             out.extend_from_slice(text.as_bytes());

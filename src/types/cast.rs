@@ -26,7 +26,7 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
     }
     let cast = match value {
         Value::Text(text) if (from, to) == (&Type::InternalChar, &Type::Int4) => {
-            let byte = text.bytes().next().unwrap_or(0);
+            let byte = text::single_byte(text);
             Some(Value::Int(i64::from(byte as i8)))
         }
         Value::Text(pairs) if from.is_hstore() && matches!(to, Type::Json | Type::Jsonb) => {

@@ -253,11 +253,23 @@ fn input_limited(text: &str, ty: &Type) -> Result<Value> {
             let end = text.floor_char_boundary(MAXIMUM_NAME_BYTES);
             Ok(Value::text(&text[..end]))
         }
-        Type::InternalChar => {
-            let end = text.chars().next().map_or(0, char::len_utf8);
-            Ok(Value::text(&text[..end]))
-        }
+        Type::InternalChar => Ok(Value::text(match single_byte(text) {
+            0 => String::new(),
+            byte @ ..0x80 => char::from(byte).to_string(),
+            byte => format!("\\{byte:03o}"),
+        })),
         _ => cast::fit_text(text, ty, false),
+    }
+}
+
+/// The byte for which the text of a `"char"` stands: an octal escape, or else its first one.
+pub(super) fn single_byte(text: &str) -> u8 {
+    match *text.as_bytes() {
+        [b'\\', a @ b'0'..=b'7', b @ b'0'..=b'7', c @ b'0'..=b'7'] => {
+            (a - b'0') << 6 | (b - b'0') << 3 | (c - b'0')
+        }
+        [first, ..] => first,
+        [] => 0,
     }
 }
 

@@ -327,6 +327,12 @@ fn fill(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         ));
     }
     let lengths = array(&arguments[1])?;
+    if lengths.dimensions.len() > 1 {
+        return Err(
+            Error::new(SqlState(*b"2202E"), "wrong number of array subscripts")
+                .detail("Dimension array must be one dimensional."),
+        );
+    }
     let mut dimensions = Vec::new();
     let mut count = 1_usize;
     for length in &lengths.values {

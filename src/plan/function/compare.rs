@@ -274,6 +274,8 @@ fn order_dates(call: &Call<'_>, arguments: &[Value]) -> Result<Ordering> {
         let from = call.argument_type(place);
         match cast::cast(value, from, &to, false, call.io()) {
             Ok(Value::Timestamp(at) | Value::Timestamptz(at)) => Ok(at),
+            // The first date can begin before the first timestamp.
+            Err(_) if matches!(value, Value::Date(..0)) => Ok(i64::MIN + 1),
             // The date is after the last timestamp, but before infinity.
             Err(_) if matches!(value, Value::Date(_)) => Ok(i64::MAX - 1),
             Ok(other) => Err(Error::internal(format!("{other:?} is no instant"))),

@@ -108,6 +108,9 @@ fn greatest_common_divisor(left: &Numeric, right: &Numeric) -> Result<Numeric> {
 fn least_common_multiple(left: &Numeric, right: &Numeric) -> Result<Numeric> {
     let divisor = greatest_common_divisor(left, right)?;
     let scale = left.scale().max(right.scale()).unwrap_or(0);
+    if left.scale().is_none() || right.scale().is_none() {
+        return Ok(Numeric::NaN);
+    }
     if divisor.is_zero() || left.is_zero() || right.is_zero() {
         return Numeric::zero().round(i32::from(scale));
     }

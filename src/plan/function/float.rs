@@ -67,7 +67,13 @@ const FUNCTIONS: &[Definition] = &[
     .operator("||/"),
     plain!("degrees", |x| x / RADIANS_PER_DEGREE),
     plain!("radians", |x| x * RADIANS_PER_DEGREE),
-    plain!("exp", f64::exp),
+    scalar("exp", "float8 -> float8", |_, a| {
+        let x = float(&a[0])?;
+        if x.exp() == 0.0 && x.is_finite() {
+            return Err(overflow("underflow"));
+        }
+        checked(x.exp(), &[x])
+    }),
     plain!("sin", f64::sin),
     plain!("cos", f64::cos),
     plain!("tan", f64::tan),

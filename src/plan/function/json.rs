@@ -182,6 +182,19 @@ fn parsed(value: &Value) -> Result<Json> {
     json::parse(text(value)?)
 }
 
+/// The text of a value whose parts are to be read. The type json also stores escapes that stand
+/// for no character of a text: `\u0000` and halves of surrogate pairs. These fail here.
+pub(super) fn readable(value: &Value) -> Result<&str> {
+    let source = text(value)?;
+    let is_doubtful = |(at, _): (usize, &str)| {
+        source[at + 2..].starts_with(['d', 'D']) || source[at + 2..].starts_with("0000")
+    };
+    if matches!(value, Value::Json(_)) && source.match_indices("\\u").any(is_doubtful) {
+        json::parse(source)?;
+    }
+    Ok(source)
+}
+
 fn jsonb(json: &Json) -> Value {
     Value::Jsonb(json.to_text().into())
 }
@@ -224,7 +237,7 @@ fn part(call: &Call<'_>, found: Option<&str>) -> Value {
 }
 
 fn field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let found = navigate::field(text(&arguments[0])?, text(&arguments[1])?);
+    let found = navigate::field(readable(&arguments[0])?, text(&arguments[1])?);
     Ok(part(call, found))
 }
 
@@ -236,7 +249,7 @@ fn element(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let found = matches!(int(&arguments[1])?, 0 | -1).then_some(&**source);
         return Ok(part(call, found));
     }
-    let found = navigate::element(text(&arguments[0])?, int(&arguments[1])?);
+    let found = navigate::element(readable(&arguments[0])?, int(&arguments[1])?);
     Ok(part(call, found))
 }
 
@@ -253,7 +266,7 @@ fn path(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let Some(steps) = steps.into_iter().collect::<Option<Vec<&str>>>() else {
         return Ok(Value::Null);
     };
-    let found = navigate::path(text(&arguments[0])?, steps);
+    let found = navigate::path(readable(&arguments[0])?, steps);
     Ok(part(call, found))
 }
 
@@ -423,7 +436,7 @@ fn elements(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
 }
 
 fn each(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
-    let source = text(value)?;
+    let source = readable(value)?;
     let is_jsonb = matches!(value, Value::Jsonb(_));
     match navigate::kind(source) {
         Kind::Object => {
@@ -445,7 +458,7 @@ fn each(function: &str, value: &Value) -> Result<Vec<Vec<Value>>> {
 fn texts(entries: Vec<Vec<Value>>) -> Result<Vec<Vec<Value>>> {
     let entries = entries.into_iter().map(|mut entry| {
         if let Some(value) = entry.last_mut() {
-            *value = as_text(text(value)?);
+            *value = as_text(readable(value)?);
         }
         Ok(entry)
     });

@@ -28,6 +28,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })
     .operator("-"),
     scalar("point_mul", "point point -> point", |_, a| {
+        check_products(Point::of(&a[0]), Point::of(&a[1]))?;
         computed(a, |a, b| (a.x * b.x - a.y * b.y, a.x * b.y + a.y * b.x))
     })
     .operator("*"),
@@ -141,11 +142,36 @@ fn computed(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Res
     checked(arguments, compute).map(|(x, y)| Point { x, y }.pack())
 }
 
+/// Fails if the product of a coordinate of each point is out of range.
+fn check_products(a: Point, b: Point) -> Result<()> {
+    for (left, right) in [(a.x, b.x), (a.y, b.y), (a.x, b.y), (a.y, b.x)] {
+        product(left, right)?;
+    }
+    Ok(())
+}
+
+fn product(a: f64, b: f64) -> Result<f64> {
+    let product = a * b;
+    let what = if product.is_infinite() && a.is_finite() && b.is_finite() {
+        "overflow"
+    } else if product == 0.0 && a != 0.0 && b != 0.0 {
+        "underflow"
+    } else {
+        return Ok(product);
+    };
+    let message = format!("value out of range: {what}");
+    Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))
+}
+
 /// Divides as complex numbers do.
 fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if let Point { x: 0.0, y: 0.0 } = Point::of(&arguments[1]) {
         return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
     }
+    let divisor = Point::of(&arguments[1]);
+    product(divisor.x, divisor.x)?;
+    product(divisor.y, divisor.y)?;
+    check_products(Point::of(&arguments[0]), divisor)?;
     computed(arguments, |a, b| {
         let square = b.x * b.x + b.y * b.y;
         (

@@ -5,6 +5,7 @@
 use super::Call;
 use super::arguments::{array, int, text};
 use super::definition::{Definition, rows, scalar};
+use super::json::readable;
 use super::names;
 use crate::error::{Error, Result, SqlState};
 use crate::types::array::{check_dimensions, checked};
@@ -58,7 +59,7 @@ struct Column<'a> {
 }
 
 fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
-    let (function, source) = (text(&arguments[0])?, text(&arguments[1])?);
+    let (function, source) = (text(&arguments[0])?, readable(&arguments[1])?);
     let lists = (
         array(&arguments[2])?,
         array(&arguments[3])?,
@@ -177,6 +178,11 @@ fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<V
     }
     let values = fields.iter().enumerate().map(|(place, (name, ty))| {
         match (navigate::field(object, name), base) {
+            (Some(part), Value::Record(base))
+                if ty.is_composite() && navigate::kind(part) == Kind::Object =>
+            {
+                composite(call, part, ty, base.get(place).unwrap_or(&Value::Null))
+            }
             (Some(part), _) => converted(call, part, ty),
             (None, Value::Record(base)) => Ok(base.get(place).cloned().unwrap_or(Value::Null)),
             (None, _) => Ok(Value::Null),
@@ -188,7 +194,7 @@ fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<V
 fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     match &arguments[1] {
         Value::Null => Ok(arguments[0].clone()),
-        json => composite(call, text(json)?, call.argument_type(0), &arguments[0]),
+        json => composite(call, readable(json)?, call.argument_type(0), &arguments[0]),
     }
 }
 
@@ -196,7 +202,7 @@ fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
     if arguments[1].is_null() {
         return Ok(Vec::new());
     }
-    let source = text(&arguments[1])?;
+    let source = readable(&arguments[1])?;
     if navigate::kind(source) != Kind::Array {
         return Err(Error::new(
             SqlState::INVALID_PARAMETER_VALUE,

@@ -303,6 +303,11 @@ fn format_type(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Looks up a name. Returns NULL if there is no such object.
 fn to_reg(call: &Call<'_>, arguments: &[Value], ty: &Type) -> Result<Value> {
     let name = text(&arguments[0])?;
+    if matches!(ty, Type::Regrole | Type::Regnamespace)
+        && super::names::split_name(name)?.len() != 1
+    {
+        return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax"));
+    }
     match read_reg(name, ty, call.context) {
         Ok(oid) => Ok(Value::Int(oid)),
         Err(error) if error.state() == SqlState::INVALID_NAME => Err(error),

@@ -7,8 +7,12 @@ use crate::types::Value;
 use crate::types::packed::xml;
 
 pub(super) const TABLES: &[&[Definition]] = &[&[
-    scalar("xml_is_well_formed", "text -> bool", |_, a| {
-        is_well_formed(a, false)
+    scalar("xml_is_well_formed", "text -> bool", |call, a| {
+        let option = call.context.variables.get("xmloption");
+        is_well_formed(
+            a,
+            option.is_some_and(|option| option.eq_ignore_ascii_case("document")),
+        )
     })
     .stable(),
     scalar("xml_is_well_formed_content", "text -> bool", |_, a| {

@@ -311,7 +311,11 @@ impl Lexer<'_> {
     fn continues(&mut self) -> Result<bool> {
         let end = self.at;
         if self.skip_blanks()? && self.peek(0) == b'\'' {
-            return Ok(true);
+            // Only comments that end with their line may stand between the parts.
+            let mut lines = self.text[end..self.at].lines();
+            if !lines.any(|line| line.trim_start().starts_with("/*")) {
+                return Ok(true);
+            }
         }
         self.at = end;
         Ok(false)
@@ -466,7 +470,7 @@ impl Lexer<'_> {
         while let Some(at) = rest.find(escape) {
             out.push_str(&rest[..at]);
             rest = &rest[at + 1..];
-            if let Some(after) = rest.strip_prefix(escape) {
+            if let Some(after) = rest.strip_prefix(escape).filter(|_| high.is_none()) {
                 out.push(escape);
                 rest = after;
                 continue;

@@ -373,14 +373,14 @@ fn is_year_month(word: &str) -> bool {
 fn add_year_month(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
     let unsigned = word.strip_prefix(['+', '-']).unwrap_or(word);
     let (years, months) = unsigned.split_once('-').ok_or(Trouble::Format)?;
+    if unsigned.contains('.') || months.contains('-') {
+        return Err(Trouble::Format);
+    }
     let (years, months) = (Number::parse(years)?, Number::parse(months)?);
     if months.whole > 11 {
         return Err(Trouble::Overflow);
     }
     let negative = negative || word.starts_with('-');
-    if years.fraction != 0.0 || months.fraction != 0.0 {
-        return Err(Trouble::Format);
-    }
     // Both count as months, so that another field may give years.
     let whole = years
         .whole
@@ -400,6 +400,9 @@ fn add_year_month(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Troub
 fn add_clock(sum: &mut Sum, word: &str, negative: bool) -> Result<(), Trouble> {
     let unsigned = word.strip_prefix(['+', '-']).unwrap_or(word);
     let negative = negative || word.starts_with('-');
+    if unsigned.contains(['+', '-']) {
+        return Err(Trouble::Format);
+    }
     let parts: Vec<&str> = unsigned.split(':').collect();
     let (hours, minutes, seconds) = match parts[..] {
         [hours, minutes, seconds] => (hours, minutes, seconds),

@@ -4,8 +4,8 @@ use num_bigint::BigInt;
 use num_traits::{Signed, Zero};
 
 use super::{
-    GROUP_DIGITS, MAXIMUM_DISPLAY_SCALE, MAXIMUM_RESULT_SCALE, MAXIMUM_SCALE,
-    MINIMUM_SIGNIFICANT_DIGITS, Numeric, power_of_ten,
+    GROUP_DIGITS, MAXIMUM_DISPLAY_SCALE, MAXIMUM_SCALE, MINIMUM_SIGNIFICANT_DIGITS, Numeric,
+    power_of_ten,
 };
 use crate::error::{Error, Result, SqlState};
 
@@ -200,7 +200,8 @@ impl Numeric {
         let Numeric::Finite { digits, scale } = self else {
             return Ok(self.clone());
         };
-        let places = i64::from(places).clamp(-MAXIMUM_RESULT_SCALE, MAXIMUM_RESULT_SCALE);
+        // Beyond these, no number has digits that rounding could change.
+        let places = i64::from(places).clamp(-super::MAXIMUM_INTEGER_DIGITS - 1, MAXIMUM_SCALE);
         Numeric::finite(change(digits, i64::from(*scale), places), places)
     }
 

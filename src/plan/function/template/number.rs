@@ -213,7 +213,9 @@ fn print_float(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         _ => (15, Numeric::from_f64(value)),
     };
     let whole = format!("{:.0}", value.abs()).len();
-    template.after = template.after.min(digits_left(digits, whole));
+    if !template.exponent {
+        template.after = template.after.min(digits_left(digits, whole));
+    }
     match rounded(value, &template) {
         // A negative float that is rounded to zero keeps its sign.
         Some(rounded) => {

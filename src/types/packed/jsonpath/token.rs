@@ -47,6 +47,9 @@ fn first(text: &str) -> Result<(Token, usize)> {
     let digits = text.strip_prefix('.').unwrap_or(text);
     if digits.starts_with(|it: char| it.is_ascii_digit()) {
         let length = number_length(text);
+        if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) {
+            return Err(unexpected(text.get(..length)));
+        }
         return Ok((Token::Number(Numeric::parse(&text[..length])?), length));
     }
     if let Some(mark) = MARKS.into_iter().find(|it| text.starts_with(it)) {
