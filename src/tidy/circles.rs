@@ -137,10 +137,6 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
             ("runtime/time.rs", "runtime/mod.rs"),
             ("runtime/time.rs", "runtime/simulated.rs"),
             ("types/datetime/format.rs", "types/datetime/zone.rs"),
-            (
-                "types/datetime/parse/decode.rs",
-                "types/datetime/parse/token.rs",
-            ),
         ],
     ),
 ];
