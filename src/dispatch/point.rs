@@ -23,9 +23,11 @@ use crate::plan::constraints::Rules;
 use crate::plan::context::Context;
 use crate::plan::deparse;
 use crate::plan::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
+use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::pin;
 use crate::plan::point::{self, Point};
 use crate::plan::statement::{Insert, InsertSource, Isolation, Returning, Statement, Update};
+use crate::plan::visit;
 use crate::types::id::{TableId, UserId};
 use crate::types::receipt::{Receipt, Relayed, WriteResult};
 use crate::types::write::{Assigned, Assignment, Write};
@@ -213,7 +215,9 @@ impl Caller<'_> {
     }
 
     fn update(&self, statement: &Statement, update: &Update) -> Result<Option<PointWrite>> {
-        if update.returning.is_some() || !update.set.iter().all(|(_, e)| is_evaluable(e)) {
+        // A sequence must move only if the row exists, and not again if this path is given up.
+        let is_plain = |value| is_evaluable(value) && !visit::any(value, &mut changes_something);
+        if update.returning.is_some() || !update.set.iter().all(|(_, value)| is_plain(value)) {
             return Ok(None);
         }
         let rules = self
@@ -243,7 +247,7 @@ impl Caller<'_> {
             };
             total.add(row_bytes(&pinned.parameters), self.context)?;
             let value = match pinned.expression.kind {
-                crate::plan::expression::ExpressionKind::Parameter(0) => {
+                ExpressionKind::Parameter(0) => {
                     let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);
                     crate::plan::constraints::outdated::check(&value, &expression.ty)?;
                     Assigned::Constant(value)
@@ -302,6 +306,11 @@ impl Caller<'_> {
         // a special case.
         Ok((!values.iter().any(Value::is_null)).then_some(values))
     }
+}
+
+fn changes_something(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Call { function, .. }
+        if function.changes() || function.calls_routine() && visit::is_volatile_call(part))
 }
 
 /// Whether the column is part of a unique or partition key, or of a foreign key on either

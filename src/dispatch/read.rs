@@ -32,6 +32,7 @@ use crate::limits::Limits;
 use crate::plan::context::Context;
 use crate::plan::query::Query;
 use crate::plan::statement::Isolation;
+use crate::plan::visit::is_volatile_query;
 use crate::runtime::Instant;
 use crate::types::id::{Index, SchemaVersion, TableId, UserId};
 use crate::types::{Row, Value, row_bytes};
@@ -76,6 +77,13 @@ impl Question {
 
 /// Runs a query on the first replica that can answer it.
 pub async fn read(cluster: &DataCluster, question: &Question) -> Result<Rows, Refused> {
+    let repeatable = is_volatile_query(&question.query).then(|| {
+        Box::new(Question {
+            context: Arc::new(question.context.repeatable()),
+            ..question.clone()
+        })
+    });
+    let question = repeatable.as_deref().unwrap_or(question);
     tokio::select! {
         biased;
         rows = ask_in_turn(cluster, question) => rows,

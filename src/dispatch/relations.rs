@@ -53,11 +53,12 @@ impl Dispatch {
         query: &Query,
     ) -> Result<RunResult, Refused> {
         let view = self.view(cluster, call)?;
-        let restart = call.context.restart_point();
+        let context = Arc::new(call.context.repeatable());
+        let restart = context.restart_point();
         let read = || {
             restart();
             let system = &self.system;
-            system.read(&view, query, &call.parameters, &call.context)
+            system.read(&view, query, &call.parameters, &context)
         };
         let rows = call.context.limits.run(read)?;
         Ok(RunResult::Rows(RowStream::Ready(rows)))

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::catalog::Counter;
 use crate::catalog::schema::{Schema, Sequence};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::context::Sequences;
+use crate::plan::draws::Sequences;
 use crate::types::id::ObjectId;
 
 /// The leader's sequence counters of a data cluster.
@@ -209,7 +209,7 @@ fn advance(sequence: &Sequence, last: i64) -> Result<i64> {
 /// The values that a session has taken from sequences, for currval and lastval.
 #[derive(Debug, Default)]
 pub struct Drawn {
-    last: Mutex<(BTreeMap<ObjectId, i64>, Option<i64>)>,
+    last: Mutex<(BTreeMap<ObjectId, i64>, Option<ObjectId>)>,
 }
 
 impl Drawn {
@@ -260,9 +260,7 @@ impl SessionSequences {
     }
 
     fn remember(&self, sequence: ObjectId, value: i64) {
-        let mut drawn = self.drawn.last.lock();
-        drawn.0.insert(sequence, value);
-        drawn.1 = Some(value);
+        self.drawn.last.lock().0.insert(sequence, value);
         self.moved
             .fetch_or(!sequence.is_temporary(), Ordering::Relaxed);
     }
@@ -288,6 +286,10 @@ impl Sequences for SessionSequences {
         let own = self.own.as_ref().and_then(|own| own.next(sequence));
         let value = own.unwrap_or_else(|| self.counters_of(id).next(sequence))?;
         self.remember(id, value);
+        // The client does not know the sequence of a hidden key.
+        if !sequence.hidden {
+            self.drawn.last.lock().1 = Some(id);
+        }
         Ok(value)
     }
 
@@ -301,8 +303,10 @@ impl Sequences for SessionSequences {
         })
     }
 
-    fn last(&self) -> Result<i64> {
-        self.drawn.last.lock().1.ok_or_else(|| {
+    fn last_used(&self) -> Result<ObjectId> {
+        let last = self.drawn.last.lock().1;
+        let last = last.filter(|id| self.schema.sequences.contains_key(id));
+        last.ok_or_else(|| {
             Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "lastval is not yet defined in this session",

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use parking_lot::Mutex;
 
+use super::draws::{Draws, Sequences};
 use super::effects::Effects;
 use super::invocation::Invocation;
 use super::replay::Replay;
@@ -14,9 +15,8 @@ use crate::catalog::actor::Actor;
 use crate::catalog::schema::Schema;
 use crate::error::{Error, Result};
 use crate::limits::Limits;
-use crate::limits::scope::BRIEF_UNITS;
+use crate::limits::scope::{self, BRIEF_UNITS};
 use crate::types::Value;
-use crate::types::id::ObjectId;
 use crate::types::settings::{Io, Settings};
 
 /// The work that may be spent on evaluating constant expressions while one
@@ -86,7 +86,29 @@ impl Context {
         let routines = self.calling.routines.as_ref();
         let routines =
             routines.ok_or_else(|| Error::unsupported("a user's function at this place"))?;
-        self.limits.run(|| routines.run(invocation, self))
+        self.run_volatile(|context| routines.run(invocation, context))
+    }
+
+    /// Runs work that may move sequences within the limits, which may start it again.
+    pub fn run_volatile<T: Send>(&self, work: impl Fn(&Context) -> Result<T> + Sync) -> Result<T> {
+        if scope::is_entered() {
+            return work(self);
+        }
+        let context = self.repeatable();
+        self.limits.run(|| {
+            context.sequences.iter().for_each(|own| own.start_again());
+            work(&context)
+        })
+    }
+
+    /// Returns a context for one query or expression, which takes the same values from sequences
+    /// if it starts again.
+    pub fn repeatable(&self) -> Context {
+        let sequences = self.sequences.clone();
+        Context {
+            sequences: sequences.map(|all| Arc::new(Draws::new(all)) as _),
+            ..self.over(&self.schema)
+        }
     }
 
     /// The schemas in which the names of objects are looked up.
@@ -131,11 +153,13 @@ impl Context {
     pub fn restart_point(&self) -> impl Fn() + use<> {
         let point = self.effects.clone().map(|it| (it.mark(), it));
         let replay = self.calling.replay.clone().map(|it| (it.mark(), it));
+        let sequences = self.sequences.clone();
         move || {
             // The replay keeps functions with effects from being called again.
             if let Some((mark, replay)) = &replay {
                 return replay.rewind(*mark);
             }
+            sequences.iter().for_each(|own| own.start_again());
             point
                 .iter()
                 .for_each(|(mark, effects)| effects.rewind(*mark))
@@ -165,16 +189,6 @@ impl RandomState {
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     }
-}
-
-/// The current values of sequences, for `nextval` and related functions.
-pub trait Sequences: Send + Sync {
-    fn next(&self, sequence: ObjectId) -> Result<i64>;
-    fn current(&self, sequence: ObjectId) -> Result<i64>;
-    fn last(&self) -> Result<i64>;
-    fn set(&self, sequence: ObjectId, value: i64, called: bool) -> Result<i64>;
-    /// Returns the same sequence values for use with another schema.
-    fn over(&self, schema: &Arc<Schema>) -> Arc<dyn Sequences>;
 }
 
 /// Settings by name, as `current_setting` and SHOW return them.

@@ -13,6 +13,7 @@ pub mod constraints;
 pub mod context;
 pub mod cursor;
 pub mod deparse;
+pub mod draws;
 pub mod effects;
 pub mod evaluate;
 pub mod evaluation;

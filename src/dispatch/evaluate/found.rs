@@ -45,6 +45,11 @@ impl Found {
         }
     }
 
+    /// Puts the rows that were already taken from the stream before its remaining ones.
+    pub(super) fn after(self, ready: Vec<Row>) -> Found {
+        Found { ready, ..self }
+    }
+
     /// Returns the next portion. It is empty at the end.
     pub(super) async fn next(&mut self) -> Result<Vec<Row>> {
         let Some(stream) = &mut self.stream else {

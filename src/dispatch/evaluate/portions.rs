@@ -20,6 +20,7 @@ use crate::error::SqlState;
 use crate::leader::refused::Refused;
 use crate::plan::constraints::{KeyPart, Rules};
 use crate::plan::query::Query;
+use crate::plan::visit::is_volatile_query;
 use crate::types::Row;
 use crate::types::id::{Index, TableId};
 use crate::types::value::estimated_bytes;
@@ -37,6 +38,9 @@ impl Evaluator<'_> {
         if self.calls_in(query) {
             let (index, rows) = self.rows_of(query.clone()).await?;
             return Ok(Found::at_once(index, rows));
+        }
+        if portions && is_volatile_query(query) {
+            return Box::pin(self.found_in_one_run(table, query)).await;
         }
         if let Some((index, rows)) = self.rows_unless_large(query, portions).await? {
             return Ok(Found::at_once(index, rows));
@@ -56,6 +60,33 @@ impl Evaluator<'_> {
         let question = self.question(query.clone()).await?;
         let found = read::read(&self.transaction.cluster, &question).await?;
         Ok(Found::portions(found))
+    }
+
+    /// Like [`Evaluator::found`], for a query whose functions must not be called again. If it
+    /// turns out to be large, the table is claimed and the same run continues.
+    async fn found_in_one_run(
+        &mut self,
+        table: TableId,
+        query: &Arc<Query>,
+    ) -> Result<Found, Refused> {
+        let limit = self.transaction.cluster.space.transaction_bytes;
+        let question = self.question(query.clone()).await?;
+        let mut found = read::read(&self.transaction.cluster, &question).await?;
+        let RowStream::Flowing(batches) = &mut found.stream else {
+            return Ok(Found::portions(found));
+        };
+        let mut gathered = Gathered::new(&question);
+        let mut bytes = 0;
+        while let Some(batch) = batches.recv().await {
+            let batch = batch?;
+            bytes += batch.iter().map(|row| estimated_bytes(row)).sum::<usize>();
+            let is_full = gathered.add(batch).is_err();
+            if is_full || bytes > limit && self.claim_unused(table).await? {
+                self.claim_whole(table).await?;
+                return Ok(Found::portions(found).after(gathered.rows));
+            }
+        }
+        Ok(Found::at_once(found.index, gathered.rows))
     }
 
     /// Returns the rows of a query and the index at which they were read.

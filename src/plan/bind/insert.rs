@@ -452,22 +452,23 @@ impl Binder<'_> {
 }
 
 /// The columns whose defaults PostgreSQL computes after the listed values of a
-/// row: those of a VALUES list with several rows. Empty if the order has no
-/// effect.
+/// row of VALUES.
 fn volatile_defaults(source: &InsertSource, targets: &[usize]) -> Vec<usize> {
     let InsertSource::Values(rows) = source else {
         return Vec::new();
     };
-    let [first, _, ..] = rows.as_slice() else {
+    let [first, others @ ..] = rows.as_slice() else {
         return Vec::new();
     };
     let is_default = |place: &usize| !targets.contains(place) && is_volatile(&first[*place]);
     let defaults: Vec<usize> = (0..first.len()).filter(is_default).collect();
     let listed = |row: &Vec<Expression>| targets.iter().any(|place| is_volatile(&row[*place]));
-    match defaults.is_empty() || !rows.iter().any(listed) {
-        true => Vec::new(),
-        false => defaults,
+    // A single row calls its functions in the order of the columns. If only defaults call any,
+    // they still come last, so that a value that is refused uses up no number.
+    if others.is_empty() && listed(first) {
+        return Vec::new();
     }
+    defaults
 }
 
 /// The number of values that an INSERT gives for each row. `first` is the first row of VALUES.

@@ -173,7 +173,30 @@ pub fn evaluate(
         Kind::Constant(_) | Kind::Parameter(_) | Kind::Column { .. } => {
             value_of(expression, scope, context)
         }
+        _ if !limits::scope::is_entered() && may_draw_twice(expression) => {
+            context.run_volatile(|context| value_of(expression, scope, context))
+        }
         _ => context.limits.run(|| value_of(expression, scope, context)),
+    }
+}
+
+/// Whether an expression may move a sequence and then take so long that it is started again.
+fn may_draw_twice(expression: &Expression) -> bool {
+    match &expression.kind {
+        ExpressionKind::Cast { operand, .. } => may_draw_twice(operand),
+        // The default of a serial column is brief.
+        ExpressionKind::Call {
+            function,
+            arguments,
+        } if !function.calls_routine()
+            && matches!(&arguments[..], [only] if matches!(only.kind, ExpressionKind::Constant(_))) =>
+        {
+            false
+        }
+        _ => !walk::all(
+            expression,
+            &mut |part| !matches!(&part.kind, ExpressionKind::Call { function, .. } if function.changes() || function.calls_routine()),
+        ),
     }
 }
 

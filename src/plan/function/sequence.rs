@@ -7,7 +7,7 @@ use super::arguments::{boolean, int};
 use super::definition::{Definition, scalar};
 use crate::catalog::privilege::{Kind, Privileges};
 use crate::error::{Error, Result, SqlState};
-use crate::plan::context::Sequences;
+use crate::plan::draws::Sequences;
 use crate::types::Value;
 use crate::types::id::ObjectId;
 
@@ -29,7 +29,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })
     .volatile(),
     scalar("lastval", "-> int8", |call, _| {
-        counters(call)?.last().map(Value::Int)
+        let last = Value::Int(counters(call)?.last_used()?.0.into());
+        let sequence = allowed(call, &last, Privileges::USAGE | Privileges::SELECT)?;
+        counters(call)?.current(sequence).map(Value::Int)
     })
     .volatile(),
     scalar("setval", "regclass int8 -> int8", |call, a| {
