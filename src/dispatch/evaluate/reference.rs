@@ -9,9 +9,10 @@ use crate::catalog::schema::Action;
 use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
-use crate::leader::deferral::End;
+use crate::leader::deferral::{Deferred, End, ForeignCheck};
 use crate::leader::transaction::ReadState;
 use crate::plan::bind::{self, Binding};
+use crate::plan::coerce::{Strength, coerce};
 use crate::plan::constraints::{Reference, Rules};
 use crate::plan::evaluate::{NoScope, evaluate};
 use crate::types::encode::encode_row;
@@ -143,6 +144,14 @@ impl Evaluator<'_> {
                     }
                 }
                 _ => {
+                    if action == Action::SetDefault {
+                        // The default may be the key that is lost. Even a deferred key checks that now.
+                        self.pending.push(Deferred::Foreign(ForeignCheck {
+                            reference: reference.clone(),
+                            values: values.clone(),
+                            end: End::Parent,
+                        }));
+                    }
                     let outer = std::mem::replace(&mut self.fired.follows_key, true);
                     let followed = self.follow(reference, action, values, gained, depth).await;
                     self.fired.follows_key = outer;
@@ -277,6 +286,8 @@ impl Evaluator<'_> {
                         context,
                     };
                     let (default, _) = bind::table_expression(text, &reference.child, &binding)?;
+                    let ty = &reference.child.columns[*place].ty;
+                    let default = coerce(default, ty, Strength::Assignment, context.io())?;
                     evaluate(&default, &NoScope, context)?
                 }
                 _ => Value::Null,
