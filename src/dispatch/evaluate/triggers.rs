@@ -275,7 +275,7 @@ impl Evaluator<'_> {
             armed: armed.clone(),
             event,
             old: armed.record(old),
-            new: armed.record(new),
+            new: armed.new_record(new),
         }))
     }
 

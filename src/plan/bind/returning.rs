@@ -161,6 +161,10 @@ impl Binder<'_> {
             return self.next_value(sequence);
         }
         if column.generated.is_some() {
+            // Only a view can give such a column a default.
+            if column.default.is_some() {
+                not_generated(column, true)?;
+            }
             return Ok(Expression::constant(Value::Null, column.ty.clone()));
         }
         if let Some(identity) = &column.identity {

@@ -34,6 +34,15 @@ impl Definer<'_> {
         if old.is_some() && !create.or_replace {
             return Err(taken(&create.name, &table));
         }
+        for (at, name) in create.columns.iter().enumerate() {
+            if create.columns[..at]
+                .iter()
+                .any(|earlier| earlier.text == name.text)
+            {
+                let message = format!("column \"{}\" specified more than once", name.text);
+                return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+            }
+        }
         let columns = create
             .columns
             .iter()

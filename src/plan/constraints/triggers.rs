@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::plan::bind::{self, Binding};
 use crate::plan::expression::Expression;
 use crate::plan::reach::Reach;
+use crate::plan::visit;
 use crate::types::{Row, Type, Value};
 
 /// An enabled trigger.
@@ -23,6 +24,8 @@ pub struct Armed {
     pub condition: Option<Expression>,
     /// Whether the condition calls a routine.
     pub condition_calls: bool,
+    /// The positions of the columns whose assignment fires it. Empty if any does.
+    watched: Vec<usize>,
 }
 
 impl Armed {
@@ -45,6 +48,7 @@ impl Armed {
                     .map(|it| bind::trigger_condition(it, table, binding))
                     .transpose()?,
                 condition_calls: text.is_some_and(has_calls),
+                watched: watched(trigger, table, binding)?,
             }))
         };
         schema
@@ -57,14 +61,11 @@ impl Armed {
 
     /// Whether it fires for an event. `set` has the positions of the columns that an UPDATE names.
     pub fn fires(&self, event: Event, set: &[usize]) -> bool {
-        let Trigger {
-            events, columns, ..
-        } = &*self.trigger;
-        let is_named = |place: &usize| columns.contains(&self.table.columns[*place].id);
+        let is_named = |place: &usize| self.watched.contains(place);
         let is_set = |name: &str| set.iter().any(|it| self.table.columns[*it].name == name);
-        events.contains(&event)
+        self.trigger.events.contains(&event)
             && (event != Event::Update || self.trigger.acts_on_update(is_set))
-            && (event != Event::Update || columns.is_empty() || set.iter().any(is_named))
+            && (event != Event::Update || self.watched.is_empty() || set.iter().any(is_named))
     }
 
     /// The value of NEW or OLD.
@@ -79,7 +80,23 @@ impl Armed {
         })
     }
 
-    /// The same for a row of a partition, whose columns may have another order.
+    /// The value of NEW. A routine that runs before the row sees no generated values, since they
+    /// are computed after it.
+    pub fn new_record(&self, row: Option<&Row>) -> Value {
+        let (Some(row), true) = (row, self.trigger.is_before && self.routine.is_some()) else {
+            return self.record(row);
+        };
+        let fields = self
+            .table
+            .visible()
+            .map(|(place, column)| match column.generated {
+                Some(_) => Value::Null,
+                None => row[place].clone(),
+            });
+        Value::Record(fields.collect())
+    }
+
+    /// The value of NEW or OLD for a row of a partition, whose columns may have another order.
     pub fn record_of(&self, partition: &Table, row: &Row) -> Value {
         let places = self
             .table
@@ -94,4 +111,29 @@ impl Armed {
             row[place] = value.clone();
         }
     }
+}
+
+/// The positions of the columns of UPDATE OF, and of those that may change a generated one of them.
+fn watched(trigger: &Trigger, table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<usize>> {
+    let may_change_any = |other: &Arc<Trigger>| {
+        other.is_before && other.is_for_rows && other.events.contains(&Event::Update)
+    };
+    let mut watched = Vec::new();
+    for place in trigger.columns.iter().filter_map(|id| table.position(*id)) {
+        watched.push(place);
+        let Some(text) = &table.columns[place].generated else {
+            continue;
+        };
+        if binding
+            .schema
+            .triggers_of(table.id)
+            .iter()
+            .any(may_change_any)
+        {
+            return Ok(Vec::new());
+        }
+        let (value, _) = bind::table_expression(text, table, binding)?;
+        visit::columns(&value, &mut |_, input| watched.push(input));
+    }
+    Ok(watched)
 }
