@@ -320,6 +320,7 @@ impl System {
             }
         };
         let mut volatile = Vec::new();
+        let mut is_complete = Ok(());
         for id in dialect::tables(query) {
             let named = |relation: &&Relation| relation.table.id == id;
             let Some(relation) = relation::all().iter().find(named) else {
@@ -328,14 +329,20 @@ impl System {
             if kept.relations.contains(&id) {
                 continue;
             }
-            fill(&kept.connection, relation, relation.rows(view)).map_err(failed)?;
+            let rows = relation.rows(view);
+            // Once the work must end, texts no longer parse, and the rows from them are missing.
+            is_complete = limits::scope::check();
+            if is_complete.is_err() {
+                break;
+            }
+            fill(&kept.connection, relation, rows).map_err(failed)?;
             if filled::is_cacheable(relation) {
                 kept.relations.insert(id);
             } else {
                 volatile.push(relation);
             }
         }
-        let rows = run(&mut kept.connection, query, parameters, context);
+        let rows = is_complete.and_then(|()| run(&mut kept.connection, query, parameters, context));
         for relation in volatile {
             let name = dialect::stored_name(&relation.table);
             let dropped = kept.connection.execute_batch(&format!("DROP TABLE {name}"));
