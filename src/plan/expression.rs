@@ -249,6 +249,12 @@ pub struct Guard {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum GuardPart {
+    /// The value is JSON from whose objects rows are built. With `has_defaults`, the fields that
+    /// an object lacks come from a row that was checked before.
+    JsonRows {
+        row: Guard,
+        has_defaults: bool,
+    },
     NotNull,
     /// The name of a check, and its condition over the first column of relation 0.
     Check(String, Expression),

@@ -432,6 +432,7 @@ impl Definer<'_> {
         if not_null {
             self.check_not_null(table, column);
         } else {
+            self.check_not_in_identity(table, name)?;
             if let Some(columns) = table.primary_key()
                 && columns.contains(&column.id)
             {

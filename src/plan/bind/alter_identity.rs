@@ -52,6 +52,8 @@ impl Definer<'_> {
         let sequence_name = self.identity_name(options, &table.name, &column.name)?;
         let mut sequence = new_sequence(id, self.namespace, &sequence_name, column.ty.clone());
         sequence.owner = Some((table.id, column.id));
+        self.relation_properties(id.0).is_unlogged =
+            self.relation_properties(table.id.0).is_unlogged;
         self.set_options(&mut sequence, options, true)?;
         self.change(SchemaChange::CreateSequence(sequence))?;
         self.change(SchemaChange::SetIdentity {

@@ -79,7 +79,8 @@ impl Binder<'_> {
         {
             return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));
         }
-        self.call_at(resolved, arguments, &argument_places(call))
+        let called = self.call_at(resolved, arguments, &argument_places(call))?;
+        self.with_populated_domains(called)
     }
 
     /// The defined type to which a call such as `mood('ok')` is a cast.

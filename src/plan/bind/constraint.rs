@@ -18,6 +18,7 @@ use crate::plan::syntax::{
     KeyOptions, Name, Place, Reference, TableConstraint, TableConstraintKind,
 };
 use crate::plan::visit;
+use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId};
 
 impl Definer<'_> {
@@ -168,6 +169,18 @@ impl Definer<'_> {
                 SqlState::DUPLICATE_TABLE,
                 format!("relation \"{}\" already exists", name.text),
             ));
+        }
+        // All labels but that of CREATE INDEX belong to constraints.
+        if label != "idx" {
+            let checks = table.checks.iter().map(|check| &check.name);
+            let mut others = checks.chain(table.foreign_keys.iter().map(|key| &key.name));
+            if others.any(|other| *other == name.text) {
+                let message = format!(
+                    "constraint \"{}\" for relation \"{}\" already exists",
+                    name.text, table.name
+                );
+                return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+            }
         }
         Ok(name.text.clone())
     }
@@ -386,7 +399,13 @@ pub(super) fn comparable(
     };
     let types = [other.ty.clone(), own.ty.clone()];
     let same_kind = coerce::category(&own.ty) == coerce::category(&other.ty);
-    if same_kind && resolve::operator("=", &types).is_ok() {
+    // The index of the parent cannot find a number that would have to be rounded to its type.
+    let is_rounded = match own.ty {
+        Type::Numeric(_) => other.ty.is_integer(),
+        Type::Float4 | Type::Float8 => !matches!(other.ty, Type::Float4 | Type::Float8),
+        _ => false,
+    };
+    if same_kind && !is_rounded && resolve::operator("=", &types).is_ok() {
         return Ok(());
     }
     Err(Error::new(

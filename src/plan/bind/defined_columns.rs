@@ -33,16 +33,19 @@ impl Binder<'_> {
             return Err(self.error(SqlState::SYNTAX_ERROR, expr.place, REFUSED));
         };
         let mut columns = Vec::with_capacity(alias.columns.len());
+        let mut fields = Vec::with_capacity(alias.columns.len());
         for (column, ty) in alias.columns.iter().zip(&alias.types) {
+            let declared = self.declared_type(ty)?;
+            fields.push((column.text.clone(), declared.clone()));
             columns.push(OutputColumn {
                 name: column.text.clone(),
                 ty: self.type_name(ty)?,
                 origin: None,
-                domain: None,
+                domain: declared.as_domain(),
             });
         }
         let before = self.set_lateral(true);
-        let call = self.call_with_columns(call, &columns, expr.place);
+        let call = self.call_with_columns(call, &columns, &fields, expr.place);
         self.set_lateral(before);
         let call = call?;
         if ordinality {
@@ -70,6 +73,7 @@ impl Binder<'_> {
         &mut self,
         call: &Call,
         columns: &[OutputColumn],
+        declared: &[(String, Type)],
         place: Place,
     ) -> Result<Expression> {
         match self.routine_call(call, place)? {
@@ -98,6 +102,7 @@ impl Binder<'_> {
             Type::Json
         };
         let json = self.coerce(json, &wanted, Strength::Implicit, place)?;
+        let json = self.with_column_domains(json, declared)?;
         self.builtin(
             "pyql_to_records",
             record_arguments(name, json, columns),

@@ -335,7 +335,7 @@ impl Binder<'_> {
                 *argument = self.resolve_unknown(value, expr.place)?;
             }
         }
-        Ok((bound, name))
+        Ok((self.with_populated_domains(bound)?, name))
     }
 
     fn bind_join(

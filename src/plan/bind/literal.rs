@@ -93,7 +93,10 @@ impl Binder<'_> {
         let ExpressionKind::Constant(Value::Text(text)) = &expression.kind else {
             return Ok(None);
         };
-        if !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace) {
+        // A text that has a type, as in `nextval('s'::text)`, is looked up each time it is used.
+        if expression.ty != Type::Unknown
+            || !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace)
+        {
             return Ok(None);
         }
         let oid = match (text.parse::<u32>(), to) {

@@ -164,11 +164,14 @@ impl Notes {
 
     /// The oids of the users' types in the query.
     pub(super) fn user_types(&self, schema: &Schema) -> BTreeSet<u32> {
+        let columns = self.items.values().flat_map(|item| &item.columns);
+        let listed = columns.map(|(_, ty)| ty).filter(|ty| ty.is_domain());
         let oids = self
             .types
             .values()
             .chain(self.domains.values())
             .chain(self.called_types.values())
+            .chain(listed)
             .map(|ty| match ty {
                 Type::Array(element) => element.oid(),
                 ty => ty.oid(),

@@ -1,12 +1,11 @@
 //! Records the [`Properties`] of the objects that a statement defines.
-//!
-//! Not handled: checks of the names and values of storage parameters.
 
 use super::define::Definer;
+use super::storage_parameter;
 use super::typename::interval_mask;
 use crate::catalog::change::{Remark, SchemaChange};
 use crate::catalog::properties::{Collation, Properties};
-use crate::catalog::schema::{CommentTarget, Table};
+use crate::catalog::schema::{CommentTarget, IndexKey, Namespace, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce;
 use crate::plan::syntax::{
@@ -57,6 +56,11 @@ impl Definer<'_> {
                 false => self.schema.properties_of(on),
             };
             if new != old {
+                // Those that an earlier version has stored may be anything.
+                let kept = self.binding.schema.properties_of(on).parameters;
+                for parameter in new.parameters.iter().filter(|own| !kept.contains(own)) {
+                    storage_parameter::check(parameter, matches!(on, CommentTarget::Column(..)))?;
+                }
                 let remark = Remark::Properties(new);
                 self.change(SchemaChange::Comment { on, remark })?;
             }
@@ -69,6 +73,19 @@ impl Definer<'_> {
         table: TableId,
         options: &TableOptions,
     ) -> Result<()> {
+        let is_false = |value: &str| matches!(value, "false" | "off" | "0");
+        if options
+            .parameters
+            .iter()
+            .any(|(name, value)| name == "oids" && !is_false(value))
+        {
+            let message = "tables declared WITH OIDS are not supported";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if options.is_unlogged && self.namespace == Namespace::Temporary {
+            let message = "only temporary relations may be created in temporary schemas";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
         let properties = self.relation_properties(table.0);
         properties.is_unlogged = options.is_unlogged;
         properties.change_parameters(&options.parameters, true);
@@ -151,8 +168,58 @@ impl Definer<'_> {
             .extend(self.schema.comments.get(&from).map(|it| (to, it.clone())));
     }
 
+    /// Refuses what PostgreSQL would refuse in a dump of the table.
+    fn check_storage_action(&self, table: &Table, action: &StorageAction) -> Result<()> {
+        match action {
+            StorageAction::ClusterOn(_) if self.schema.is_partitioned(table.id) => {
+                let message = "cannot mark index clustered in partitioned table";
+                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+            }
+            StorageAction::ReplicaIdentity(_, Some(name)) => check_identity_index(table, name),
+            StorageAction::Unlogged(is_unlogged) => {
+                let differs = |other: &TableId| {
+                    *other != table.id
+                        && self.schema.relation_properties(other.0).is_unlogged != *is_unlogged
+                };
+                let mut children = self.schema.children_of(table.id).map(|(child, _)| child.id);
+                let mut parents = table.foreign_keys.iter().map(|key| key.parent);
+                let (other, to, theirs) = if *is_unlogged {
+                    (children.find(differs), "unlogged", "logged")
+                } else {
+                    (parents.find(differs), "logged", "unlogged")
+                };
+                let Some(other) = other.and_then(|id| self.schema.table(id)) else {
+                    return Ok(());
+                };
+                let message = format!(
+                    "could not change table \"{}\" to {to} because it references {theirs} table \"{}\"",
+                    table.name, other.name
+                );
+                Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if a column must stay NOT NULL because it identifies the rows for replication.
+    pub(super) fn check_not_in_identity(&self, table: &Table, column: &Name) -> Result<()> {
+        let key = IndexKey::Column(self.column(table, column)?.id);
+        let identity = self.schema.relation_properties(table.id.0).replica_identity;
+        let named = identity.and_then(|(_, index)| index);
+        let index = table.indexes.iter().find(|index| Some(index.id) == named);
+        if index.is_some_and(|index| index.columns.iter().any(|part| part.key == key)) {
+            let message = format!(
+                "column \"{}\" is in index used as replica identity",
+                column.text
+            );
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        Ok(())
+    }
+
     pub(super) fn alter_storage(&mut self, table: &Table, action: &StorageAction) -> Result<()> {
         let index = |name: &Option<Name>| name.as_ref().map(|it| index_of(table, it)).transpose();
+        self.check_storage_action(table, action)?;
         let properties = self.relation_properties(table.id.0);
         match action {
             StorageAction::ClusterOn(name) => properties.clustered_on = index(name)?,
@@ -215,4 +282,40 @@ fn index_of(table: &Table, name: &Name) -> Result<ObjectId> {
         );
         Error::new(SqlState::UNDEFINED_OBJECT, message)
     })
+}
+
+/// Fails unless an index identifies each row at all times.
+fn check_identity_index(table: &Table, name: &Name) -> Result<()> {
+    let name = &name.text;
+    let Some(index) = table.indexes.iter().find(|index| index.name == *name) else {
+        return Ok(());
+    };
+    let refused = |state, kind: &str| {
+        Err(Error::new(
+            state,
+            format!("cannot use {kind} index \"{name}\" as replica identity"),
+        ))
+    };
+    if !index.unique {
+        return refused(SqlState::WRONG_OBJECT_TYPE, "non-unique");
+    }
+    if index.options.deferrable {
+        return refused(SqlState::FEATURE_NOT_SUPPORTED, "non-immediate");
+    }
+    if index.predicate.is_some() {
+        return refused(SqlState::FEATURE_NOT_SUPPORTED, "partial");
+    }
+    for part in &index.columns {
+        let IndexKey::Column(id) = part.key else {
+            return refused(SqlState::FEATURE_NOT_SUPPORTED, "expression");
+        };
+        if let Some(column) = table.column(id).filter(|column| !column.not_null) {
+            let message = format!(
+                "index \"{name}\" cannot be used as replica identity because column \"{}\" is nullable",
+                column.name
+            );
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+    }
+    Ok(())
 }

@@ -491,6 +491,11 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
         () if variadic.is_some_and(|at| at + 1 < inputs.len()) => {
             "VARIADIC parameter must be the last input parameter"
         }
+        () if routine.is_procedure
+            && all.iter().rev().skip(1).any(|it| it.mode == Mode::Variadic) =>
+        {
+            "VARIADIC parameter must be the last parameter"
+        }
         () if !inputs.is_sorted_by_key(|it| it.default.is_some()) => {
             "input parameters after one with a default value must also have defaults"
         }

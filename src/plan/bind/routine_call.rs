@@ -229,8 +229,8 @@ impl<'a> Binder<'a> {
                     self.coerce(default, &ty, Strength::Assignment, Place(0))?
                 }
             };
-            complete.push(match schema.type_with(input.ty).filter(Type::is_domain) {
-                Some(domain) if input.mode.is_input() => self.guarded(value, &domain)?,
+            complete.push(match schema.type_with(input.ty) {
+                Some(declared) if input.mode.is_input() => self.guarded(value, &declared)?,
                 _ => value,
             });
         }

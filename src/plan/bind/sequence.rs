@@ -153,6 +153,19 @@ impl Definer<'_> {
             .filter(|sequence| !sequence.hidden)
     }
 
+    /// Fails for the sequence of an identity column, which cannot be without that column.
+    fn check_not_of_identity(&self, sequence: &Sequence) -> Result<()> {
+        let column = sequence
+            .owner
+            .and_then(|(table, column)| self.schema.table(table)?.column(column));
+        let identity = column.and_then(|column| column.identity.as_ref());
+        if identity.is_some_and(|identity| identity.sequence == sequence.id) {
+            let message = "cannot change ownership of identity sequence";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
     /// Sets the options of a sequence and checks that they are consistent.
     pub(super) fn set_options(
         &mut self,
@@ -187,6 +200,7 @@ impl Definer<'_> {
                 }
                 SequenceOption::Cycle(cycle) => sequence.cycle = *cycle,
                 SequenceOption::OwnedBy(owner) => {
+                    self.check_not_of_identity(sequence)?;
                     sequence.owner = owner.as_ref().map(|path| self.owner(path)).transpose()?;
                 }
             }

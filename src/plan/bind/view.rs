@@ -257,7 +257,11 @@ impl<'a> Binder<'a> {
             columns: item
                 .columns
                 .iter()
-                .map(|it| (it.name.clone(), it.expression.ty.clone()))
+                .map(|column| match (from, &column.domain) {
+                    // A column definition list must keep its domains.
+                    (From::Function { .. }, Some(domain)) => (column.name.clone(), domain.clone()),
+                    _ => (column.name.clone(), column.expression.ty.clone()),
+                })
                 .collect(),
             is_lateral,
         };

@@ -4,9 +4,10 @@ use super::{RowScope, evaluate};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::context::Context;
 use crate::plan::expression::{Guard, GuardPart};
-use crate::plan::function::type_names;
+use crate::plan::function::{records, type_names};
 use crate::plan::query::RelationId;
 use crate::types::Value;
+use crate::types::json::navigate::{self, Kind};
 
 impl Guard {
     /// Fails with 23502 or 23514 if the value, or a part of it, violates a constraint.
@@ -61,7 +62,49 @@ impl Guard {
                 (GuardPart::Field(place, guard), Value::Record(fields)) => {
                     guard.check_parts(fields.get(*place).unwrap_or(&Value::Null), context)?;
                 }
+                (
+                    GuardPart::JsonRows { row, has_defaults },
+                    Value::Json(json) | Value::Jsonb(json),
+                ) => {
+                    row.check_objects(json, *has_defaults, context)?;
+                }
                 _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the rows for a JSON object or an array of them. Other JSON is left to the function.
+    fn check_objects(&self, json: &str, has_defaults: bool, context: &Context) -> Result<()> {
+        let ty = self.declared.base();
+        let objects: Vec<&str> = match navigate::kind(json) {
+            Kind::Array => navigate::elements(json).collect(),
+            _ => vec![json],
+        };
+        for object in objects {
+            if navigate::kind(object) != Kind::Object {
+                continue;
+            }
+            let is_given = |place: usize| {
+                !has_defaults
+                    || ty
+                        .field(place)
+                        .is_some_and(|(name, _)| navigate::field(object, name).is_some())
+            };
+            let row = records::from_object(object, &ty, context)?;
+            let Value::Record(fields) = &row else {
+                continue;
+            };
+            if (0..fields.len()).all(is_given) {
+                self.check_parts(&row, context)?;
+                continue;
+            }
+            for part in &self.parts {
+                if let GuardPart::Field(place, guard) = part
+                    && is_given(*place)
+                {
+                    guard.check_parts(&fields[*place], context)?;
+                }
             }
         }
         Ok(())

@@ -51,7 +51,7 @@ pub mod parts;
 mod point;
 mod privilege;
 mod range;
-mod records;
+pub mod records;
 mod reduce;
 mod regex;
 pub mod registry;
@@ -305,6 +305,17 @@ impl Function {
         self.has_effects
             || matches!(self.name, "nextval" | "setval" | "pyql_next_key")
             || self.needs_session() && self.name.ends_with("changing")
+    }
+
+    /// Whether it builds rows like its first argument from the JSON in its second.
+    pub fn populates_rows(&self) -> bool {
+        matches!(
+            self.name,
+            "json_populate_record"
+                | "json_populate_recordset"
+                | "jsonb_populate_record"
+                | "jsonb_populate_recordset"
+        )
     }
 
     /// Whether only the session can run it, because it sleeps.

@@ -2,12 +2,13 @@
 //! json_to_recordset.
 //! The populate functions take the columns from a composite type.
 
-use super::Call;
 use super::arguments::{array, int, text};
 use super::definition::{Definition, rows, scalar};
 use super::json::readable;
 use super::names;
+use super::{ArgumentTypes, Call};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::context::Context;
 use crate::types::array::{check_dimensions, checked};
 use crate::types::json::navigate::{self, Kind};
 use crate::types::{Row, Type, Value, json, text as text_io};
@@ -189,6 +190,16 @@ fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<V
         }
     });
     Ok(Value::Record(values.collect::<Result<_>>()?))
+}
+
+/// Converts a JSON object to a row of a type. Fields that it lacks are null.
+pub fn from_object(object: &str, ty: &Type, context: &Context) -> Result<Value> {
+    let call = Call {
+        context,
+        arguments: ArgumentTypes::Types(&[]),
+        result_type: ty,
+    };
+    composite(&call, object, ty, &Value::Null)
 }
 
 fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

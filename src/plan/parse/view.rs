@@ -121,6 +121,13 @@ impl Parser<'_> {
             if !parser.take_operator("=") {
                 return Ok((name, "true".to_owned()));
             }
+            if let Token::Decimal(digits) = parser.token(1) {
+                if parser.take_operator("-") {
+                    parser.advance();
+                    return Ok((name, format!("-{digits}")));
+                }
+                parser.take_operator("+");
+            }
             match parser.token(0) {
                 Token::Word { text, .. } | Token::String(text) | Token::Decimal(text) => {
                     parser.advance();

@@ -332,7 +332,19 @@ impl Parser<'_> {
         let with = self.take_keyword("with");
         if self.is_mark("(") {
             self.expect_mark("(")?;
-            self.list(|parser| parser.copy_option(&mut copy))?;
+            let mut named = Vec::new();
+            self.list(|parser| {
+                let option = parser.word(0).map(str::to_owned);
+                if option.is_some() && named.contains(&option) {
+                    return Err(parser.failure(parser.place(), "conflicting or redundant options"));
+                }
+                named.push(option);
+                parser.copy_option(&mut copy)
+            })?;
+            if !from && copy.header == CopyHeader::Match {
+                let message = "cannot use \"match\" with HEADER in COPY TO";
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             self.expect_mark(")")?;
         } else {
             let any = self.old_copy_options(&mut copy)?;
