@@ -5,7 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
 use crate::cluster::Sandbox;
+use crate::grammar::expand;
 
 /// The directory of the programs in Debian's packages; `PG_BIN` selects another
 /// one.
@@ -14,6 +18,49 @@ const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 /// Tables with all kinds of columns, keys and defaults, and rows that need
 /// escapes.
 const TABLES: &str = include_str!("dump/tables.sql");
+
+/// Definitions of all kinds, with awkward names, constants, options and expressions.
+const DEFINITIONS: &str = include_str!("dump/definitions.txt");
+
+/// The number of random definitions, and how many objects they must at least leave.
+const STATEMENTS: usize = 300;
+const OBJECTS_MIN: usize = 100;
+
+/// Runs random definitions, of which some are refused. The dump of the others must be restored
+/// without an error, and give the same dump again.
+pub(crate) fn random_definitions(
+    sandbox: &Sandbox,
+    directory: &Path,
+    seed: u64,
+) -> Result<(), String> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut script = format!("{}\\set ON_ERROR_STOP off\n", include_str!("dump/base.sql"));
+    for _ in 0..STATEMENTS {
+        script += &format!("{};\n", expand(DEFINITIONS, "statement", &mut random));
+    }
+    let mut dumps = Vec::new();
+    for database in ["defined", "restored"] {
+        let path = directory.join(database);
+        let text = dumps.last().unwrap_or(&script);
+        std::fs::write(&path, text).map_err(|error| error.to_string())?;
+        psql(
+            sandbox,
+            "company",
+            &["-c", &format!("CREATE DATABASE {database}")],
+        )?;
+        psql(sandbox, database, &["-f", &path.to_string_lossy()])?;
+        dumps.push(dump(sandbox, database, &[])?);
+    }
+    if dumps[0].matches("\nCREATE ").count() < OBJECTS_MIN {
+        return Err("too few definitions were accepted".to_owned());
+    }
+    // The added lines tell if one dump ends early.
+    let [first, second] = [0, 1].map(|at| dumps[at].lines().chain(["the end"]));
+    match first.zip(second).find(|(was, is)| was != is) {
+        Some((was, is)) => Err(format!("seed {seed}: {is}, was {was}")),
+        None => Ok(()),
+    }
+}
 
 /// Dumps and restores a data cluster. Returns the failures.
 pub(crate) fn round_trips(sandbox: &Sandbox, directory: &Path) -> Vec<String> {

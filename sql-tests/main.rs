@@ -26,6 +26,7 @@ mod endpoints;
 mod fairness;
 mod faults;
 mod full;
+mod grammar;
 mod heal;
 mod isolation;
 mod kubernetes;
@@ -363,6 +364,14 @@ fn dumps_can_be_restored() {
     let sandbox = Sandbox::start();
     let directory = tempfile::tempdir().expect("a directory can be made");
     report(&dump::round_trips(&sandbox, directory.path()));
+}
+
+#[test]
+fn accepted_definitions_survive_a_dump() {
+    let sandbox = Sandbox::start();
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let survived = dump::random_definitions(&sandbox, directory.path(), seed());
+    report(&Vec::from_iter(survived.err()));
 }
 
 /// The seed of random tests. `PYQL_TEST_SEED` selects another one.

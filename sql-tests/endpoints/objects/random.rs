@@ -5,11 +5,11 @@
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+
+use crate::grammar::expand;
 
 const STATEMENTS: usize = 400;
 
-/// Each line has a word, a colon, and texts that `<word>` stands for, with ` | ` between.
 const GRAMMAR: &str = include_str!("random.txt");
 
 pub(super) fn script(seed: u64) -> String {
@@ -21,7 +21,7 @@ pub(super) fn script(seed: u64) -> String {
         } else {
             "statement"
         };
-        script += &format!("{};\n", expand(word, &mut random));
+        script += &format!("{};\n", expand(GRAMMAR, word, &mut random));
     }
     script
 }
@@ -30,21 +30,4 @@ pub(super) fn script(seed: u64) -> String {
 pub(super) fn without_states(output: &str) -> String {
     let states = regex::Regex::new("(?m)^ERROR:  (0A|[2-4].|55)...$").expect("it is valid");
     states.replace_all(output, "ERROR").into_owned()
-}
-
-fn expand(word: &str, random: &mut StdRng) -> String {
-    let lines = GRAMMAR
-        .lines()
-        .filter_map(|line| line.strip_prefix(word)?.strip_prefix(": "));
-    let texts: Vec<&str> = lines.flat_map(|line| line.split(" | ")).collect();
-    let (mut rest, mut text) = (
-        *texts.choose(random).expect("the word is defined"),
-        String::new(),
-    );
-    while let Some((before, after)) = rest.split_once('<') {
-        let (word, after) = after.split_once('>').expect("the bracket is closed");
-        text += &format!("{before}{}", expand(word, random));
-        rest = after;
-    }
-    text + rest
 }
