@@ -332,19 +332,7 @@ impl Parser<'_> {
         let with = self.take_keyword("with");
         if self.is_mark("(") {
             self.expect_mark("(")?;
-            let mut named = Vec::new();
-            self.list(|parser| {
-                let option = parser.word(0).map(str::to_owned);
-                if option.is_some() && named.contains(&option) {
-                    return Err(parser.failure(parser.place(), "conflicting or redundant options"));
-                }
-                named.push(option);
-                parser.copy_option(&mut copy)
-            })?;
-            if !from && copy.header == CopyHeader::Match {
-                let message = "cannot use \"match\" with HEADER in COPY TO";
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-            }
+            self.copy_options(&mut copy)?;
             self.expect_mark(")")?;
         } else {
             let any = self.old_copy_options(&mut copy)?;
@@ -356,6 +344,24 @@ impl Parser<'_> {
             copy.filter = self.where_clause()?;
         }
         Ok(Statement::Copy(Box::new(copy)))
+    }
+
+    /// Parses the options in parentheses, each of which may be given once.
+    fn copy_options(&mut self, copy: &mut Copy) -> Result<()> {
+        let mut named = Vec::new();
+        self.list(|parser| {
+            let option = parser.word(0).map(str::to_owned);
+            if option.is_some() && named.contains(&option) {
+                return Err(parser.failure(parser.place(), "conflicting or redundant options"));
+            }
+            named.push(option);
+            parser.copy_option(copy)
+        })?;
+        if !copy.from && copy.header == CopyHeader::Match {
+            let message = "cannot use \"match\" with HEADER in COPY TO";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
     }
 
     /// Parses an option in parentheses, such as `FORMAT csv`, `HEADER` or
