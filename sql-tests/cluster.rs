@@ -280,7 +280,7 @@ fn ports(child: &mut Child) -> (u16, u16) {
         if let Some((_, rest)) = pg_port.or(line.split_once("PostgreSQL: 127.0.0.1:")) {
             pg = number(rest);
         }
-        if let Some((_, rest)) = line.split_once("http://127.0.0.1:") {
+        if let Some((_, rest)) = line.split_once("://127.0.0.1:") {
             http = number(rest);
         }
     }

@@ -43,6 +43,7 @@ mod rest;
 mod scripts;
 mod standalone;
 mod steps;
+mod transport;
 mod verify;
 mod wire;
 

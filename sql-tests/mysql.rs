@@ -14,10 +14,15 @@ pub(crate) struct Mysql {
     child: Mutex<Child>,
     pub(crate) port: u16,
     directory: tempfile::TempDir,
+    options: Vec<String>,
 }
 
 impl Mysql {
     pub(crate) fn start() -> Mysql {
+        Mysql::with(&[])
+    }
+
+    pub(crate) fn with(options: &[String]) -> Mysql {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let listener = std::net::TcpListener::bind("127.0.0.1:0");
         let port = listener
@@ -25,9 +30,10 @@ impl Mysql {
             .expect("a free port")
             .port();
         let server = Mysql {
-            child: Mutex::new(spawn(directory.path(), port)),
+            child: Mutex::new(spawn(directory.path(), port, options)),
             port,
             directory,
+            options: options.to_vec(),
         };
         server.wait();
         server
@@ -92,7 +98,7 @@ impl Mysql {
     /// Kills the server and starts it again. It forgets the commits of about the last second.
     pub(crate) fn crash(&self) {
         self.kill();
-        *self.child.lock() = spawn(self.directory.path(), self.port);
+        *self.child.lock() = spawn(self.directory.path(), self.port, &self.options);
         self.wait();
     }
 
@@ -119,7 +125,7 @@ impl Drop for Mysql {
     }
 }
 
-fn spawn(directory: &Path, port: u16) -> Child {
+fn spawn(directory: &Path, port: u16, options: &[String]) -> Child {
     let mut command = Command::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/sql-tests/start-mysql"
@@ -130,6 +136,7 @@ fn spawn(directory: &Path, port: u16) -> Child {
             "--innodb-flush-log-at-trx-commit=0",
             "--loose-debug-no-sync",
         ])
+        .args(options)
         .spawn()
         .expect("there is a shell")
 }

@@ -74,7 +74,7 @@ pub struct Metrics {
     /// The responses to REST clients with a status of 4xx, and of 5xx.
     pub http_errors: [AtomicU64; 2],
     /// When the certificate of `--tls-cert` ends, in microseconds since 1970.
-    pub certificate_ends: std::sync::OnceLock<i64>,
+    pub certificate_ends: parking_lot::Mutex<Option<i64>>,
 }
 
 impl Metrics {

@@ -4,11 +4,14 @@
 //! certificate is self-signed: it protects against eavesdropping, but does not
 //! prove the server's identity.
 //!
-//! Not handled: client certificates, and reloading a renewed certificate.
+//! Not handled: client certificates.
+
+pub mod client;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls_pki_types::pem::PemObject;
@@ -34,10 +37,69 @@ pub enum TlsError {
     KeyPermissions(PathBuf),
     #[error("{0} holds no certificate")]
     Empty(PathBuf),
+    #[error("the system has no root certificates")]
+    NoSystemRoots,
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
     #[error("cannot use the certificate: {0}")]
     Use(#[from] rustls::Error),
+}
+
+/// What the flags say about the TLS of clients.
+#[derive(Clone, Debug, Default)]
+pub struct TlsConfig {
+    /// The files of the certificate and its key. Without them, a certificate is generated.
+    pub files: Option<(PathBuf, PathBuf)>,
+    /// Whether clients without TLS are refused.
+    pub is_required: bool,
+}
+
+/// The TLS of all ports for clients. Its certificate can be replaced while they are served.
+pub struct ListenerTls {
+    config: TlsConfig,
+    current: ArcSwap<ServerTls>,
+}
+
+impl ListenerTls {
+    pub fn load(config: &TlsConfig) -> Result<ListenerTls, TlsError> {
+        let identity = match &config.files {
+            Some((certificate, key)) => Identity::from_files(certificate, key)?,
+            None => Identity::self_signed(vec!["localhost".to_owned()])?,
+        };
+        Ok(ListenerTls {
+            config: config.clone(),
+            current: ArcSwap::from_pointee(identity.server()?),
+        })
+    }
+
+    /// Reads the files again, for later connections. Returns `false` if there are none. After an
+    /// error the old certificate stays.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let Some((certificate, key)) = &self.config.files else {
+            return Ok(false);
+        };
+        let renewed = Identity::from_files(certificate, key)?.server()?;
+        self.current.store(Arc::new(renewed));
+        Ok(true)
+    }
+
+    pub fn current(&self) -> Arc<ServerTls> {
+        self.current.load_full()
+    }
+
+    pub fn is_required(&self) -> bool {
+        self.config.is_required
+    }
+
+    /// The scheme of the URLs that clients are told.
+    pub fn scheme(&self) -> &'static str {
+        if self.is_required() { "https" } else { "http" }
+    }
+
+    /// When the certificate ends, in microseconds since 1970. `None` if it was generated.
+    pub fn ends(&self) -> Option<i64> {
+        self.config.files.as_ref().and(self.current.load().ends)
+    }
 }
 
 /// A certificate chain with its key.
@@ -46,7 +108,7 @@ pub struct Identity {
     key: PrivateKeyDer<'static>,
 }
 
-/// The TLS configuration of a listener.
+/// The TLS configuration for one certificate.
 #[derive(Clone)]
 pub struct ServerTls {
     pub acceptor: TlsAcceptor,
@@ -58,18 +120,12 @@ pub struct ServerTls {
 
 impl Identity {
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Identity, TlsError> {
-        let read = |path: &Path, source| TlsError::Read {
-            path: path.to_owned(),
-            source,
-        };
-        let chain = CertificateDer::pem_file_iter(certificate)
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-            .map_err(|source| read(certificate, source))?;
-        if chain.is_empty() {
-            return Err(TlsError::Empty(certificate.to_owned()));
-        }
+        let chain = read_certificates(certificate)?;
         check_key(key)?;
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|source| read(key, source))?;
+        let key = PrivateKeyDer::from_pem_file(key).map_err(|source| TlsError::Read {
+            path: key.to_owned(),
+            source,
+        })?;
         Ok(Identity { chain, key })
     }
 
@@ -99,6 +155,20 @@ impl Identity {
             ends,
         })
     }
+}
+
+/// Reads the certificates of a PEM file. Fails if it has none.
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found = CertificateDer::pem_file_iter(path)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(|source| TlsError::Read {
+            path: path.to_owned(),
+            source,
+        })?;
+    if found.is_empty() {
+        return Err(TlsError::Empty(path.to_owned()));
+    }
+    Ok(found)
 }
 
 /// Fails if other users can read the key, as PostgreSQL does.

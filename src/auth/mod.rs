@@ -1,8 +1,9 @@
-//! Passwords, tokens and rights, as pure functions.
+//! Passwords, tokens and rights, as pure functions, and the lines of the audit log.
 //!
 //! This module reads no clock, random source or catalog: callers pass salts,
 //! keys and the time. Neither errors nor `Debug` reveal secrets.
 
+pub mod audit;
 pub mod header;
 pub mod password;
 pub mod rights;

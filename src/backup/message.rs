@@ -8,13 +8,14 @@ use crate::error::{Error, SqlState};
 pub const NO_JOB: SqlState = SqlState::UNDEFINED_FILE;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
     Backup { cluster: String },
     Restore(Restore),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Restore {
     /// The data cluster that gets the contents of the backup: `name` or `owner/name`.
     pub cluster: String,

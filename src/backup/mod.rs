@@ -28,6 +28,7 @@ mod rows;
 mod stage;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::auth::audit::{Entry, Outcome};
 use crate::auth::rights::is_admin;
 use crate::catalog::User;
 use crate::dispatch::Dispatch;
@@ -70,7 +72,13 @@ impl Backups {
 
     /// Starts a job under an id that the client has chosen, or returns the one that runs.
     /// Fails with 57P03 while there are too many.
-    pub fn begin(&self, user: &User, id: Uuid, request: Request) -> Result<Arc<Job>> {
+    pub fn begin(
+        &self,
+        user: &User,
+        client: Option<SocketAddr>,
+        id: Uuid,
+        request: Request,
+    ) -> Result<Arc<Job>> {
         let (key, mut jobs) = ((user.id, id), self.jobs.lock());
         if let Some(known) = jobs.get(&key) {
             if known.request == request && !known.has_ended() {
@@ -80,7 +88,12 @@ impl Backups {
             known.cancel.cancel();
             return Err(Error::unavailable("an earlier job with this id is ending"));
         }
-        make_room(&jobs, user)?;
+        let mut entry = audit_entry(user, client, &request);
+        if let Err(error) = make_room(&jobs, user) {
+            entry.end_with(Some(&error));
+            return Err(error);
+        }
+        entry.pend(Outcome::Unknown);
         let (job, mut calls) = Job::new(&self.dispatch, user, id, request);
         jobs.insert(key, job.clone());
         let (own, all) = (job.clone(), self.jobs.clone());
@@ -94,6 +107,7 @@ impl Backups {
             // The client must get an answer, and the job must give up its place.
             let ended = AssertUnwindSafe(work).catch_unwind().await;
             let ended = ended.unwrap_or_else(|_| Err(Error::internal("the job has failed")));
+            entry.end_with(ended.as_ref().err());
             own.end(ended, &mut calls).await;
             all.lock().remove(&key);
         });
@@ -106,6 +120,17 @@ impl Backups {
         let job = job.filter(|it| !it.cancel.is_cancelled());
         job.inspect(|it| it.touch()).ok_or_else(no_job)
     }
+}
+
+fn audit_entry(user: &User, client: Option<SocketAddr>, request: &Request) -> Entry {
+    let (action, cluster) = match request {
+        Request::Backup { cluster } => ("backup", cluster),
+        Request::Restore(restore) if restore.replace => ("restore in place", &restore.cluster),
+        Request::Restore(restore) => ("restore", &restore.cluster),
+    };
+    let mut entry = Entry::begin(action.to_owned(), Some(&user.name), client);
+    entry.database = Some(cluster.clone());
+    entry
 }
 
 fn make_room(jobs: &Jobs, user: &User) -> Result<()> {

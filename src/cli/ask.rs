@@ -7,8 +7,10 @@ use futures::stream::FuturesUnordered;
 use reqwest::{Client, StatusCode};
 
 use crate::error::{Error, Result, SqlState};
-use crate::peer::joining::{client, reason, with_scheme};
+use crate::peer::joining::{cause, node_client, reason, with_scheme};
+use crate::peer::keys::tls_error;
 use crate::runtime::Runtime;
+use crate::tls::client::Roots;
 
 /// The REST address of a node on this machine, unless it was told another.
 pub(super) const URL: &str = "http://127.0.0.1:8080";
@@ -31,11 +33,19 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    pub(super) fn new(urls: &[String], runtime: &Runtime) -> Result<Nodes> {
-        let urls = urls.iter().map(|it| with_scheme(it.trim_end_matches('/')));
+    /// With `roots`, all addresses mean `https://`.
+    pub(super) fn new(urls: &[String], roots: Option<Roots>, runtime: &Runtime) -> Result<Nodes> {
+        let urls = urls.iter().map(|url| {
+            let url = with_scheme(url.trim_end_matches('/'));
+            match url.strip_prefix("http://") {
+                Some(address) if roots.is_some() => format!("https://{address}"),
+                _ => url,
+            }
+        });
+        let client = node_client(CONNECT_MAX, roots.as_ref());
         Ok(Nodes {
             urls: urls.collect(),
-            client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
+            client: client.map_err(|error| Error::internal(error.to_string()))?,
             runtime: runtime.clone(),
         })
     }
@@ -103,6 +113,9 @@ impl Nodes {
 fn unanswered(error: reqwest::Error) -> Error {
     Error::unavailable(match error {
         error if error.is_timeout() => "no answer in time".to_owned(),
+        error if tls_error(&error).is_some() => {
+            format!("{}; --tls-ca names a private authority", cause(&error))
+        }
         error if error.is_connect() => "no connection".to_owned(),
         error => error.without_url().to_string(),
     })

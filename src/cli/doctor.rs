@@ -13,6 +13,7 @@ use clap::Args;
 use super::ask::{Nodes, URL};
 use super::original::variable;
 use super::secret::Login;
+use super::tls::ClientFlags;
 use crate::catalog::schema::Schema;
 use crate::engine::existing::{Existing, Table};
 use crate::engine::sqlite::StorageError;
@@ -37,6 +38,8 @@ pub(super) struct Doctor {
     url: Vec<String>,
     #[command(flatten)]
     login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
     /// Examines this database instead: sqlite:PATH, postgres://user@host:5432/name or
     /// mysql://user@host:3306/name
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
@@ -54,7 +57,8 @@ impl Doctor {
         if self.url.is_empty() {
             self.url.push(URL.to_owned());
         }
-        let (nodes, login) = (Nodes::new(&self.url, &runtime)?, self.login.required()?);
+        let nodes = Nodes::new(&self.url, self.trust.roots()?, &runtime)?;
+        let login = self.login.required()?;
         group::examine(&nodes, &login, &runtime).await
     }
 }

@@ -7,11 +7,13 @@ use std::time::Duration;
 use clap::Args;
 
 use super::times::duration;
+use super::tls::ServerFlags;
 use crate::dispatch::keeping::{KEPT_BYTES, KeptLog};
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::pg::RESERVED_SESSIONS;
 use crate::leader::cluster::TRANSACTION_BYTES;
 use crate::node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
+use crate::session::LoggedStatements;
 
 #[derive(Args)]
 pub(super) struct Listen {
@@ -21,13 +23,8 @@ pub(super) struct Listen {
     /// The address for REST clients
     #[arg(long, env = "PYQL_HTTP", default_value = "127.0.0.1:8080")]
     http: String,
-    /// A certificate chain (PEM) for PostgreSQL clients that ask for TLS;
-    /// without it a self-signed certificate is generated
-    #[arg(long, env = "PYQL_TLS_CERT", requires = "tls_key", value_name = "FILE")]
-    tls_cert: Option<PathBuf>,
-    /// The private key of the certificate (PEM)
-    #[arg(long, env = "PYQL_TLS_KEY", requires = "tls_cert", value_name = "FILE")]
-    tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ServerFlags,
     /// The number of sessions of PostgreSQL clients; the last three are for admins
     #[arg(long, env = "PYQL_MAX_CONNECTIONS", default_value_t = SESSIONS_MAX)]
     max_connections: usize,
@@ -55,6 +52,11 @@ pub(super) struct Listen {
     #[arg(long, env = "PYQL_LOG_MIN_DURATION_STATEMENT", value_name = "MILLISECONDS",
         value_parser = clap::value_parser!(u64).range(..=i32::MAX as u64))]
     log_min_duration_statement: Option<u64>,
+    /// Logs the statements that define objects (ddl), also those that write (mod), or all,
+    /// with their values
+    #[arg(long, env = "PYQL_LOG_STATEMENT", value_name = "KINDS", default_value = "none",
+        value_parser = LoggedStatements::NAMES)]
+    log_statement: String,
 }
 
 impl Listen {
@@ -71,7 +73,7 @@ impl Listen {
             http: address(&self.http)?,
             group: None,
             replicas: 1,
-            tls: self.tls_cert.zip(self.tls_key),
+            tls: self.tls.config(),
             transaction_bytes: self.transaction_memory,
             kept_log: KeptLog {
                 age: self.keep_log.unwrap_or_default(),
@@ -79,6 +81,7 @@ impl Listen {
             },
             sessions: self.max_connections,
             authentication: Duration::from_secs(self.authentication_timeout),
+            log_statement: self.log_statement,
             memory_bytes: self.memory,
             slow_statement: self.log_min_duration_statement.map(Duration::from_millis),
         })

@@ -11,6 +11,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
 use super::original::variable;
+use crate::auth::audit;
+use crate::session::LOGGED_STATEMENTS;
 
 /// The target of what a command tells about its progress. Unless the log takes it, it is printed.
 pub(super) const PROGRESS: &str = "pyql::progress";
@@ -77,6 +79,13 @@ fn lines(format: Format) -> impl Layer<Registry> {
         Ok(progress) if format == Format::Json => filter.add_directive(progress),
         _ => filter,
     };
+    // RUST_LOG turns these off only by name.
+    let chosen = variable("RUST_LOG").unwrap_or_default();
+    let filter = [audit::TARGET, LOGGED_STATEMENTS]
+        .into_iter()
+        .filter(|target| !chosen.contains(target))
+        .flat_map(|target| format!("{target}=info").parse())
+        .fold(filter, EnvFilter::add_directive);
     let layer = fmt::layer().with_writer(std::io::stderr);
     let layer = match format {
         Format::Text => layer.with_ansi(std::io::stderr().is_terminal()).boxed(),

@@ -16,6 +16,7 @@ mod sandbox;
 mod secret;
 mod status;
 mod times;
+mod tls;
 
 use std::process::ExitCode;
 

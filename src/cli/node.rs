@@ -10,6 +10,7 @@ use clap::Args;
 use super::listen::{Listen, address};
 use super::run::{print, until_stopped, wait_for_signal};
 use super::secret::secret;
+use super::tls::{ClientFlags, Hangups};
 use crate::catalog::UserKind;
 use crate::dispatch::serving::Role;
 use crate::error::{Error, Result, SqlState};
@@ -62,6 +63,8 @@ pub(super) struct Node {
     /// Joins the group of the node with this REST address, unless there are data
     #[arg(long, value_name = "URL")]
     join: Option<String>,
+    #[command(flatten)]
+    trust: ClientFlags,
     /// Runs as a pod of a Kubernetes StatefulSet, whose group forms, grows and shrinks by itself
     #[arg(long, conflicts_with_all = ["init", "join"])]
     stateful_set: bool,
@@ -90,6 +93,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let hangups = Hangups::catch()?;
         let mut config = self.listen.config(self.data)?;
         config.replicas = u32::from(!self.no_embedded);
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
@@ -101,6 +105,7 @@ impl Node {
         config.group = Some(GroupConfig {
             listen: address(&self.peer)?,
             advertise: self.advertise,
+            roots: self.trust.roots()?,
             joining: match (self.init, self.join, login) {
                 (_, _, login) if self.stateful_set => Joining::Pod { login },
                 (_, Some(url), Some(login)) => Joining::Join { url, login },
@@ -118,7 +123,7 @@ impl Node {
             stopped = wait_for_signal(), if self.stateful_set => return stopped,
         };
         let greeted = greet(&node, &runtime, password);
-        until_stopped(&node, greeted).await
+        until_stopped(&node, hangups, greeted).await
     }
 }
 
@@ -144,7 +149,8 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
     let generated = first_admin(node, runtime, password).await?;
     let (id, pg, http) = (node.id(), node.pg, node.http);
     print(&format!(
-        "pyql node {id} has started. {leader} PostgreSQL: {pg}. REST: http://{http}\n"
+        "pyql node {id} has started. {leader} PostgreSQL: {pg}. REST: {}://{http}\n",
+        node.tls.scheme()
     ));
     if let Some(password) = generated {
         print(&format!(

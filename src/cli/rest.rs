@@ -9,6 +9,7 @@ use clap::Args;
 use super::listen::address;
 use super::run::{print, wait_for_signal};
 use super::secret::{Login as User, secret};
+use super::tls::{ClientFlags, Hangups, ServerFlags};
 use crate::error::{Error, Result, SqlState};
 use crate::peer::joining::Login;
 use crate::rest::{Brought, Config, Joining, Place, Program};
@@ -36,7 +37,8 @@ pub(super) struct Rest {
     /// The database: sqlite:PATH, postgres://user:password@host:5432/name, or
     /// mysql://user:password@host:3306/name for MariaDB and MySQL. The
     /// original's DB_TYPE, DB_HOST, DB_PORT, DB_USER, DB_PASSWORD (or the name of a
-    /// file in DB_PASSWORD_FILE) and DB_NAMES can be set instead
+    /// file in DB_PASSWORD_FILE), DB_NAMES, DB_SSLMODE and DB_SSLROOTCERT can be set
+    /// instead. For TLS, add ?sslmode=verify-full&sslrootcert=FILE, as with psql
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
     db: Option<String>,
     /// The address for REST clients [default: 127.0.0.1:8080, or every address if
@@ -55,6 +57,8 @@ pub(super) struct Rest {
     #[arg(long, conflicts_with = "cluster_svc")]
     release: bool,
     #[command(flatten)]
+    tls: ServerFlags,
+    #[command(flatten)]
     login: User,
     #[command(flatten)]
     cluster: Cluster,
@@ -71,6 +75,8 @@ struct Cluster {
         requires = "cluster"
     )]
     cluster_svc: Option<String>,
+    #[command(flatten)]
+    trust: ClientFlags,
     /// The name of the data cluster, which is created if it does not exist
     #[arg(long, env = "PYQL_CLUSTER_NAME", value_name = "NAME")]
     cluster: Option<String>,
@@ -135,6 +141,7 @@ impl Cluster {
         };
         Ok(Some(Joining {
             service,
+            roots: self.trust.roots()?,
             cluster,
             login,
             address: String::new(),
@@ -147,6 +154,7 @@ impl Cluster {
 
 impl Rest {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let hangups = Hangups::catch()?;
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let place = match &self.db {
             Some(url) => Place::parse(url)?,
@@ -159,6 +167,7 @@ impl Rest {
         let config = Config {
             place,
             http: address(http.as_deref().unwrap_or(HTTP))?,
+            tls: self.tls.config(),
             data: self.data,
             user: user.clone(),
         };
@@ -170,9 +179,10 @@ impl Rest {
         let (address, database) = (program.http, &program.database);
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));
         let reached = self.advertise.or(host).unwrap_or(address.to_string());
+        let scheme = program.tls.scheme();
         print(&match &program.user {
             Some(user) => format!(
-                "pyql rest is ready: curl --user '{user}' http://{reached}/db/{}/tables\n",
+                "pyql rest is ready: curl --user '{user}' {scheme}://{reached}/db/{}/tables\n",
                 encoded(database)
             ),
             None => {
@@ -181,7 +191,7 @@ impl Rest {
                     None => " No user can log in yet: set --user and --password.",
                     Some(_) => "",
                 };
-                format!("pyql rest is ready: http://{reached}/pyql/node.{advice}\n")
+                format!("pyql rest is ready: {scheme}://{reached}/pyql/node.{advice}\n")
             }
         });
         let joined = async {
@@ -201,6 +211,7 @@ impl Rest {
         let stopped = tokio::select! {
             stopped = wait_for_signal() => stopped,
             refused = joined => refused,
+            never = hangups.serve(|| program.tls.reload()) => match never {},
         };
         program.stop().await;
         stopped
@@ -241,10 +252,14 @@ fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Place> {
         login.push(':');
         login.push_str(&encoded(&password));
     }
-    Place::parse(&format!(
-        "{kind}://{login}@{host}:{port}/{}",
-        encoded(&name)
-    ))
+    let mut url = format!("{kind}://{login}@{host}:{port}/{}", encoded(&name));
+    for (parameter, name) in [("sslmode", "DB_SSLMODE"), ("sslrootcert", "DB_SSLROOTCERT")] {
+        if let Some(value) = variable(name) {
+            let separator = if url.contains('?') { '&' } else { '?' };
+            url.push_str(&format!("{separator}{parameter}={}", encoded(&value)));
+        }
+    }
+    Place::parse(&url)
 }
 
 /// Encodes a part of a URL.

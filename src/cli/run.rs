@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use super::tls::Hangups;
 use crate::error::{Error, Result};
 use crate::node::Node;
 
@@ -16,6 +17,7 @@ pub(super) fn print(text: &str) {
 /// until its log or that work fails.
 pub(super) async fn until_stopped(
     node: &Node,
+    hangups: Hangups,
     begin: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     let failing = async {
@@ -28,6 +30,7 @@ pub(super) async fn until_stopped(
         stopped = wait_for_signal() => stopped,
         error = node.failed() => Err(error),
         error = failing => Err(error),
+        never = hangups.serve(|| node.reload_certificate()) => match never {},
     };
     node.stop().await;
     stopped

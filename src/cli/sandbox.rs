@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::listen::Listen;
 use super::run::{print, until_stopped};
+use super::tls::Hangups;
 use crate::error::{Error, Result, SqlState};
 use crate::node::Node;
 use crate::runtime::Runtime;
@@ -39,6 +40,7 @@ pub(super) struct Sandbox {
 
 impl Sandbox {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let hangups = Hangups::catch()?;
         if !(1..=REPLICAS_MAX).contains(&self.replicas) {
             let message = format!("--replicas must be between 1 and {REPLICAS_MAX}");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
@@ -63,7 +65,7 @@ impl Sandbox {
             greet(&node, self.data.as_deref());
             Ok(())
         };
-        let stopped = until_stopped(&node, prepared).await;
+        let stopped = until_stopped(&node, hangups, prepared).await;
         drop(temporary);
         stopped
     }
@@ -81,11 +83,12 @@ fn greet(node: &Node, data: Option<&Path>) {
 
   psql \"host={host} port={port} user={user} password={password} dbname={CLUSTER}\"
 
-  curl -H \"Authentication: Basic $(echo '{user}:{password}' | base64)\" http://{http}/cluster/{CLUSTER}/table/employees
+  curl -H \"Authentication: Basic $(echo '{user}:{password}' | base64)\" {scheme}://{http}/cluster/{CLUSTER}/table/employees
 
-Console: http://{http}/console/ (sign in as {user} / {password})
+Console: {scheme}://{http}/console/ (sign in as {user} / {password})
 Admin: {admin} / {admin_password}. Press Ctrl-C to stop.
 ",
+        scheme = node.tls.scheme(),
         host = pg.ip(),
         port = pg.port(),
         user = DEMO.0,

@@ -10,6 +10,7 @@ use clap::Args;
 use super::ask::{Nodes, URL};
 use super::run::print;
 use super::secret::Login;
+use super::tls::ClientFlags;
 use crate::error::{Error, Result};
 use crate::runtime::Runtime;
 
@@ -42,6 +43,8 @@ pub(super) struct Status {
     url: Vec<String>,
     #[command(flatten)]
     login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
     /// Prints the answer of the node, which is JSON
     #[arg(long)]
     json: bool,
@@ -56,7 +59,10 @@ pub(super) struct Status {
 
 impl Status {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
-        let nodes = Nodes::new(&self.url, &runtime)?;
+        // A container's health check inherits the authority, but its address is in no certificate.
+        let is_local_probe = self.ready && self.url == [URL];
+        let roots = self.trust.roots()?.filter(|_| !is_local_probe);
+        let nodes = Nodes::new(&self.url, roots, &runtime)?;
         if self.ready {
             nodes.ask("/cluster/pyql/ready", None).await?;
             print("ready\n");

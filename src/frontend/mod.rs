@@ -8,6 +8,7 @@
 //! never use an endpoint or an engine directly.
 
 pub mod http;
+pub mod logins;
 pub mod peer;
 pub mod pg;
 mod waiting;

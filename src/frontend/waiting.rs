@@ -117,7 +117,7 @@ impl State {
 
 /// Returns the network address under which a connection is counted. An IPv6
 /// client may have a whole /64 network.
-fn network(address: IpAddr) -> IpAddr {
+pub(super) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
         address => address,

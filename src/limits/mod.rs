@@ -86,6 +86,8 @@ pub struct NodeLimits {
     pub session_temporary_bytes: u64,
     /// The initial value of `log_min_duration_statement` in a new session.
     pub slow_statement: Option<std::time::Duration>,
+    /// The initial value of `log_statement` in a new session.
+    pub log_statement: String,
     /// The maximum size of the temporary files of all sessions, in bytes.
     temporary_bytes: u64,
     temporary_used: AtomicU64,
@@ -106,6 +108,7 @@ impl NodeLimits {
             statement_bytes: (process_bytes / STATEMENT_PART / MIB * MIB).max(STATEMENT_BYTES_MIN),
             session_temporary_bytes: free / TEMPORARY_PART / MIB as u64 * MIB as u64,
             slow_statement: None,
+            log_statement: "none".to_owned(),
             temporary_bytes: free / TEMPORARY_PART * 2,
             temporary_used: AtomicU64::new(0),
             kept: Mutex::default(),

@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::dispatch::keeping::KeptLog;
 use crate::error::{Error, SqlState};
 use crate::peer::joining::Login;
-use crate::tls::TlsError;
+use crate::tls::client::Roots;
+use crate::tls::{TlsConfig, TlsError};
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -34,9 +35,9 @@ pub struct NodeConfig {
     pub memory_bytes: Option<usize>,
     /// `log_min_duration_statement`: the time from which on a statement is logged.
     pub slow_statement: Option<Duration>,
-    /// The files of the certificate and its key. `None` means that a
-    /// self-signed certificate is generated.
-    pub tls: Option<(PathBuf, PathBuf)>,
+    /// `log_statement`: the kinds of statements that are logged.
+    pub log_statement: String,
+    pub tls: TlsConfig,
 }
 
 /// How a node reaches other nodes.
@@ -48,6 +49,8 @@ pub struct GroupConfig {
     /// it listens.
     pub advertise: Option<String>,
     pub joining: Joining,
+    /// The certificates by which the node that admits this one is verified.
+    pub roots: Option<Roots>,
 }
 
 /// What a node does that has no data yet.

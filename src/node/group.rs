@@ -24,6 +24,7 @@ use crate::log::{Call, Transport, no_transport};
 use crate::peer::joining::{self, Login};
 use crate::peer::{LOG, Peers};
 use crate::runtime::Runtime;
+use crate::tls::client::Roots;
 use crate::types::id::NodeId;
 
 /// The file with the node's name, for operators and other programs.
@@ -94,7 +95,7 @@ impl Membership {
         membership.record.peer = Some(here);
         if is_new
             && let Some(Admission { id, group, nodes }) =
-                membership.enter(&group.joining, listener, runtime).await?
+                membership.enter(group, listener, runtime).await?
         {
             kept.insert(Kept {
                 id,
@@ -118,15 +119,18 @@ impl Membership {
     /// Joins a group. Returns `None` if this node is to found one.
     async fn enter(
         &self,
-        joining: &Joining,
+        group: &GroupConfig,
         listener: &TcpListener,
         runtime: &Runtime,
     ) -> Result<Option<Admission>> {
-        match (joining, &self.pod) {
+        let roots = group.roots.as_ref();
+        match (&group.joining, &self.pod) {
             (Joining::Found, _) => Ok(None),
-            (Joining::Join { url, login }, _) => join(url, login, &self.record, JOIN_MAX, runtime)
-                .await
-                .map(Some),
+            (Joining::Join { url, login }, _) => {
+                join(url, roots, login, &self.record, JOIN_MAX, runtime)
+                    .await
+                    .map(Some)
+            }
             (Joining::Pod { login: None }, _) => {
                 let message = "a pod without data needs the password of the admin, or a join token";
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
@@ -135,7 +139,7 @@ impl Membership {
             (Joining::Pod { login: Some(login) }, Some(pod)) => {
                 let is_blank = !runtime.disk().exists(&self.data.join(FORMER));
                 let ask = |url: String| async move {
-                    join(&url, login, &self.record, Duration::ZERO, runtime).await
+                    join(&url, roots, login, &self.record, Duration::ZERO, runtime).await
                 };
                 pod.enter(listener, is_blank, ask).await
             }
@@ -246,6 +250,7 @@ fn advertised(group: &GroupConfig, address: SocketAddr) -> Result<String> {
 /// Asks a member of a group to admit this node.
 async fn join(
     url: &str,
+    roots: Option<&Roots>,
     login: &Login,
     record: &NodeRecord,
     attempts_max: Duration,
@@ -253,6 +258,7 @@ async fn join(
 ) -> Result<Admission> {
     let request = joining::Request {
         url,
+        roots,
         cluster: SYSTEM_CLUSTER,
         login,
         body: record,

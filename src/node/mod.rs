@@ -29,6 +29,7 @@ use crate::endpoint::embedded::found;
 use crate::engine::sqlite::scratch::Scratch;
 use crate::engine::sqlite::{memory, options};
 use crate::error::{Error, Result, SqlState};
+use crate::frontend::logins::Logins;
 use crate::frontend::{http, peer, pg};
 use crate::host::Host;
 use crate::leader::cluster::{Space, TransactionIds};
@@ -36,7 +37,7 @@ use crate::limits::NodeLimits;
 use crate::log::command::Command;
 use crate::log::{Log, LogConfig};
 use crate::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
-use crate::tls::{Identity, ServerTls};
+use crate::tls::{ListenerTls, TlsError};
 use crate::types::id::{ClusterId, NodeId};
 use config::refused_certificate;
 pub use config::{GroupConfig, Joining, NodeConfig};
@@ -61,6 +62,7 @@ pub struct Node {
     pub serving: Arc<Serving>,
     pub pg: SocketAddr,
     pub http: SocketAddr,
+    pub tls: Arc<ListenerTls>,
     parts: Arc<NodeParts>,
     membership: Arc<Membership>,
     /// The front ends, which end before the rest.
@@ -86,7 +88,7 @@ impl Node {
             Some(group) => Some(listen(group.listen).await?),
             None => None,
         };
-        let tls = tls(config)?;
+        let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
         let peer = peer_listener.as_ref().map(|(_, address)| *address);
         let membership =
             Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
@@ -95,22 +97,22 @@ impl Node {
         membership.learn(&log.state().catalog);
         let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
-        if let Some(ends) = tls.ends.filter(|_| config.tls.is_some()) {
-            parts.metrics.certificate_ends.get_or_init(|| ends);
-        }
+        *parts.metrics.certificate_ends.lock() = tls.ends();
         let serving = Serving::new(parts.clone());
         let node = Node {
             serving: serving.clone(),
             pg,
             http,
+            tls: tls.clone(),
             parts: parts.clone(),
             membership: membership.clone(),
             clients,
             tasks,
             _lock: lock,
         };
-        let rest = http::Front::new(serving.clone());
-        let sessions = pg::Server::new(serving.clone(), Some(tls), places.pg);
+        let logins = Arc::new(Logins::default());
+        let rest = http::Front::new(serving.clone(), logins.clone());
+        let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, places.pg);
         if let Some((listener, _)) = peer_listener {
             node.serve_peers(listener, &rest, &sessions)?;
         }
@@ -120,7 +122,7 @@ impl Node {
             return Err(error);
         }
         node.clients.spawn("pg", pg::serve(pg_listener, sessions));
-        let served = http::serve(http_listener, rest, places.http);
+        let served = http::serve(http_listener, rest, tls, places.http);
         node.clients.spawn("http", served);
         Ok(node)
     }
@@ -182,6 +184,13 @@ impl Node {
             };
             self.tasks.spawn("keep the nodes' addresses", known);
         }
+    }
+
+    /// See [`ListenerTls::reload`].
+    pub fn reload_certificate(&self) -> Result<bool, TlsError> {
+        let is_reloaded = self.tls.reload()?;
+        *self.parts.metrics.certificate_ends.lock() = self.tls.ends();
+        Ok(is_reloaded)
     }
 
     pub fn id(&self) -> NodeId {
@@ -290,6 +299,7 @@ fn parts(
     let replicas = config.data.join("replicas");
     let mut limits = NodeLimits::new(config.memory_bytes, &config.data);
     limits.slow_statement = config.slow_statement;
+    limits.log_statement.clone_from(&config.log_statement);
     NodeParts {
         runtime: runtime.clone(),
         host: Host::start(runtime, log.clone(), replicas, tasks),
@@ -327,16 +337,6 @@ async fn log_config(config: &NodeConfig, runtime: &Runtime, membership: &Members
         group: membership.group,
         transport: membership.transport(),
     }
-}
-
-fn tls(config: &NodeConfig) -> Result<ServerTls> {
-    let identity = match &config.tls {
-        Some((certificate, key)) => Identity::from_files(certificate, key),
-        None => Identity::self_signed(vec!["localhost".to_owned()]),
-    };
-    identity
-        .and_then(Identity::server)
-        .map_err(refused_certificate)
 }
 
 /// Registers this node, and creates what each new group needs once: the key for

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::keys::{Caller, Expected, tls_error, with_tls};
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::Runtime;
+use crate::tls::client::{Roots, Verification};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -33,6 +34,8 @@ pub enum Login {
 pub struct Request<'a, T> {
     /// The REST address of a node, with or without `http://`.
     pub url: &'a str,
+    /// With these, the node must have a certificate that one of them has issued for its host.
+    pub roots: Option<&'a Roots>,
     /// `pyql`, or the name of the data cluster.
     pub cluster: &'a str,
     pub login: &'a Login,
@@ -59,6 +62,9 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
         // The name may be that of an owner and a data cluster, with a slash.
         { segments.pop_if_empty() }.extend(["cluster", request.cluster, "join"]);
     }
+    if request.roots.is_some() {
+        route = with_tls(route).ok_or_else(|| unavailable(&"the address has no host"))?;
+    }
     let deadline = runtime.now() + request.attempts_max;
     loop {
         let reason = match send(request, &route).await {
@@ -82,6 +88,9 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
                 Some(rustls::Error::InvalidCertificate(_)) if route.scheme() == "http" => {
                     let reason = "token authentication failed: the token is not from this group";
                     return Err(failed(SqlState::INVALID_PASSWORD, &reason));
+                }
+                Some(refused @ rustls::Error::InvalidCertificate(_)) => {
+                    return Err(failed(SqlState::INVALID_PARAMETER_VALUE, refused));
                 }
                 Some(rustls::Error::InvalidMessage(_)) => "it does not answer with TLS".to_owned(),
                 _ => cause(&*error).to_string(),
@@ -110,7 +119,8 @@ async fn send<T: Serialize>(
         asking.timeout(request.answer_max).json(request.body).send()
     };
     if route.scheme() != "http" {
-        return Ok(post(client(CONNECT_MAX)?, route.clone()).await?);
+        let client = node_client(CONNECT_MAX, request.roots)?;
+        return Ok(post(client, route.clone()).await?);
     }
     let issuer = match request.login {
         Login::Token(token) => Expected::issuer_of(token),
@@ -132,7 +142,7 @@ async fn send<T: Serialize>(
 }
 
 /// The first error of a chain, such as "Connection refused".
-fn cause(error: &dyn std::error::Error) -> &dyn std::error::Error {
+pub fn cause(error: &dyn std::error::Error) -> &dyn std::error::Error {
     error.source().map_or(error, cause)
 }
 
@@ -157,6 +167,20 @@ pub fn client(connect_max: Duration) -> reqwest::Result<reqwest::Client> {
     builder(connect_max)
         .build()
         .or_else(|_| plain_client(connect_max))
+}
+
+/// A client for the REST ports of nodes. With `roots` it speaks only `https://`, and trusts no
+/// other certificates.
+pub fn node_client(
+    connect_max: Duration,
+    roots: Option<&Roots>,
+) -> Result<reqwest::Client, AnyError> {
+    let Some(roots) = roots else {
+        return Ok(client(connect_max)?);
+    };
+    let config = Verification::IssuerAndHost(roots.clone()).client()?;
+    let builder = builder(connect_max).https_only(true);
+    Ok(builder.tls_backend_preconfigured(config).build()?)
 }
 
 /// A client for `http://` only. Reading the root certificates takes long.

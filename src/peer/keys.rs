@@ -293,6 +293,12 @@ impl ClientCertVerifier for Client {
     }
 }
 
+/// Whether a client that accepts these signatures expects a [`Key`]. Such a client accepts no
+/// others, whereas every browser and library does, so one port can serve both.
+pub fn expects_key(schemes: &[SignatureScheme]) -> bool {
+    schemes == [SignatureScheme::ED25519]
+}
+
 /// The URL for TLS on the same port.
 pub fn with_tls(mut url: reqwest::Url) -> Option<reqwest::Url> {
     let port = url.port_or_known_default();

@@ -22,6 +22,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::frontend::http::credentials::Passwords;
 use crate::frontend::http::error::Failure;
 use crate::frontend::http::now;
+use crate::frontend::logins::Logins;
 use crate::peer::keys::Key;
 use crate::runtime::Runtime;
 use crate::types::id::UserId;
@@ -39,6 +40,7 @@ pub(super) struct Access {
     key: [u8; KEY_BYTES],
     user: Option<User>,
     passwords: Passwords,
+    pub(super) logins: Logins,
     tls_only_file: PathBuf,
     is_tls_only: AtomicBool,
     pub(super) pairing: Pairing,
@@ -96,6 +98,7 @@ impl Access {
             tls_only_file,
             key,
             user,
+            logins: Logins::default(),
             passwords: Passwords::new(rand::random()),
         })
     }

@@ -16,6 +16,7 @@ use crate::engine::postgres::database::PostgresDatabase;
 use crate::engine::sqlite::database::SqliteDatabase;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::Runtime;
+use crate::tls::TlsConfig;
 
 /// The file in the data directory that remembers the uuid of the database, in case
 /// that is deleted, with its place.
@@ -24,6 +25,7 @@ const DATABASE_FILE: &str = "database";
 pub struct Config {
     pub place: Place,
     pub http: SocketAddr,
+    pub tls: TlsConfig,
     /// The directory for the key that signs tokens, and the user.
     pub data: PathBuf,
     /// The name and password of the local user. Without them, those of an earlier
@@ -80,7 +82,7 @@ impl Config {
                 Some(format!("{} {}", server.address(), server.database()))
             }
             Place::Postgres(url) => {
-                let server: postgres::Config = url.parse().ok()?;
+                let server = postgres::Config::parse(url).ok()?.driver;
                 let name = server.get_dbname().or(server.get_user())?;
                 Some(format!(
                     "{:?} {:?} {name}",
@@ -95,16 +97,12 @@ impl Config {
 impl Place {
     /// The database as one that can join a data cluster. Nothing is opened yet.
     pub fn user_database(&self) -> Result<Box<dyn UserDatabase>> {
-        let wrong = |_| {
-            let message = "the address of the database is not valid";
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        };
         Ok(match self {
             Place::Sqlite(path) => {
                 let file = SqliteFile::new(path);
                 Box::new(file.map_err(|error| failed("use", path, &error))?)
             }
-            Place::Postgres(url) => Box::new(url.parse::<postgres::Config>().map_err(wrong)?),
+            Place::Postgres(url) => Box::new(postgres::Config::parse(url)?),
             Place::Mysql(url) => Box::new(mysql::Config::parse(url)?),
         })
     }

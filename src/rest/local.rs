@@ -9,7 +9,9 @@ use axum::response::Response;
 use serde_json::json;
 
 use super::served::Served;
+use crate::auth::header::Credentials;
 use crate::endpoint::message::{PAIRING_KEY, TLS_ONLY};
+use crate::frontend::http::audit;
 use crate::frontend::http::credentials::credentials;
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::server::OverTls;
@@ -21,7 +23,14 @@ impl FromRequestParts<Arc<Served>> for Local {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, served: &Arc<Served>) -> Result<Local, Failure> {
-        served.access.check(credentials(&parts.headers)?).await?;
+        let credentials = credentials(&parts.headers)?;
+        let name = match &credentials {
+            Credentials::Password { user, .. } => Some(user.clone()),
+            Credentials::Token(_) => None,
+        };
+        let checked = served.access.check(credentials).await;
+        audit::end_login(&served.access.logins, parts, name.as_deref(), checked).await?;
+        audit::note_user(name.as_deref().unwrap_or("local service"));
         Ok(Local)
     }
 }

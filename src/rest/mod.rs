@@ -40,6 +40,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::server::{self, Answer, around, route};
 use crate::runtime::{DirectoryLock, Runtime, TaskSet};
+use crate::tls::ListenerTls;
 pub use config::{Config, Place};
 use local::Local;
 pub use replica::{Brought, Joining};
@@ -71,6 +72,7 @@ const READY: &str = "/cluster/pyql/ready";
 /// A running program.
 pub struct Program {
     pub http: SocketAddr,
+    pub tls: Arc<ListenerTls>,
     /// The name of the database in the paths of requests.
     pub database: String,
     /// The name of the user who can log in with a password.
@@ -92,6 +94,9 @@ impl Program {
             .map_err(|error| directory::failed("protect the files in", &config.data, &error))?;
         let access = access::Access::load(&config, runtime)?;
         let user = access.user_name();
+        let tls = ListenerTls::load(&config.tls).map(Arc::new);
+        let tls =
+            tls.map_err(|error| Error::new(SqlState::INVALID_PARAMETER_VALUE, error.to_string()))?;
         let refused = |error: std::io::Error| {
             let message = format!("cannot listen on {}: {error}", config.http);
             Error::new(SqlState::IO_ERROR, message)
@@ -123,7 +128,8 @@ impl Program {
         let shutdown = tasks.token().clone();
         let files = disk.raise_file_limit().unwrap_or(FILES_OF_PROGRAM * 2);
         let files = usize::try_from(files.saturating_sub(FILES_OF_PROGRAM)).unwrap_or(usize::MAX);
-        let serving = server::serve(listener, answering, CONNECTIONS.min(files), shutdown);
+        let connections = CONNECTIONS.min(files);
+        let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
         tasks.spawn("http", serving);
         let (stop, replica) = (tasks.token().clone(), served.replica.clone());
         let clock = runtime.clone();
@@ -138,6 +144,7 @@ impl Program {
         });
         Ok(Program {
             http,
+            tls,
             database: name,
             user,
             served,
@@ -179,7 +186,7 @@ impl Answer for Routes {
         [NODE, READY].contains(&path)
     }
 
-    fn tls(&self) -> Option<TlsAcceptor> {
+    fn key_acceptor(&self) -> Option<TlsAcceptor> {
         Some(self.1.access.pairing.acceptor())
     }
 }

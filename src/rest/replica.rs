@@ -26,6 +26,7 @@ use crate::error::{Result, SqlState};
 use crate::frontend::http::error::Failure;
 use crate::peer::joining::{self, Login};
 use crate::runtime::Runtime;
+use crate::tls::client::Roots;
 
 /// The maximum size of a call: a delivery with its entries.
 const CALL_BYTES_MAX: usize = 64 << 20;
@@ -44,6 +45,8 @@ const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Joining {
     /// The REST address of a node.
     pub service: String,
+    /// The certificates by which the node is verified.
+    pub roots: Option<Roots>,
     pub cluster: String,
     pub login: Login,
     /// The host and port at which nodes reach this program.
@@ -147,6 +150,7 @@ pub(super) async fn join(served: &Served, joining: &Joining, runtime: &Runtime) 
     });
     let request = joining::Request {
         url: &joining.service,
+        roots: joining.roots.as_ref(),
         cluster: &joining.cluster,
         login: &joining.login,
         body: &body,

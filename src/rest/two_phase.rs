@@ -17,6 +17,7 @@ use super::served::Served;
 use super::transactions::Waiting;
 use crate::frontend::http::body::Body;
 use crate::frontend::http::error::{Failure, answer, ok};
+use crate::frontend::http::unread::NoBody;
 use crate::plan::pyql::{Change, Json};
 
 pub(super) fn routes() -> Router<Arc<Served>> {
@@ -36,7 +37,10 @@ async fn store_or_end(
     body: Body,
 ) -> Result<Response, Failure> {
     served.check_name(&database)?;
-    let input = body.json_or_error()?;
+    let input = match change.as_str() {
+        "txn" => body.json_of(&["txn"])?,
+        _ => body.json_of(&["txn", "time"])?,
+    };
     match (change.as_str(), word.as_str()) {
         ("txn", "commit") => commit(&served, &database, &table, named(&input)?).await,
         ("txn", "cancel") => {
@@ -53,6 +57,8 @@ async fn store_or_end(
             else {
                 return Err(wrong("expected {\"txn\": …, \"time\": seconds}"));
             };
+            let checked = change.check_members(write);
+            checked.map_err(|error| Failure::request(&error))?;
             let waiting = Waiting {
                 table,
                 change,
@@ -110,7 +116,7 @@ async fn commit(
 }
 
 /// Handles `POST /cache/reset`.
-async fn reset(State(served): State<Arc<Served>>, _: Local) -> Response {
+async fn reset(State(served): State<Arc<Served>>, _: Local, _: NoBody) -> Response {
     served.transactions.clear();
     ok(&json!({"message": "cache reset successfully"}))
 }

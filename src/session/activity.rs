@@ -107,7 +107,7 @@ impl Session {
         trace.origin.request_id.clone()
     }
 
-    fn origin(&self, request_id: Option<&str>) -> Origin {
+    pub(super) fn origin(&self, request_id: Option<&str>) -> Origin {
         let own = || trace::request_id(self.relayed, || self.dispatch.runtime().random_u64());
         let present = self.present.as_ref();
         Origin {

@@ -8,6 +8,7 @@ use super::deferred::DeferredCalls;
 use super::parsed::ParsedSettings;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
+use crate::auth::audit::Entry;
 use crate::catalog::Catalog;
 use crate::catalog::schema::Schema;
 use crate::dispatch::evaluate::DeferredMark;
@@ -45,6 +46,8 @@ pub(super) struct Block {
     pub(super) recorded: Recorded,
     /// `None` unless the transaction has changed roles.
     pub(super) draft: Option<Draft>,
+    /// Its audited statements. They are logged as rolled back when they are dropped.
+    pub(super) audited: Vec<Entry>,
 }
 
 /// The catalog as a transaction sees it; see [`super::role_changes`].
@@ -135,6 +138,8 @@ pub(super) struct Savepoint {
     pub(super) name: String,
     /// The number of locks and notifications that the transaction had.
     pub(super) effects: usize,
+    /// The number of its audited statements.
+    pub(super) audited: usize,
     pub(super) variables: SessionVariables,
     pub(super) outside: Option<Outside>,
     pub(super) deferral: Deferral,

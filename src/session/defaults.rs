@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::definitions::find;
-use super::variables::{AUTHORIZATION, ROLE, SLOW_STATEMENT, SessionVariables};
+use super::variables::{AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables};
 use crate::catalog::defaults::{DefaultChange, Sessions};
 use crate::error::{Error, Result};
 use crate::plan::admin::NewDefault;
@@ -88,6 +88,17 @@ impl Session {
                 DefaultChange::Set(name, value)
             }
         };
+        let concerns_log = match &change {
+            DefaultChange::Set(name, _) | DefaultChange::Reset(name) => name == LOG_STATEMENT,
+            DefaultChange::ResetAll => {
+                let catalog = self.catalog();
+                let mut defaults = catalog.defaults_of(of).iter();
+                defaults.any(|(name, _)| name == LOG_STATEMENT)
+            }
+        };
+        if concerns_log {
+            self.need_admin()?;
+        }
         let command = self.dispatch.default_change(of, change)?;
         self.change_roles(command).await
     }

@@ -397,8 +397,8 @@ static OF_MONITORING: &[Definition] = &[
     definition(
         "log_statement",
         "none",
-        Kind::Fixed,
-        "Statements are not logged.",
+        Kind::Words(&super::logged::LoggedStatements::NAMES),
+        "The kinds of statements that are logged.",
     ),
     definition(
         "track_io_timing",

@@ -8,6 +8,7 @@
 mod activity;
 mod ahead;
 mod arrival;
+mod audit;
 mod block;
 mod cancel;
 mod constraint;
@@ -24,6 +25,7 @@ mod following;
 pub mod joining;
 mod limit;
 mod listing;
+mod logged;
 mod modes;
 mod monitor;
 mod notices;
@@ -97,6 +99,7 @@ use crate::types::signal::Turn;
 use crate::types::{Type, Value};
 pub use ahead::has_committed_after;
 use arrival::hiding::Hiding;
+pub use audit::LOGGED_STATEMENTS;
 use block::{Block, Resent};
 use cancel::Cancel;
 pub use cancel::Canceller;
@@ -105,6 +108,7 @@ use cursor::{Budget, Cursor};
 pub use defaults::checked_default;
 use effects::{LockStep, OwnEffects};
 pub use following::SessionState;
+pub use logged::LoggedStatements;
 use monitor::Observer;
 use parsed::ParsedSettings;
 use plans::Plans;
@@ -112,7 +116,7 @@ pub use repeat::Recalled;
 use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
 pub use trace::SPANS;
-use variables::{REPLICATION_ROLE, SessionVariables};
+use variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
 
 /// A client's session. It runs one statement at a time.
 pub struct Session {
@@ -238,13 +242,15 @@ impl Session {
         let mut variables = SessionVariables::default();
         variables.start_limits(dispatch.limits());
         variables.know_user(&user);
-        if has_defaults {
-            variables.start_defaults(dispatch.catalog().defaults_for(cluster.id, user.id));
-        }
+        let catalog = dispatch.catalog();
+        // No user escapes the log by choosing another interface.
+        let defaults = catalog.defaults_for(cluster.id, user.id);
+        variables
+            .start_defaults(defaults.filter(|(name, _)| has_defaults || name == LOG_STATEMENT));
         for (name, value) in startup {
             variables.start(name, value)?;
         }
-        let name = Arc::from(dispatch.catalog().name_for(&found, &user));
+        let name = Arc::from(catalog.name_for(&found, &user));
         let session = Session::over(dispatch, cluster, user, name, variables);
         session.check_role("role", Some(session.variables.role()))?;
         session.check_role(
@@ -485,7 +491,7 @@ impl Session {
             || self.block.recorded.client.is_some()
         {
             true => Box::pin(self.execute_once(plan, parameters)).await,
-            false => self.execute_statement(plan, parameters).await,
+            false => self.execute_any(plan, parameters).await,
         };
         reply.map_err(|error| self.discreet(error))
     }

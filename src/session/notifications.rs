@@ -69,10 +69,14 @@ impl Session {
             .iter()
             .filter_map(action)
             .collect();
+        let audited = std::mem::take(&mut self.block.audited);
         let committed = match actions.is_empty() {
             true => self.commit_block().await,
             false => Box::pin(self.commit_with(actions)).await,
         };
+        for entry in audited {
+            entry.end_with(committed.as_ref().err());
+        }
         self.effects.end_transaction();
         committed
     }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::variables::{REPLICATION_ROLE, SessionVariables};
+use super::logged::LoggedStatements;
+use super::variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
 use crate::leader::chosen::Chosen;
 use crate::plan::statement::Isolation;
 
@@ -14,6 +15,7 @@ pub(super) struct ParsedSettings {
     pub(super) idle_in_transaction_timeout: Option<Duration>,
     /// The time from which on a statement is logged.
     pub(super) slow_statement: Option<Duration>,
+    pub(super) logged: LoggedStatements,
     pub(super) consistency: Consistency,
     pub(super) request_id: Option<String>,
     /// The replica that answers reads; `None` if any may.
@@ -43,6 +45,7 @@ impl ParsedSettings {
             idle_session_timeout: variables.duration("idle_session_timeout"),
             idle_in_transaction_timeout: variables.duration("idle_in_transaction_session_timeout"),
             slow_statement: variables.slow_statement(),
+            logged: LoggedStatements::named(variables.raw(LOG_STATEMENT)),
             consistency: match variables.consistency() {
                 "any" => Consistency::Any,
                 "session" => Consistency::Session,

@@ -146,8 +146,9 @@ impl Session {
                 // Error positions are relative to the start of the client's
                 // text.
                 let start = sql.find(one.text.as_str()).unwrap_or(0);
-                let mut plan =
-                    bind(&one, &binding).map_err(|error| error.shift_position(&sql[..start]))?;
+                let mut plan = bind(&one, &binding)
+                    .inspect_err(|error| self.audit_unplanned(&one, error))
+                    .map_err(|error| error.shift_position(&sql[..start]))?;
                 protect_types(schema, &plan.statement)?;
                 plan.text = Arc::from(sql);
                 lasts = !context.clock_read.load(Ordering::Relaxed);

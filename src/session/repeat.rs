@@ -212,7 +212,7 @@ impl Session {
             _ if self.block.recorded.is_recalled => return Err(Error::lost_answer()),
             _ => {}
         }
-        self.execute_statement(plan, parameters).await
+        self.execute_any(plan, parameters).await
     }
 
     fn next_result(&mut self) -> Option<WriteResult> {
@@ -245,7 +245,7 @@ impl Session {
             }
             _ => return Err(unknown_change()),
         }
-        self.execute_statement(plan, parameters).await
+        self.execute_any(plan, parameters).await
     }
 
     async fn write_once(&mut self, plan: &Arc<Plan>, parameters: Arc<[Value]>) -> Result<Reply> {
@@ -254,7 +254,7 @@ impl Session {
         }
         let recorded = &mut self.block.recorded;
         let Some(earlier) = &mut recorded.earlier else {
-            return self.execute_statement(plan, parameters).await;
+            return self.execute_any(plan, parameters).await;
         };
         let is_same = |it: &WriteResult| {
             it.tag.is_none()

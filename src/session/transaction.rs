@@ -267,6 +267,7 @@ impl Session {
         }
         let savepoint = Savepoint {
             effects: self.effects.savepoint(),
+            audited: self.block.audited.len(),
             name: name.to_owned(),
             variables: self.variables.clone(),
             outside: self.block.outside.clone(),
@@ -301,6 +302,7 @@ impl Session {
         self.block.deferral = savepoint.deferral.clone();
         self.block.deferred.rewind(savepoint.deferred);
         self.effects.roll_back(savepoint.effects);
+        self.block.audited.truncate(savepoint.audited);
         self.block.outside = savepoint.outside.clone();
         self.variables = savepoint.variables.clone();
         self.settings_changed();

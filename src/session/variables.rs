@@ -32,9 +32,10 @@ pub(super) const AUTHORIZATION: &str = "session_authorization";
 pub(super) const REPLICATION_ROLE: &str = "session_replication_role";
 
 pub(super) const SLOW_STATEMENT: &str = "log_min_duration_statement";
+pub(super) const LOG_STATEMENT: &str = "log_statement";
 
 /// The settings that only admins may change.
-const OF_ADMINS: [&str; 2] = ["temp_file_limit", SLOW_STATEMENT];
+const OF_ADMINS: [&str; 3] = ["temp_file_limit", SLOW_STATEMENT, LOG_STATEMENT];
 
 /// Shared until they change, since most sessions would have four equal copies.
 type Values = Arc<BTreeMap<String, String>>;
@@ -71,6 +72,11 @@ impl SessionVariables {
     /// Sets the values of the role and the database. One that is no longer valid keeps nobody out.
     pub(super) fn start_defaults<'a>(&mut self, all: impl Iterator<Item = &'a (String, String)>) {
         for (name, value) in all {
+            if name == LOG_STATEMENT {
+                // An admin has set it, and it also holds for users who may not.
+                self.fix(name, &value.to_ascii_lowercase());
+                continue;
+            }
             let _ = self.set(name, Some(value));
         }
         self.from_session.clear();
@@ -296,7 +302,7 @@ impl SessionVariables {
             .collect()
     }
 
-    fn raw(&self, name: &'static str) -> &str {
+    pub(super) fn raw(&self, name: &'static str) -> &str {
         let default = || find(name).map_or("", |definition| definition.default);
         self.values.get(name).map_or_else(default, String::as_str)
     }
@@ -318,6 +324,9 @@ impl SessionVariables {
         let kib = |bytes: u64| (bytes / KIB).min(i32::MAX as u64).to_string();
         self.fix("work_mem", &kib(node.statement_bytes as u64));
         self.fix("temp_file_limit", &kib(node.session_temporary_bytes));
+        if node.log_statement != self.raw(LOG_STATEMENT) {
+            self.fix(LOG_STATEMENT, &node.log_statement);
+        }
         if let Some(time) = node.slow_statement {
             self.fix(SLOW_STATEMENT, &time.as_millis().to_string());
         }

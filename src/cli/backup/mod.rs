@@ -113,6 +113,10 @@ impl Backup {
                 false => taking.write_output().await,
             };
         }
+        if self.every.is_some() {
+            // It has nothing to reload, since it reads --tls-ca for each connection.
+            super::tls::Hangups::catch()?;
+        }
         let store = Store::open(&to, &self.s3, &runtime)?;
         match self.every {
             Some(interval) => taking.repeat(&store, interval).await,

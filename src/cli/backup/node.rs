@@ -13,6 +13,7 @@ use super::transport::{body_of, unanswered};
 use crate::backup::message::{Failure, Progress, Request, State};
 use crate::cli::ask::{Nodes, URL};
 use crate::cli::secret::Login;
+use crate::cli::tls::ClientFlags;
 use crate::error::{Error, Kind, Result, SqlState};
 use crate::peer::joining::reason;
 use crate::runtime::Runtime;
@@ -44,6 +45,8 @@ pub(super) struct NodeFlags {
     url: Vec<String>,
     #[command(flatten)]
     login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
 }
 
 pub(super) struct Node {
@@ -59,7 +62,7 @@ impl NodeFlags {
     pub(super) fn connect(self, runtime: &Runtime) -> Result<Node> {
         Ok(Node {
             runtime: runtime.clone(),
-            nodes: Nodes::new(&self.url, runtime)?,
+            nodes: Nodes::new(&self.url, self.trust.roots()?, runtime)?,
             login: self.login.required()?,
             unanswered: AtomicUsize::new(0),
             has_answered: AtomicBool::new(false),

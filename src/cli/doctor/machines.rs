@@ -213,9 +213,9 @@ pub(super) fn versions(checkup: &Checkup) -> Vec<Finding> {
     or_ok(mixed.into_iter().chain(others).collect(), text)
 }
 
-/// Checks those for PostgreSQL clients. The nodes know each other by keys that do not end.
+/// Checks those for clients. The nodes know each other by keys that do not end.
 pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
-    const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and restart the node.";
+    const ADVICE: &str = "Renew the files of --tls-cert and --tls-key, and send the node SIGHUP.";
     let left = || {
         told(checkup)
             .filter_map(|(id, it)| Some((id, it.certificate_ends?.saturating_sub(checkup.time))))

@@ -250,7 +250,7 @@ impl Session {
             while unanswered < UNANSWERED_MAX {
                 self.runtime.sleep(travel).await;
                 let asked = Box::pin(async {
-                    let mut other = Conn::new(self.config.options.clone()).await?;
+                    let mut other = self.config.connect().await?;
                     end(&mut other, self.name, Some(travel)).await
                 });
                 unanswered = match self.runtime.timeout(TRAVEL_MAX, asked).await {
@@ -291,7 +291,7 @@ impl Record {
 
 /// Opens a connection. Also returns whether the server is MariaDB.
 async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
-    let mut connection = Conn::new(config.options.clone()).await?;
+    let mut connection = config.connect().await?;
     let found = connection
         .query_first("SELECT version()")
         .await?

@@ -6,8 +6,10 @@
 
 use std::time::Duration;
 
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::Client;
 
+use super::config::Config;
+use super::tls;
 use crate::engine::sqlite::StorageError;
 use crate::limits::network::transfer_max;
 use crate::runtime::{Runtime, Task};
@@ -42,12 +44,12 @@ impl Connection {
         config: &Config,
         runtime: &Runtime,
     ) -> Result<Connection, tokio_postgres::Error> {
-        let mut config = config.clone();
-        config.keepalives_idle(SILENCE_MAX / 2);
-        config.keepalives_interval(SILENCE_MAX / 4);
-        config.keepalives_retries(2);
-        config.tcp_user_timeout(SILENCE_MAX);
-        let (client, connection) = config.connect(NoTls).await?;
+        let mut driver = config.driver.clone();
+        driver.keepalives_idle(SILENCE_MAX / 2);
+        driver.keepalives_interval(SILENCE_MAX / 4);
+        driver.keepalives_retries(2);
+        driver.tcp_user_timeout(SILENCE_MAX);
+        let (client, connection) = Box::pin(tls::connect(driver, &config.tls)).await?;
         let messages = runtime.spawn("postgres-connection", async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection to PostgreSQL");

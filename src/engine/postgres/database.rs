@@ -14,9 +14,10 @@ use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
-use tokio_postgres::{Client, Config, RowStream, Statement};
+use tokio_postgres::{Client, RowStream, Statement};
 use uuid::Uuid;
 
+use super::config::Config;
 use super::connection::Connection;
 use super::existing::{self, with_modifier};
 use super::session::Session;
@@ -84,14 +85,11 @@ impl PostgresDatabase {
     /// Reads the address of a database, such as `postgres://user@host/name`, and
     /// returns the database with its name. Does not connect.
     pub fn at(url: &str, runtime: &Runtime) -> Result<(PostgresDatabase, String)> {
-        // The parser's message may contain parts of the password.
-        let mut config: Config = url.parse().map_err(|_| {
-            let message = "the address of the database is not like postgres://user@host:5432/name";
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        })?;
-        config.application_name("pyql rest");
-        config.connect_timeout(CONNECT_MAX);
-        let name = config.get_dbname().or(config.get_user());
+        let mut config = Config::parse(url)?;
+        let driver = &mut config.driver;
+        driver.application_name("pyql rest");
+        driver.connect_timeout(CONNECT_MAX);
+        let name = driver.get_dbname().or(driver.get_user());
         let name = name.unwrap_or("postgres").to_owned();
         let database = PostgresDatabase {
             config,
@@ -124,6 +122,13 @@ impl PostgresDatabase {
         let connected = Connection::open(&self.config, &self.runtime).await;
         let connection = connected.map_err(|error| match error.as_db_error() {
             Some(_) => reported(error),
+            None if super::tls::is_mismatch(&error) => Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                format!(
+                    "cannot connect to the database: {}",
+                    StorageError::from(error)
+                ),
+            ),
             None => {
                 tracing::warn!(error = %StorageError::from(error), "cannot connect");
                 Error::unavailable("the database cannot be reached")

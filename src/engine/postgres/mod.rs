@@ -7,11 +7,10 @@
 //!
 //! Tables of other programs are left alone unless they have the name of one of
 //! pyql's; see [`room`].
-//!
-//! Not handled: TLS.
 
 mod bulk;
 mod change;
+mod config;
 mod connection;
 mod copy;
 pub mod database;
@@ -35,12 +34,13 @@ mod stored;
 pub(super) mod testing;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod values;
 mod write;
 mod writing;
 
+pub use config::Config;
 pub use room::describe;
-pub use tokio_postgres::Config;
 
 use crate::catalog::EngineKind;
 use crate::engine::server::connection::{Reading, Result, Server, Writing, failed};
@@ -57,11 +57,12 @@ impl Server for Config {
 
     fn place(&self) -> String {
         let hosts: Vec<String> = self
+            .driver
             .get_hosts()
             .iter()
             .map(|host| format!("{host:?}"))
             .collect();
-        let database = self.get_dbname().unwrap_or_default();
+        let database = self.driver.get_dbname().unwrap_or_default();
         format!("PostgreSQL database {database} at {}", hosts.join(", "))
     }
 

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use tokio_postgres::Config;
-
+use super::config::Config;
 use super::position;
 use super::privileges;
 use super::session::Session;

@@ -6,8 +6,7 @@
 //! Programs that still use the database directly get errors in between; none of
 //! their writes is lost.
 
-use tokio_postgres::Config;
-
+use super::config::Config;
 use super::existing::read_snapshot;
 use super::privileges;
 use super::room::make_room;

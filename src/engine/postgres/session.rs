@@ -13,8 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{FutureExt, maybe_done};
-use tokio_postgres::{Client, Config, CopyInSink, Row, RowStream, Statement};
+use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
 
+use super::config::Config;
 use super::connection::{KEEP_ALIVE, Watched};
 use super::values::Parameter;
 use crate::engine::sqlite::StorageError;
@@ -79,7 +80,7 @@ impl Session {
     /// Connects for reading.
     pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session, StorageError> {
         let mut config = config.clone();
-        config.application_name("pyql");
+        config.driver.application_name("pyql");
         let opened = runtime
             .timeout(CONNECT_MAX, Watched::open(config, runtime))
             .await;

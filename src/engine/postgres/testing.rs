@@ -9,7 +9,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio_postgres::{Config, NoTls};
+use tokio_postgres::NoTls;
+
+use super::config::Config;
 
 use crate::engine::server::tests::{Running, shared};
 use crate::runtime::Runtime;
@@ -78,10 +80,8 @@ impl Server {
     }
 
     fn config(&self, database: &str) -> Config {
-        let mut config = Config::new();
-        config.host("127.0.0.1").port(self.port).user("test");
-        config.dbname(database);
-        config
+        let url = format!("postgres://test@127.0.0.1:{}/{database}", self.port);
+        Config::parse(&url).unwrap()
     }
 }
 
@@ -95,7 +95,7 @@ impl Running for Server {
     async fn run(&self, config: &Config, sql: &str) {
         let started = Instant::now();
         let (client, connection) = loop {
-            match config.connect(NoTls).await {
+            match config.driver.connect(NoTls).await {
                 Ok(connected) => break connected,
                 Err(error) => {
                     assert!(started.elapsed() < START_MAX, "PostgreSQL serves: {error}");

@@ -4,7 +4,7 @@ mod bench;
 mod existing;
 mod faults;
 
-use tokio_postgres::Config;
+use super::config::Config;
 
 use super::session::Session;
 use super::testing::Server;

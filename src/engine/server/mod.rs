@@ -15,4 +15,5 @@ pub(super) mod pages;
 pub mod snapshot;
 #[cfg(test)]
 pub(super) mod tests;
+pub mod tls;
 pub mod writer;

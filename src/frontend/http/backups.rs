@@ -15,6 +15,7 @@ use super::Http;
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::request::Caller;
+use super::unread::NoBody;
 use crate::backup::format::DAMAGED;
 use crate::backup::job::Call;
 use crate::backup::message::{NO_JOB, Request};
@@ -39,10 +40,15 @@ async fn begin(
     Path(id): Path<Uuid>,
     body: Body,
 ) -> Answer {
-    let text = body.0.get(..REQUEST_BYTES_MAX).unwrap_or(&body.0);
-    let request: Request = serde_json::from_slice(text)
+    if body.0.len() > REQUEST_BYTES_MAX {
+        let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
+        return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+    }
+    let request: Request = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
-    let job = http.backups.begin(&caller.user, id, request);
+    let job = http
+        .backups
+        .begin(&caller.user, caller.client.address, id, request);
     Ok(ok(&json!(job.map_err(failure)?.progress())))
 }
 
@@ -78,7 +84,12 @@ async fn write_part(
     Ok(ok(&json!(job.progress())))
 }
 
-async fn finish(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>) -> Answer {
+async fn finish(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path(id): Path<Uuid>,
+    _: NoBody,
+) -> Answer {
     let job = http.backups.find(&caller.user, id).map_err(failure)?;
     if job.progress().is_waiting() {
         job.call(Call::Finish).await.map_err(failure)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 
+use super::audit;
 use super::error::Failure;
 use super::now;
 use crate::limits::apart_if_large;
@@ -34,7 +35,17 @@ impl Body {
         }
         let parsed = apart_if_large(REST_USER, self.0.len(), || Json::parse(&self.0));
         let parsed = parsed.map_err(|error| error.to_string())?;
-        parsed.map_err(|error| error.to_string())
+        let parsed = parsed.map_err(|error| error.to_string())?;
+        audit::note_body(&parsed);
+        Ok(parsed)
+    }
+
+    /// Parses a body that may have only these members.
+    pub fn json_of(&self, members: &[&str]) -> Result<Json, Failure> {
+        let json = self.json_or_error()?;
+        let checked = json.check_members(members);
+        checked.map_err(|error| Failure::request(&error))?;
+        Ok(json)
     }
 
     pub fn json_or_error(&self) -> Result<Json, Failure> {

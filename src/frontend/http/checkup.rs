@@ -85,7 +85,7 @@ pub struct Vitals {
     /// The free and the total bytes of the log's disk.
     pub disk: Option<[u64; 2]>,
     pub refuses_writes: bool,
-    /// When the certificate for PostgreSQL clients ends; `None` if it was generated.
+    /// When the certificate for clients ends; `None` if it was generated.
     pub certificate_ends: Option<i64>,
 }
 
@@ -106,7 +106,7 @@ async fn vitals(http: &Http) -> Vitals {
         ready: quorum.ready,
         disk: dispatch.log.disk_bytes(),
         refuses_writes: dispatch.log.check_disk_space().is_err(),
-        certificate_ends: dispatch.metrics().certificate_ends.get().copied(),
+        certificate_ends: *dispatch.metrics().certificate_ends.lock(),
         time: dispatch.runtime().unix_micros(),
     }
 }

@@ -12,6 +12,7 @@ use serde_json::{Map, json};
 use super::body::Body;
 use super::error::{Failure, answer, ok};
 use super::request::{Caller, Creation, NamedCluster};
+use super::unread::NoBody;
 use super::{Http, views, write};
 use crate::catalog::SYSTEM_CLUSTER;
 use crate::catalog::schema::Namespace;
@@ -35,6 +36,7 @@ async fn create(
     caller: Caller,
     creation: Creation,
     Path(name): Path<String>,
+    _: NoBody,
 ) -> Result<Response, Failure> {
     if let Creation::Due(request) = creation {
         create_named(&http, &caller, &name, request).await?;

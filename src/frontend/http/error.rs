@@ -149,6 +149,12 @@ pub fn too_many_requests() -> Response {
     Failure::error(StatusCode::SERVICE_UNAVAILABLE, text).into_response()
 }
 
+/// The response to a request without TLS under `--require-tls`.
+pub fn needs_tls() -> Response {
+    let text = "this server accepts only connections with TLS: use https";
+    Failure::error(StatusCode::FORBIDDEN, text).into_response()
+}
+
 fn status(error: &Error) -> StatusCode {
     match error.state() {
         SqlState::UNDEFINED_TABLE | SqlState::INVALID_CATALOG_NAME => StatusCode::NOT_FOUND,

@@ -22,6 +22,7 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::detour::DETOUR;
 use crate::dispatch::serving::{Role, Serving};
 use crate::error::{Error, Result};
+use crate::frontend::logins::Logins;
 use crate::peer::keys::Key;
 use crate::{host, peer};
 
@@ -30,6 +31,7 @@ pub struct Front {
     serving: Arc<Serving>,
     /// Signs this process's own service token. No other process has this key.
     local_key: [u8; 32],
+    logins: Arc<Logins>,
     /// The routes of the leader, if that is this node, and its term.
     leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
     /// The routes about the state of this node while it does not lead.
@@ -39,12 +41,17 @@ pub struct Front {
 }
 
 impl Front {
-    pub fn new(serving: Arc<Serving>) -> Arc<Front> {
+    pub fn new(serving: Arc<Serving>, logins: Arc<Logins>) -> Arc<Front> {
         let local_key = rand::random();
-        let following = router(Http::new(serving.following().clone(), local_key));
+        let following = router(Http::new(
+            serving.following().clone(),
+            local_key,
+            logins.clone(),
+        ));
         Arc::new(Front {
             serving,
             local_key,
+            logins,
             leading: Mutex::default(),
             following,
             room: Semaphore::new(relay::SHARED_BYTES),
@@ -81,7 +88,8 @@ impl Front {
     }
 
     /// Answers a request that another node has passed on.
-    pub async fn answer_node(&self, request: Request<Incoming>) -> Response {
+    pub async fn answer_node(&self, mut request: Request<Incoming>) -> Response {
+        relay::learn_client(&mut request);
         let attempt = Attempt::of(request.headers());
         let dispatch = match (self.serving.dispatch(), attempt) {
             (Some(dispatch), _)
@@ -110,7 +118,11 @@ impl Front {
         match &*leading {
             Some((term, routes)) if Arc::ptr_eq(term, &dispatch) => routes.clone(),
             _ => {
-                let routes = router(Http::new(dispatch.clone(), self.local_key));
+                let routes = router(Http::new(
+                    dispatch.clone(),
+                    self.local_key,
+                    self.logins.clone(),
+                ));
                 *leading = Some((dispatch, routes.clone()));
                 routes
             }
@@ -164,7 +176,11 @@ impl Answer for Front {
         system::is_probe(path)
     }
 
-    fn tls(&self) -> Option<TlsAcceptor> {
+    fn is_open(&self, path: &str) -> bool {
+        system::is_probe(path) || path == system::NODE
+    }
+
+    fn key_acceptor(&self) -> Option<TlsAcceptor> {
         let state = self.serving.parts().log.state();
         let key = Key::of_server(&state.catalog.token_key.as_ref()?.0);
         key.ok()?.acceptor(None).ok()

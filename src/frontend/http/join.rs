@@ -17,13 +17,27 @@ use super::error::{Failure, ok};
 use super::request::{Admin, Caller, Joiner, NamedCluster};
 use crate::auth::rights;
 use crate::catalog::SYSTEM_CLUSTER;
+use crate::catalog::group::Version;
 use crate::dispatch::joining::Applicant;
 use crate::dispatch::members::NodeRecord;
-use crate::error::SqlState;
+use crate::error::{Error, SqlState};
 use crate::leader::refused::dropped;
-use crate::plan::pyql::Json;
+use crate::plan::pyql::{Json, check_description};
 use crate::session::joining::{self, Joining};
 use crate::types::id::NodeId;
+
+/// The members of a request to join a data cluster. The original's programs send `consistency`,
+/// which every table has here.
+const JOIN_MEMBERS: &[&str] = &[
+    "name",
+    "path",
+    "token",
+    "database",
+    "tables",
+    "consistency",
+    "replace",
+    "embedded",
+];
 
 pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
@@ -117,7 +131,7 @@ async fn set_embedded(
     let NamedCluster::Data(cluster) = changed_cluster(&http, &caller, &name)? else {
         return Err(Failure::unauthorized());
     };
-    let embedded = embedded(&body.json_or_error()?)?;
+    let embedded = embedded(&body.json_of(&["embedded"])?)?;
     let missing = || Failure::error(StatusCode::BAD_REQUEST, "missing embedded");
     let embedded = embedded.ok_or_else(missing)?;
     let set = http.dispatch.set_embedded(&cluster, embedded).await;
@@ -168,7 +182,8 @@ async fn join(
     if name == SYSTEM_CLUSTER {
         return join_node(&http, &caller, &body).await;
     }
-    let body = body.json_or_error()?;
+    let body = body.json_of(JOIN_MEMBERS)?;
+    check_join(&body).map_err(|error| Failure::request(&error))?;
     let database = body.get("database");
     let field = |name: &str, value: Option<&Json>| {
         let text = value.and_then(Json::as_text).map(str::to_owned);
@@ -216,6 +231,53 @@ async fn join(
     Ok(ok(&json!({ "message": message })))
 }
 
+/// Checks the members of a request to join that are not read one by one.
+fn check_join(body: &Json) -> Result<(), Error> {
+    let wrong = |message| Err(Error::new(SqlState::SYNTAX_ERROR, message));
+    if !matches!(body.get("replace"), None | Some(Json::Null | Json::Bool(_))) {
+        return wrong("replace must be true or false");
+    }
+    match body.get("consistency") {
+        None | Some(Json::Null) => {}
+        Some(Json::List(names)) if names.iter().all(|name| name.as_text().is_some()) => {}
+        Some(_) => return wrong("consistency must be a list of tables"),
+    }
+    if let Some(database) = body.get("database") {
+        database.check_members(&["name", "uuid"])?;
+    }
+    let Some(Json::List(tables)) = body.get("tables") else {
+        return Ok(());
+    };
+    for table in tables {
+        let Json::Object(named) = table else { continue };
+        for (name, description) in named {
+            // The original's programs wrap a description in its name twice.
+            match description.get(name) {
+                Some(inner @ Json::Object(_)) => {
+                    description.check_members(&[name.as_str()])?;
+                    check_description(inner)?;
+                }
+                _ => check_description(description)?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a request has a member that is missing from what was `read` of it, at any depth.
+fn check_all_read(sent: &Json, read: &serde_json::Value) -> Result<(), Error> {
+    let Some(read) = read.as_object() else {
+        return Ok(());
+    };
+    sent.check_members(&read.keys().map(String::as_str).collect::<Vec<_>>())?;
+    for (name, value) in read {
+        if let Some(member) = sent.get(name) {
+            check_all_read(member, value)?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the names of the tables that a database brings: a list of names, or of
 /// objects whose members are named after the tables.
 fn table_names(tables: Option<&Json>) -> Result<Vec<String>, Failure> {
@@ -245,6 +307,15 @@ async fn join_node(http: &Http, caller: &Caller, body: &Body) -> Result<Response
         let text = format!("expected the description of a node: {error}");
         Failure::error(StatusCode::BAD_REQUEST, text)
     })?;
+    let sent = body.json_or_error()?;
+    // During an upgrade, a node of another version may tell more than this one knows.
+    if record
+        .version
+        .as_ref()
+        .is_none_or(|version| *version == Version::current())
+    {
+        check_all_read(&sent, &json!(record)).map_err(|error| Failure::request(&error))?;
+    }
     let admitted = http.dispatch.admit(&record).await;
     let admission = admitted.map_err(|error| Failure::request(&error))?;
     Ok(ok(&json!(admission)))

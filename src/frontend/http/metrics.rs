@@ -95,7 +95,7 @@ fn node(page: &mut Page, dispatch: &Dispatch, quorum: &Quorum) {
         "gauge",
         "The Unix time at which the certificate of --tls-cert ends.",
     );
-    if let Some(micros) = dispatch.metrics().certificate_ends.get() {
+    if let Some(micros) = *dispatch.metrics().certificate_ends.lock() {
         page.sample(&[], micros / 1_000_000);
     }
 }

@@ -14,6 +14,7 @@
 //! Not handled: posting jobs, pausing tables, and access to the keys that sign
 //! tokens, which never leave a node.
 
+pub mod audit;
 mod backups;
 pub mod body;
 pub mod checkup;
@@ -37,6 +38,7 @@ mod stall;
 mod status;
 pub mod stream;
 mod system;
+pub mod unread;
 mod users;
 mod views;
 mod write;
@@ -51,6 +53,8 @@ use tokio::net::TcpListener;
 
 use crate::backup::Backups;
 use crate::dispatch::{Dispatch, Quorum};
+use crate::frontend::logins::Logins;
+use crate::tls::ListenerTls;
 use credentials::Passwords;
 pub use front::Front;
 use plans::PlanCache;
@@ -65,6 +69,7 @@ pub(super) struct Http {
     dispatch: Arc<Dispatch>,
     backups: Backups,
     passwords: Passwords,
+    logins: Arc<Logins>,
     /// Signs this process's own service token. No other process has this key.
     local_key: [u8; 32],
     plans: PlanCache,
@@ -73,11 +78,12 @@ pub(super) struct Http {
 }
 
 impl Http {
-    fn new(dispatch: Arc<Dispatch>, local_key: [u8; 32]) -> Arc<Http> {
+    fn new(dispatch: Arc<Dispatch>, local_key: [u8; 32], logins: Arc<Logins>) -> Arc<Http> {
         Arc::new(Http {
             backups: Backups::new(dispatch.clone()),
             dispatch,
             passwords: Passwords::new(rand::random()),
+            logins,
             local_key,
             plans: PlanCache::new(),
             quorum: Mutex::new(None),
@@ -122,9 +128,14 @@ fn routes() -> Router<Arc<Http>> {
 }
 
 /// Serves clients until the node stops. Running requests may then finish.
-pub async fn serve(listener: TcpListener, front: Arc<Front>, connections: usize) {
+pub async fn serve(
+    listener: TcpListener,
+    front: Arc<Front>,
+    tls: Arc<ListenerTls>,
+    connections: usize,
+) {
     let shutdown = front.shutdown().clone();
-    server::serve(listener, front, connections, shutdown).await;
+    server::serve(listener, front, tls, connections, shutdown).await;
 }
 
 /// Returns the current Unix time in seconds.

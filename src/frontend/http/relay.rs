@@ -21,10 +21,14 @@ use crate::dispatch::serving::Serving;
 use crate::error::{Error, Result, SqlState};
 use crate::log::Opening;
 use crate::peer;
+use crate::session::Client;
 use crate::types::id::{Index, NodeId};
 
 /// The header with an [`Attempt`], which only nodes may send.
 pub(super) const ATTEMPT: HeaderName = HeaderName::from_static("pyql-attempt");
+
+/// The header with the [`Client`] of a request that is passed on.
+const CLIENT: HeaderName = HeaderName::from_static("pyql-client");
 
 /// In an answer with the status 421: the request was not run, and this is the opening of the
 /// node, or 0. Without this header, the node has lost the lead while it ran the request.
@@ -70,6 +74,13 @@ impl Attempt {
     }
 }
 
+/// Notes in a request that another node has passed on who has sent it.
+pub(super) fn learn_client(request: &mut Request<Incoming>) {
+    let told = request.headers().get(CLIENT);
+    let client = told.and_then(|text| serde_json::from_slice::<Client>(text.as_bytes()).ok());
+    request.extensions_mut().insert(client.unwrap_or_default());
+}
+
 /// Why an attempt has no answer.
 enum Failed {
     /// It has not run. The leader may have told its opening.
@@ -95,6 +106,12 @@ pub(super) async fn pass_on(
 ) -> Result<Response> {
     let (mut parts, body) = request.into_parts();
     remove_connection_headers(&mut parts.headers);
+    // The client may have sent this header itself.
+    parts.headers.remove(CLIENT);
+    let client = serde_json::to_string(&parts.extensions.get::<Client>());
+    if let Some(client) = client.ok().and_then(|text| text.parse().ok()) {
+        parts.headers.insert(CLIENT, client);
+    }
     let (body, _share) = match tokio::time::timeout(BODY_MAX, receive(body, room)).await {
         Ok(Some(Received::Kept(body, share))) => (body, share),
         Ok(Some(Received::TooLong(body))) => {

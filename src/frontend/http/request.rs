@@ -13,12 +13,13 @@ use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::quorum::quorum_json;
 use super::relay::{Attempt, lost};
-use super::{Http, now};
+use super::{Http, audit, now};
 use crate::auth::header::Credentials;
 use crate::auth::ticket::Ticket;
 use crate::auth::token::{Purpose, TokenError};
 use crate::auth::{rights, token};
 use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use crate::session::Client;
 use crate::types::id::{ClusterId, UserId};
 use crate::types::receipt::Relayed;
 
@@ -38,6 +39,7 @@ pub(super) struct Caller {
     pub(super) request_id: Option<String>,
     /// `None` unless another node has passed the request on.
     pub(super) attempt: Option<Attempt>,
+    pub(super) client: Client,
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
@@ -186,15 +188,20 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), F
     let itself = |user: Arc<User>| (user.clone(), user.id, Purpose::Use);
     // The console accepts only its sessions, and other routes do not accept them.
     let (user, id, purpose) = if parts.uri.path().starts_with("/console/") {
-        itself(check_ticket(&http.dispatch.catalog(), headers)?)
+        let checked = check_ticket(&http.dispatch.catalog(), headers);
+        itself(audit::end_login(&http.logins, parts, None, checked).await?)
     } else {
         match credentials(headers)? {
             Credentials::Password { user, password } => {
-                itself(check_password(http, &user, password).await?)
+                itself(check_password(http, parts, &user, password).await?)
             }
-            Credentials::Token(text) => check_token(&http.dispatch.catalog(), &text)?,
+            Credentials::Token(text) => {
+                let checked = check_token(&http.dispatch.catalog(), &text);
+                audit::end_login(&http.logins, parts, None, checked).await?
+            }
         }
     };
+    audit::note_user(&user.name);
     let request_id = REQUEST_ID
         .iter()
         .find_map(|name| headers.get(*name))
@@ -205,6 +212,7 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), F
             id,
             request_id,
             attempt: Attempt::of(headers),
+            client: parts.extensions.get().copied().unwrap_or_default(),
         },
         purpose,
     ))
@@ -212,6 +220,7 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), F
 
 pub(super) async fn check_password(
     http: &Http,
+    parts: &Parts,
     name: &str,
     text: String,
 ) -> Result<Arc<User>, Failure> {
@@ -224,9 +233,11 @@ pub(super) async fn check_password(
     let known = user
         .as_ref()
         .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
-    http.passwords.check(known, text).await?;
-    user.filter(|it| !it.options.no_login)
-        .ok_or_else(wrong_password)
+    let checked = http.passwords.check(known, text).await.and_then(|()| {
+        user.filter(|it| !it.options.no_login)
+            .ok_or_else(wrong_password)
+    });
+    audit::end_login(&http.logins, parts, Some(name), checked).await
 }
 
 fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purpose), Failure> {

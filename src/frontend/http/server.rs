@@ -20,16 +20,20 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::occupied::Occupied;
 use super::stall::Stalling;
-use super::{error, request_id};
+use super::{audit, error, request_id, unread};
 use crate::frontend::waiting::Place;
 use crate::frontend::{self, Limits};
+use crate::peer::keys::expects_key;
+use crate::session::Client;
+use crate::tls::ListenerTls;
 
 /// The number of connections beyond the maximum number of concurrent requests.
 /// They allow new connections, especially those of monitoring probes; see
@@ -46,7 +50,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// The extension of requests whose connection [`Answer::tls`] has accepted.
+/// The extension of requests whose connection [`Answer::key_acceptor`] has accepted.
 #[derive(Clone)]
 pub struct OverTls(TlsAcceptor);
 
@@ -62,17 +66,25 @@ pub trait Answer: Send + Sync + 'static {
     fn answer(&self, request: hyper::Request<Incoming>) -> impl Future<Output = Response> + Send;
 
     /// Whether monitoring systems use this path. Such requests take almost no
-    /// time, and are answered even if there are too many others.
+    /// time and need no login, and are answered even if there are too many others.
     fn is_probe(&self, path: &str) -> bool;
 
-    /// Accepts a connection that begins with TLS. With `None` it is closed.
-    fn tls(&self) -> Option<TlsAcceptor>;
+    /// Whether this path is answered without TLS although that is required. Probes are, since
+    /// they carry no secret and often cannot verify a certificate.
+    fn is_open(&self, path: &str) -> bool {
+        self.is_probe(path)
+    }
+
+    /// Accepts the TLS of a pyql process that knows this one by its key. With `None` the
+    /// connection is closed.
+    fn key_acceptor(&self) -> Option<TlsAcceptor>;
 }
 
 /// Serves clients until `shutdown`. Running requests may then finish.
 pub async fn serve<A: Answer>(
     listener: TcpListener,
     answering: Arc<A>,
+    tls: Arc<ListenerTls>,
     connections: usize,
     shutdown: CancellationToken,
 ) {
@@ -86,6 +98,7 @@ pub async fn serve<A: Answer>(
     frontend::serve(listener, limits, shutdown.clone(), |stream, peer, place| {
         let server = Server {
             answering: answering.clone(),
+            tls: tls.clone(),
             requests: requests.clone(),
             place,
         };
@@ -97,6 +110,7 @@ pub async fn serve<A: Answer>(
 /// The state that a connection needs.
 struct Server<A> {
     answering: Arc<A>,
+    tls: Arc<ListenerTls>,
     /// Has one permit for each concurrent request.
     requests: Arc<Semaphore>,
     place: Arc<Place>,
@@ -105,19 +119,17 @@ struct Server<A> {
 impl<A: Answer> Server<A> {
     /// Serves one connection.
     async fn connection(self, stream: TcpStream, peer: SocketAddr, shutdown: CancellationToken) {
+        let server = stream.local_addr().ok();
         let opening = async {
             let mut first = [0];
             stream.peek(&mut first).await.ok()?;
             if first != [TLS_HANDSHAKE] {
                 return Some((Either::Left(stream), None));
             }
-            let acceptor = self.answering.tls()?;
-            let accepted = Box::pin(acceptor.accept(stream)).await;
+            let accepted = Box::pin(self.accept(stream)).await;
             let accepted = accepted.inspect_err(|error| tracing::debug!(%peer, %error, "no TLS"));
-            Some((
-                Either::Right(Box::new(accepted.ok()?)),
-                Some(OverTls(acceptor)),
-            ))
+            let (stream, by_key) = accepted.ok()?;
+            Some((Either::Right(Box::new(stream)), by_key))
         };
         let opened = tokio::select! {
             biased;
@@ -128,12 +140,18 @@ impl<A: Answer> Server<A> {
         let Ok(Some((stream, tls))) = opened else {
             return;
         };
+        let client = Client {
+            address: Some(peer),
+            server,
+            is_encrypted: matches!(stream, Either::Right(_)),
+        };
         let place = self.place.clone();
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             if let Some(tls) = &tls {
                 request.extensions_mut().insert(tls.clone());
             }
-            self.answer(request)
+            request.extensions_mut().insert(client);
+            self.answer(request, client)
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -142,16 +160,38 @@ impl<A: Answer> Server<A> {
         until_shutdown(connection, (peer, &place), &shutdown).await;
     }
 
+    /// Performs the handshake: with the key for a process that expects it, and otherwise with the
+    /// certificate for clients.
+    async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> std::io::Result<(TlsStream<TcpStream>, Option<OverTls>)> {
+        let begun = LazyConfigAcceptor::new(Default::default(), stream).await?;
+        if !expects_key(begun.client_hello().signature_schemes()) {
+            let config = self.tls.current().acceptor.config().clone();
+            return Ok((begun.into_stream(config).await?, None));
+        }
+        let acceptor = self.answering.key_acceptor();
+        let acceptor = acceptor.ok_or_else(|| std::io::Error::other("there is no key yet"))?;
+        let stream = begun.into_stream(acceptor.config().clone()).await?;
+        Ok((stream, Some(OverTls(acceptor))))
+    }
+
     /// Answers one request. The connection cannot be closed for a new one until
     /// the response was sent.
     fn answer(
         &self,
         request: hyper::Request<Incoming>,
+        client: Client,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<A> {
+        let lacks_tls = self.tls.is_required() && !client.is_encrypted;
         let permit = self.requests.clone().try_acquire_owned();
         let busy = permit.map(|permit| (permit, self.place.busy()));
         let answering = self.answering.clone();
         async move {
+            if lacks_tls && !answering.is_open(request.uri().path()) {
+                return Ok(error::needs_tls());
+            }
             let Ok(busy) = busy else {
                 return Ok(match answering.is_probe(request.uri().path()) {
                     true => answering.answer(request).await,
@@ -197,7 +237,8 @@ pub async fn route(routes: Router, request: hyper::Request<Incoming>) -> Respons
 }
 
 /// Middleware for all requests: adds a request id to the log and the response,
-/// answers OPTIONS, and converts errors to JSON.
+/// refuses input that no route reads, writes the audit log, answers OPTIONS, and converts errors
+/// to JSON.
 pub async fn around(mut request: Request, next: Next) -> Response {
     let id = request_id::ensure(request.headers_mut());
     let (method, path) = (request.method().clone(), request.uri().path());
@@ -206,7 +247,10 @@ pub async fn around(mut request: Request, next: Next) -> Response {
     let answering = async {
         let start = Instant::now();
         let is_options = method == Method::OPTIONS;
-        let mut response = next.run(request).await;
+        let mut response = match unread::refuse_unread(request).await {
+            Ok(request) => audit::around(request, next).await,
+            Err(failure) => failure.into_response(),
+        };
         if is_options && response.status() == StatusCode::METHOD_NOT_ALLOWED {
             let allow = response.headers().clone();
             response = StatusCode::OK.into_response();

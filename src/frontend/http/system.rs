@@ -18,6 +18,7 @@ use super::error::{Failure, ok};
 use super::metrics;
 use super::quorum::quorum_json;
 use super::request::{Admin, Caller, Local, NamedCluster, cluster_of};
+use super::unread::NoBody;
 use super::views::View;
 use super::write::acknowledged;
 use super::{Http, checkup, rows};
@@ -30,7 +31,7 @@ use crate::types::id::NodeId;
 
 const READY: &str = "/cluster/pyql/ready";
 const METRICS: &str = "/metrics";
-const NODE: &str = "/pyql/node";
+pub(super) const NODE: &str = "/pyql/node";
 
 /// The time limit for another node to tell its view of the quorum.
 const QUORUM_ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -106,11 +107,15 @@ fn node_name(http: &Http) -> String {
     node.map_or_else(String::new, |node| node.name.clone())
 }
 
-async fn local_quorum(State(http): State<Arc<Http>>, _: Local) -> Response {
+async fn local_quorum(State(http): State<Arc<Http>>, _: Local, _: NoBody) -> Response {
     ok(&quorum_json(&http.check_quorum().await))
 }
 
-async fn check_quorum(State(http): State<Arc<Http>>, _: Admin) -> Result<Response, Failure> {
+async fn check_quorum(
+    State(http): State<Arc<Http>>,
+    _: Admin,
+    _: NoBody,
+) -> Result<Response, Failure> {
     let quorum = http.check_quorum().await;
     let node = quorum.node.clone();
     if !quorum.in_quorum {
@@ -308,9 +313,10 @@ async fn set_state(
     body: Body,
 ) -> Result<Response, Failure> {
     let (cluster, replica) = replica_of(&http, &cluster, &table, &endpoint)?;
-    let body = body.json_or_error()?;
-    let in_sync = match body.get("in_sync") {
-        Some(pyql::Json::Bool(in_sync)) => *in_sync,
+    let body = body.json_of(&["in_sync", "state"])?;
+    let wanted = body.get("state").map(pyql::Json::as_text);
+    let in_sync = match (body.get("in_sync"), wanted) {
+        (Some(pyql::Json::Bool(in_sync)), None | Some(Some("new" | "loaded"))) => *in_sync,
         _ => {
             return Err(Failure::error(
                 StatusCode::BAD_REQUEST,
@@ -318,7 +324,7 @@ async fn set_state(
             ));
         }
     };
-    let copy = body.get("state").and_then(pyql::Json::as_text) == Some("new");
+    let copy = wanted == Some(Some("new"));
     let state = cluster.replicas.get(&replica).map(|it| it.state);
     if !(in_sync && state == Some(ReplicaState::InSync)) {
         let repair = http.dispatch.repair(cluster.id, replica, copy && !in_sync);
@@ -374,7 +380,7 @@ fn replica_of(
 }
 
 /// Always returns that there are no jobs, because repairs run automatically.
-async fn next_job(_: Admin, Path(_): Path<String>) -> Response {
+async fn next_job(_: Admin, Path(_): Path<String>, _: NoBody) -> Response {
     ok(&json!({"message": "no jobs to process at this time"}))
 }
 

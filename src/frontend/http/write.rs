@@ -57,6 +57,7 @@ pub(super) async fn start(
         }
     }
     let id = request_id::current();
+    session.log_statement(&statement.sql, id.as_deref());
     let running = async {
         let plan = plan(http, &mut session, &statement)
             .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use pgwire::error::PgWireError;
 use pgwire::messages::startup::Authentication;
 
 use super::Server;
 use super::error::Stop;
+use super::introduction::Introduction;
 use super::message::Reader;
-use super::scram::{PLAIN, PLUS, invent, secret};
+use super::scram::{PLAIN, PLUS, invent, over_tls, secret};
 use super::wire::{Frame, Wire, protocol_fatal};
 use crate::catalog::{Catalog, User};
 use crate::error::{Error, SqlState};
@@ -23,9 +23,11 @@ pub(super) async fn authenticate(
     catalog: &Catalog,
     wire: &mut Wire,
     name: &str,
-    scram: &ScramServerAuth,
+    introduction: &Introduction,
 ) -> Result<Arc<User>, Stop> {
     let user = catalog.user_named(name).cloned();
+    let certificate = introduction.certificate.as_ref();
+    let scram = certificate.map(|der| over_tls(der)).unwrap_or_default();
     let mut mechanisms = vec![PLAIN.to_owned()];
     if scram.supports_channel_binding() {
         mechanisms.insert(0, PLUS.to_owned());
@@ -67,10 +69,14 @@ pub(super) async fn authenticate(
 
     let frame = password_message(wire).await?;
     let proof = match exchange.on_client_final_message(&frame.body) {
-        Ok(proof) => proof,
-        Err(PgWireError::InvalidPassword(_)) => return Err(refused()),
+        Ok(proof) => Some(proof),
+        Err(PgWireError::InvalidPassword(_)) => None,
         Err(_) => return Err(malformed()),
     };
+    let client = introduction.client.address;
+    let delayed = server.logins.delay(client, Some(name), proof.is_some());
+    delayed.await.map_err(Stop::Fatal)?;
+    let proof = proof.ok_or_else(refused)?;
     wire.put(&Authentication::SASLFinal(Bytes::from(proof)))?;
     match user.ok_or_else(refused)? {
         user if user.options.no_login => Err(Stop::Fatal(Error::new(

@@ -38,7 +38,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use rand::RngCore;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -47,10 +46,11 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::Limits;
+use super::logins::Logins;
 use super::waiting::{Connections, Place};
 use crate::dispatch::serving::Serving;
 use crate::peer::multiplex::Stream;
-use crate::tls::ServerTls;
+use crate::tls::ListenerTls;
 use attachment::Attachments;
 use cancel::{Cancels, RecentCancels};
 use client_socket::ClientSocket;
@@ -91,11 +91,8 @@ pub struct PgLimits {
 /// The state that all connections of this front end share.
 pub struct Server {
     serving: Arc<Serving>,
-    tls: Option<ServerTls>,
-    /// Checks passwords over TLS. `scram` does this for unencrypted
-    /// connections.
-    scram_over_tls: Arc<ScramServerAuth>,
-    scram: Arc<ScramServerAuth>,
+    tls: Arc<ListenerTls>,
+    logins: Arc<Logins>,
     cancels: Arc<Cancels>,
     /// The same for the reads that this node answers for sessions at the leader.
     read_cancels: Arc<Cancels>,
@@ -146,17 +143,19 @@ pub async fn serve(listener: TcpListener, server: Arc<Server>) {
 }
 
 impl Server {
-    pub fn new(serving: Arc<Serving>, tls: Option<ServerTls>, limits: PgLimits) -> Arc<Server> {
+    pub fn new(
+        serving: Arc<Serving>,
+        tls: Arc<ListenerTls>,
+        logins: Arc<Logins>,
+        limits: PgLimits,
+    ) -> Arc<Server> {
         let mut mock_secret = [0; 32];
         rand::rng().fill_bytes(&mut mock_secret);
-        let certificate = tls.as_ref().and_then(|tls| tls.certificate.as_ref());
-        let scram_over_tls = certificate.map(|it| scram::over_tls(it));
         Arc::new(Server {
             shutdown: serving.parts().shutdown.clone(),
             serving,
-            scram_over_tls: Arc::new(scram_over_tls.unwrap_or_default()),
-            scram: Arc::new(ScramServerAuth::new()),
             tls,
+            logins,
             cancels: Arc::default(),
             read_cancels: Arc::default(),
             recent_cancels: RecentCancels::default(),

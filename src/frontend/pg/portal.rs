@@ -137,6 +137,9 @@ impl Connection {
         let plan = portal.plan.clone();
         let described = portal.described.clone();
         let formats = portal.formats.clone();
+        if matches!(portal.state, State::Bound(_)) {
+            self.session.log_statement(&portal.sql, None);
+        }
         self.session.show_statement(&portal.sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         match std::mem::replace(&mut portal.state, State::Spent) {

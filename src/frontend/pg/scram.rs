@@ -27,7 +27,7 @@ pub(super) fn over_tls(certificate: &[u8]) -> ScramServerAuth {
         BASE64.encode(certificate)
     );
     if let Err(error) = scram.configure_certificate(pem.as_bytes()) {
-        tracing::warn!(%error, "no channel binding with this certificate");
+        tracing::debug!(%error, "no channel binding with this certificate");
     }
     scram
 }

@@ -111,6 +111,7 @@ impl Connection {
     }
 
     async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
+        self.session.log_statement(sql, None);
         let (plan, literals) = self.plan_literals(sql)?;
         self.session.show_statement(sql, &plan);
         refuse_if_failed(&self.session, &plan)?;

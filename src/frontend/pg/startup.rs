@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use pgwire::messages::startup::{
     Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey,
 };
@@ -18,9 +17,9 @@ use super::error::{Stop, put_error, too_many_clients};
 use super::introduction::{self, Introduction};
 use super::message::Reader;
 use super::relay::{Relay, Standing};
-use super::scram::over_tls;
 use super::wire::{Wire, protocol_fatal};
 use super::{RESERVED_SESSIONS, Server};
+use crate::auth::audit::{Entry, Outcome};
 use crate::auth::rights;
 use crate::catalog::User;
 use crate::dispatch::Dispatch;
@@ -29,6 +28,7 @@ use crate::error::{Error, SqlState};
 use crate::frontend::waiting::Place;
 use crate::peer::SessionStream;
 use crate::session::{Client, Session};
+use crate::tls::ServerTls;
 use crate::types::id::NodeId;
 
 /// Request codes that are sent instead of a protocol version.
@@ -69,7 +69,8 @@ pub(super) enum Started {
 /// How the client's connection is protected.
 pub(super) enum Protection {
     Plain,
-    Tls,
+    /// With the configuration of its handshake, since the certificate may be reloaded.
+    Tls(Arc<ServerTls>),
     /// The client is connected to another node, which has told this one.
     Told(Introduction),
 }
@@ -110,18 +111,20 @@ async fn start_in_time(
         };
         place.heard();
         match u32::from_be_bytes([packet[0], packet[1], packet[2], packet[3]]) {
-            SSL_REQUEST if matches!(protection, Protection::Plain) && server.tls.is_some() => {
-                wire = match encrypt(server, wire).await {
+            SSL_REQUEST if matches!(protection, Protection::Plain) => {
+                let tls = server.tls.current();
+                wire = match encrypt(&tls, wire).await {
                     Err((Some(wire), error)) => return send_startup_error(wire, error).await,
                     Err((None, error)) => return Err(error),
                     Ok(wire) => wire,
                 };
-                protection = Protection::Tls;
+                protection = Protection::Tls(tls);
             }
             SSL_REQUEST | GSS_REQUEST => {
                 wire.out.push(b'N');
                 wire.flush().await?;
             }
+            // Before version 17, libpq sends these without TLS, whatever the session has.
             CANCEL_REQUEST => {
                 cancel(server, &protection, &packet).await;
                 wire.close().await?;
@@ -132,6 +135,11 @@ async fn start_in_time(
     };
     place.heard();
     let introduction = protection.introduction(server, &client);
+    if matches!(protection, Protection::Plain) && server.tls.is_required() {
+        let refused = Stop::Fatal(needs_tls());
+        audit_login(&packet, &introduction, &refused);
+        return send_startup_error(wire, refused).await;
+    }
     let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
         Ok(Leader::Here(dispatch)) => dispatch,
         Ok(Leader::There(session)) => {
@@ -142,8 +150,7 @@ async fn start_in_time(
         }
         Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
     };
-    let scram = protection.scram(server);
-    match establish(server, &dispatch, &mut wire, packet, &scram).await {
+    match establish(server, &dispatch, &mut wire, &packet, &introduction).await {
         Ok((session, permit, long_keys)) => {
             let registration = server.cancels.register(session.canceller(), long_keys);
             let mut connection = Box::new(Connection::new(
@@ -160,8 +167,31 @@ async fn start_in_time(
             connection.greet().await?;
             Ok(Started::Session(connection))
         }
-        Err(error) => send_startup_error(wire, error).await,
+        Err(error) => {
+            audit_login(&packet, &introduction, &error);
+            send_startup_error(wire, error).await
+        }
     }
+}
+
+fn needs_tls() -> Error {
+    let message = "this server accepts only connections with TLS";
+    Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message)
+        .hint("Connect with sslmode=require or verify-full.")
+}
+
+/// Logs why a client was not let in. One that has left has made no attempt: psql does so to ask
+/// for the password.
+fn audit_login(packet: &[u8], introduction: &Introduction, stop: &Stop) {
+    let (Stop::Fatal(error) | Stop::Statement(error)) = stop else {
+        return;
+    };
+    let Ok(parameters) = Parameters::decode(packet) else {
+        return;
+    };
+    let mut entry = Entry::login(Some(&parameters.user), introduction.client.address);
+    entry.database = Some(parameters.database);
+    entry.end(Outcome::Refused, Some(error.state().as_str()));
 }
 
 /// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
@@ -235,11 +265,10 @@ async fn find_leader(
 impl Protection {
     /// What the node with the session must know of the client's connection.
     fn introduction(&self, server: &Server, client: &ClientSocket) -> Introduction {
-        let certificate = server.tls.as_ref().and_then(|tls| tls.certificate.as_ref());
         let certificate = match self {
             Protection::Told(introduction) => return introduction.clone(),
             Protection::Plain => None,
-            Protection::Tls => certificate.map(|it| it.to_vec().into()),
+            Protection::Tls(tls) => tls.certificate.as_ref().map(|it| it.to_vec().into()),
         };
         Introduction {
             certificate,
@@ -249,20 +278,9 @@ impl Protection {
             client: Client {
                 address: client.addresses().map(|it| it.0),
                 server: client.addresses().map(|it| it.1),
-                is_encrypted: matches!(self, Protection::Tls),
+                is_encrypted: matches!(self, Protection::Tls(_)),
             },
             ..Introduction::default()
-        }
-    }
-
-    fn scram(&self, server: &Server) -> Arc<ScramServerAuth> {
-        match self {
-            Protection::Plain => server.scram.clone(),
-            Protection::Tls => server.scram_over_tls.clone(),
-            Protection::Told(introduction) => match &introduction.certificate {
-                None => server.scram.clone(),
-                Some(certificate) => Arc::new(over_tls(certificate)),
-            },
         }
     }
 }
@@ -278,10 +296,7 @@ async fn send_startup_error(mut wire: Wire, stop: Stop) -> Result<Started, Stop>
 }
 
 /// Answers an SSLRequest and performs the TLS handshake.
-async fn encrypt(server: &Server, mut wire: Wire) -> Result<Wire, (Option<Wire>, Stop)> {
-    let Some(tls) = &server.tls else {
-        return Ok(wire);
-    };
+async fn encrypt(tls: &ServerTls, mut wire: Wire) -> Result<Wire, (Option<Wire>, Stop)> {
     if let Err(stop) = wire.is_drained() {
         return Err((Some(wire), stop));
     }
@@ -301,16 +316,16 @@ async fn establish(
     server: &Arc<Server>,
     dispatch: &Arc<Dispatch>,
     wire: &mut Wire,
-    packet: Bytes,
-    scram: &ScramServerAuth,
+    packet: &[u8],
+    introduction: &Introduction,
 ) -> Result<(Session, OwnedSemaphorePermit, bool), Stop> {
-    let parameters = Parameters::decode(&packet)?;
+    let parameters = Parameters::decode(packet)?;
     let long_keys = parameters.negotiate(wire)?;
     if server.sessions.available_permits() == 0 {
         return Err(Stop::Fatal(too_many_clients()));
     }
     let catalog = dispatch.catalog();
-    let user = authenticate(server, &catalog, wire, &parameters.user, scram).await?;
+    let user = authenticate(server, &catalog, wire, &parameters.user, introduction).await?;
     let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
     wire.put(&Authentication::Ok)?;
     let mut session = Session::open_with(

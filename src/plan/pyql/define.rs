@@ -32,6 +32,7 @@ pub fn create_table(body: &Json) -> Result<(String, String)> {
             ));
         }
     };
+    check_description(description)?;
     let columns = match description.get("columns") {
         Some(Json::List(columns)) if !columns.is_empty() => columns,
         _ => return Err(wrong("missing columns: a list of {name, type, mods}")),
@@ -70,6 +71,22 @@ pub fn create_table(body: &Json) -> Result<(String, String)> {
         items.join(", ")
     );
     Ok((name.clone(), text))
+}
+
+/// Fails if the description of a table has an unknown member, at any depth.
+pub fn check_description(description: &Json) -> Result<()> {
+    description.check_members(&["columns", "primary_key", "foreign_keys"])?;
+    if let Some(Json::List(columns)) = description.get("columns") {
+        for column in columns {
+            column.check_members(&["name", "type", "mods"])?;
+        }
+    }
+    if let Some(Json::Object(keys)) = description.get("foreign_keys") {
+        for (_, target) in keys {
+            target.check_members(&["table", "ref", "mods"])?;
+        }
+    }
+    Ok(())
 }
 
 fn column_definition<'a>(column: &'a Json, key: &str) -> Result<(&'a str, String)> {

@@ -1,19 +1,19 @@
 //! JSON values that preserve the order of members and all digits of numbers.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::HashSet;
 use std::fmt;
 
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 
+use crate::error::{Error, SqlState};
+
 /// The name of the single member by which serde_json represents a number with
 /// all its digits.
 const NUMBER_MEMBER: &str = "$serde_json::private::Number";
 
-/// A JSON value. If an object contains a member twice, it has the last value at
-/// the position of the first.
+/// A JSON value. No object has a member twice.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
     Null,
@@ -39,6 +39,20 @@ impl Json {
                 .map(|(_, value)| value),
             _ => None,
         }
+    }
+
+    /// Fails with 42601 if this is an object with another member than the `known` ones. Ignoring a
+    /// misspelt `where`, or a `limit`, would hit more rows than were meant.
+    pub fn check_members(&self, known: &[&str]) -> Result<(), Error> {
+        let Json::Object(members) = self else {
+            return Ok(());
+        };
+        let mut names = members.iter().map(|(name, _)| name.as_str());
+        let Some(unknown) = names.find(|name| !known.contains(name)) else {
+            return Ok(());
+        };
+        let message = format!("unknown member '{unknown}', expected: {}", known.join(", "));
+        Err(Error::new(SqlState::SYNTAX_ERROR, message))
     }
 
     pub fn as_text(&self) -> Option<&str> {
@@ -163,21 +177,17 @@ impl<'de> Visitor<'de> for JsonVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
         let mut members: Vec<(String, Json)> = Vec::new();
-        let mut places: HashMap<String, usize> = HashMap::new();
+        let mut names = HashSet::new();
         while let Some(name) = map.next_key::<String>()? {
             if members.is_empty() && name == NUMBER_MEMBER {
                 let text: String = map.next_value()?;
                 let number = text.parse().map_err(A::Error::custom)?;
                 return Ok(Json::Number(number));
             }
-            let value = map.next_value()?;
-            match places.entry(name) {
-                Entry::Occupied(place) => members[*place.get()].1 = value,
-                Entry::Vacant(place) => {
-                    members.push((place.key().clone(), value));
-                    place.insert(members.len() - 1);
-                }
+            if !names.insert(name.clone()) {
+                return Err(A::Error::custom(format_args!("duplicate member '{name}'")));
             }
+            members.push((name, map.next_value()?));
         }
         Ok(Json::Object(members))
     }
@@ -196,7 +206,6 @@ mod tests {
                 "{\"z\":{\"b\":1,\"a\":[]},\"a\":{}}",
                 "{\"z\": {\"b\": 1, \"a\": []}, \"a\": {}}",
             ),
-            ("{\"a\":1,\"b\":2,\"a\":3}", "{\"a\": 3, \"b\": 2}"),
             (
                 "\"\\\"\\\\/\\b\\f\\n\\r\\t\u{e9}\u{1f600}\u{7f}\"",
                 "\"\\\"\\\\/\\b\\f\\n\\r\\t\\u00e9\\ud83d\\ude00\\u007f\"",
@@ -216,7 +225,16 @@ mod tests {
     #[test]
     fn refuses_what_is_no_json() {
         let deep = "[".repeat(100_000);
-        for text in ["", "{", "{\"a\":}", "NaN", "1 2", "{\"a\":1,}", &deep] {
+        for text in [
+            "",
+            "{",
+            "{\"a\":}",
+            "NaN",
+            "1 2",
+            "[{\"a\":1,\"b\":2,\"a\":3}]",
+            "{\"a\":1,}",
+            &deep,
+        ] {
             assert!(Json::parse(text.as_bytes()).is_err(), "{text:.20}");
         }
         assert!(Json::parse(b"\"\xff\"").is_err());

@@ -18,7 +18,7 @@ mod value;
 use std::sync::Arc;
 
 pub use condition::{Condition, conditions};
-pub use define::{RESERVED_PREFIX, create_table};
+pub use define::{RESERVED_PREFIX, check_description, create_table};
 pub use describe::describe;
 pub use join::Scope;
 pub use json::Json;
@@ -30,6 +30,9 @@ use crate::error::{Error, Result, SqlState};
 use crate::types::name::{public, quote};
 use crate::types::settings::Io;
 use crate::types::{Type, Value};
+
+/// The members of a request to select.
+pub const SELECT_MEMBERS: &[&str] = &["select", "where", "join"];
 
 /// The SQL statement for a request.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -87,6 +90,7 @@ pub fn table<'a>(schema: &'a Schema, name: &str) -> Result<&'a Arc<Table>> {
 /// Translates `{"select": …, "where": …, "join": …}`. Rows are ordered by the
 /// primary keys of the tables, so that every engine gives the same answer.
 pub fn select(schema: &Schema, table: &Arc<Table>, body: &Json, io: Io<'_>) -> Result<Translation> {
+    body.check_members(SELECT_MEMBERS)?;
     let wanted = body
         .get("select")
         .ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "missing selection"))?;
@@ -206,6 +210,9 @@ pub fn selection(scope: &Scope, wanted: &Json) -> Result<Vec<(String, usize, usi
         return Err(wrong());
     }
     if names.contains(&"*") {
+        for name in names.iter().filter(|name| **name != "*") {
+            scope.resolve(name)?;
+        }
         return Ok(scope.all_columns());
     }
     let mut columns: Vec<(String, usize, usize)> = Vec::with_capacity(names.len());

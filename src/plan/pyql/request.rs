@@ -55,8 +55,18 @@ impl Change<'_> {
         })
     }
 
+    /// Fails if the input has a member that this write does not read. Columns are checked later.
+    pub fn check_members(self, input: &Json) -> Result<()> {
+        match self {
+            Change::Update => input.check_members(&["set", "where"]),
+            Change::Delete => input.check_members(&["where"]),
+            Change::Insert | Change::UpdateKey(_) | Change::DeleteKey(_) => Ok(()),
+        }
+    }
+
     /// Returns the statement for this write.
     pub fn statement(self, table: &Arc<Table>, input: &Json, io: Io<'_>) -> Result<Translation> {
+        self.check_members(input)?;
         match self {
             Change::Insert => insert(table, input, io),
             Change::Update => update(table, input, io),

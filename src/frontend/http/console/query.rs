@@ -25,7 +25,7 @@ use crate::frontend::http::request_id;
 use crate::plan::Plan;
 use crate::plan::evaluate::cast;
 use crate::plan::pyql::{self, Change, Json, Translation};
-use crate::session::{Canceller, Client, Session, TransactionStatus};
+use crate::session::{Canceller, Session, TransactionStatus};
 use crate::types::{Type, Value, text};
 
 /// The maximum length of a request. Longer scripts are for psql.
@@ -38,6 +38,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
 const FIRST_PROCESS: i32 = 3 << 29;
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Request {
     database: String,
     /// SQL, or with `pyql` the body of a REST request.
@@ -57,6 +58,7 @@ struct Request {
 
 /// What the path of a REST request would say.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Target {
     table: String,
     action: String,
@@ -126,9 +128,7 @@ fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<
         }
     };
     let canceller = session.canceller();
-    session.register_activity(process, (Client::default(), None), move |_| {
-        canceller.cancel()
-    });
+    session.register_activity(process, (caller.client, None), move |_| canceller.cancel());
     Ok(session)
 }
 
@@ -165,6 +165,7 @@ async fn run_sql(session: &mut Session, request: &Request, results: &mut Results
         if statements.len() > 1 {
             session.begin_implicit();
         }
+        session.log_statement(sql, None);
         let ran = async {
             let plan = plan(session, sql, &[], request.explain)?;
             let values = parameters(session, &plan.parameters, &request.parameters)?;
@@ -183,6 +184,7 @@ async fn run_pyql(
     results: &mut Results,
 ) -> Result<()> {
     let statement = translate(session, &request.text, target)?;
+    session.log_statement(&statement.sql, None);
     let plan = plan(session, &statement.sql, &statement.types, request.explain)
         .map_err(Error::without_position)?;
     execute(

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::{ORIGIN, SET_COOKIE};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::json;
@@ -15,12 +16,14 @@ use crate::catalog::Cluster;
 use crate::frontend::http::body::Body;
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::request::{Observer, check_password, ticket, token_key};
-use crate::frontend::http::{Http, now};
+use crate::frontend::http::{Http, audit, now};
+use crate::session::Client;
 
 /// The maximum length of a session in seconds: a long day's work.
 const SESSION_SECONDS_MAX: u64 = 12 * 3600;
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct SignIn {
     user: String,
     password: String,
@@ -31,7 +34,7 @@ struct SignIn {
 /// Checks a password. Returns a ticket, and sets the cookie with its signature.
 pub(super) async fn begin(
     State(http): State<Arc<Http>>,
-    headers: HeaderMap,
+    parts: Parts,
     body: Body,
 ) -> Result<Response, Failure> {
     // The parser's message may quote the password.
@@ -41,7 +44,8 @@ pub(super) async fn begin(
             "expected user, password and seconds",
         )
     })?;
-    let user = check_password(&http, &asked.user, asked.password).await?;
+    let user = check_password(&http, &parts, &asked.user, asked.password).await?;
+    audit::note_user(&user.name);
     let key = token_key(&http.dispatch.catalog(), &user).ok_or_else(|| {
         Failure::error(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -51,23 +55,23 @@ pub(super) async fn begin(
     let (seconds, mut nonce) = (asked.seconds.min(SESSION_SECONDS_MAX), [0; 16]);
     http.dispatch.runtime().random_bytes(&mut nonce);
     let ticket = Ticket::new(user.id, now() as u64 + seconds, u128::from_be_bytes(nonce));
-    let cookie = cookie(&headers, &ticket, &ticket.signature(&key), seconds);
+    let cookie = cookie(&parts, &ticket, &ticket.signature(&key), seconds);
     Ok(([(SET_COOKIE, cookie)], ok(&json!({"ticket": ticket.0}))).into_response())
 }
 
 /// Makes the browser forget the signature.
-pub(super) async fn end(headers: HeaderMap) -> Response {
-    let removal = ticket(&headers).map(|it| [(SET_COOKIE, cookie(&headers, &it, "", 0))]);
+pub(super) async fn end(parts: Parts) -> Response {
+    let removal = ticket(&parts.headers).map(|it| [(SET_COOKIE, cookie(&parts, &it, "", 0))]);
     (removal, ok(&json!({}))).into_response()
 }
 
-fn cookie(headers: &HeaderMap, ticket: &Ticket, value: &str, seconds: u64) -> String {
+fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
     // Only the browser knows whether a proxy serves the page over TLS.
-    let origin = headers.get(ORIGIN).map(|it| it.as_bytes());
-    let secure = match origin.is_some_and(|it| it.starts_with(b"https:")) {
-        true => "; Secure",
-        false => "",
-    };
+    let origin = parts.headers.get(ORIGIN).map(|it| it.as_bytes());
+    let client = parts.extensions.get::<Client>();
+    let is_secure = client.is_some_and(|client| client.is_encrypted)
+        || origin.is_some_and(|it| it.starts_with(b"https:"));
+    let secure = if is_secure { "; Secure" } else { "" };
     let name = ticket.cookie_name();
     format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }

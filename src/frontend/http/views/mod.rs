@@ -275,6 +275,7 @@ fn asked(table: &Arc<Table>, wanted: &Wanted<'_>) -> Result<Asked> {
             (&everything, found)
         }
         Wanted::Some(body) => {
+            body.check_members(pyql::SELECT_MEMBERS)?;
             if body.get("join").is_some_and(|join| *join != Json::Null) {
                 return Err(Error::unsupported("joining tables of cluster pyql"));
             }

@@ -7,10 +7,10 @@ use super::rows::cluster_row;
 use super::{View, read_only};
 use crate::catalog::Catalog;
 use crate::error::{Error, Result, SqlState};
-use crate::frontend::http::Http;
 use crate::frontend::http::body::{Body, with_io};
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::write::acknowledged;
+use crate::frontend::http::{Http, audit};
 use crate::plan::pyql::{self, Change, Json, Scope};
 use crate::types::id::{ClusterId, UserId};
 
@@ -32,6 +32,7 @@ pub(in crate::frontend::http) async fn write(
     let catalog = http.dispatch.catalog();
     let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
     for (cluster, access) in shared {
+        audit::note(|| format!("shared={cluster} "));
         http.dispatch
             .set_access(cluster, access, None)
             .await
@@ -49,6 +50,7 @@ pub(super) fn sharing(
     input: &Json,
 ) -> Result<Vec<(ClusterId, Vec<UserId>)>> {
     let wrong = |text: &str| Error::new(SqlState::SYNTAX_ERROR, text);
+    change.check_members(input)?;
     let table = View::Clusters.table();
     let scope = Scope::of(&table);
     let (set, condition) = match change {
@@ -103,6 +105,7 @@ fn allowed_users(catalog: &Catalog, access: &Json) -> Result<Vec<UserId>> {
         }
         other => other,
     };
+    access.check_members(&["allow"])?;
     let Some(Json::List(ids)) = access.get("allow") else {
         return Err(wrong());
     };

@@ -1,0 +1,54 @@
+//! Refuses input that a route would ignore.
+
+use std::time::Duration;
+
+use axum::body::HttpBody;
+use axum::extract::{FromRequest, MatchedPath, Request};
+use axum::http::{Method, StatusCode};
+
+use super::error::Failure;
+
+/// The maximum length of a body that says nothing, and the time limit for receiving it.
+const NOTHING_BYTES_MAX: usize = 64;
+const BODY_LIMIT: Duration = Duration::from_secs(30);
+
+/// The body of a route that reads none. It may be empty, `null` or `{}`, which clients send for
+/// "nothing".
+pub struct NoBody;
+
+impl<S: Send + Sync> FromRequest<S> for NoBody {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, _: &S) -> Result<NoBody, Failure> {
+        expect_nothing(request.into_body()).await.map(|()| NoBody)
+    }
+}
+
+async fn expect_nothing(body: axum::body::Body) -> Result<(), Failure> {
+    let read = tokio::time::timeout(BODY_LIMIT, axum::body::to_bytes(body, NOTHING_BYTES_MAX));
+    if let Ok(Ok(bytes)) = read.await {
+        let visible = bytes.into_iter().filter(|byte| !byte.is_ascii_whitespace());
+        if matches!(&visible.collect::<Vec<_>>()[..], b"" | b"null" | b"{}") {
+            return Ok(());
+        }
+    }
+    let text = "this route takes no body";
+    Err(Failure::error(StatusCode::BAD_REQUEST, text))
+}
+
+/// Refuses what no route reads: query parameters, and the body of GET, HEAD and DELETE.
+pub(super) async fn refuse_unread(mut request: Request) -> Result<Request, Failure> {
+    if request.extensions().get::<MatchedPath>().is_none() {
+        return Ok(request);
+    }
+    if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
+        let name = query.split(['=', '&']).next().unwrap_or_default();
+        let text = format!("unknown query parameter '{name}': this route takes none");
+        return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+    }
+    let takes_none = [Method::GET, Method::HEAD, Method::DELETE].contains(request.method());
+    if takes_none && !request.body().is_end_stream() {
+        expect_nothing(std::mem::take(request.body_mut())).await?;
+    }
+    Ok(request)
+}

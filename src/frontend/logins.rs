@@ -1,0 +1,182 @@
+//! Slows down the guessing of passwords, for all front ends of a process.
+//!
+//! Each failure adds a pause to a queue for its address and user name. No attempt of that pair is
+//! answered before the queue has run out, not even a right one, so neither parallel attempts nor
+//! hanging up early tell more. A second queue for the address slows attempts on many names; users
+//! who have logged in from there before skip it.
+//!
+//! Other addresses are not affected, a queue has a maximum length, and whether a user exists plays
+//! no part.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quick_cache::unsync::Cache;
+use tokio::sync::Semaphore;
+
+use super::waiting::network;
+use crate::error::{Error, Result, SqlState};
+
+/// The pause after the first failure of a name. It doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// What a failure adds to the queue of its address.
+const ADDRESS_PAUSE: Duration = Duration::from_millis(100);
+
+/// The maximum length of a queue. It is below the time limits of usual clients.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+
+/// After this time without a failure, pauses begin at [`PAUSE_MIN`] again.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+
+/// The maximum number of attempts that wait. Each keeps a connection from other clients.
+const WAITING_MAX: usize = 256;
+
+/// The number of queues that are remembered, and that of successful pairs of address and name.
+const REMEMBERED_MAX: usize = 16_384;
+
+pub struct Logins {
+    hasher: RandomState,
+    history: Mutex<History>,
+    waiting: Semaphore,
+}
+
+/// The keys are hashes of an address, or of an address and a name.
+struct History {
+    queues: Cache<u64, Queue>,
+    succeeded: Cache<u64, ()>,
+}
+
+#[derive(Clone, Copy)]
+struct Queue {
+    ends: Instant,
+    last_pause: Duration,
+}
+
+impl Default for Logins {
+    fn default() -> Logins {
+        Logins {
+            hasher: RandomState::new(),
+            history: Mutex::new(History {
+                queues: Cache::new(REMEMBERED_MAX),
+                succeeded: Cache::new(REMEMBERED_MAX),
+            }),
+            waiting: Semaphore::new(WAITING_MAX),
+        }
+    }
+}
+
+impl Logins {
+    /// Records an attempt, and waits until its client may learn the result. A token has no `name`.
+    /// Fails with 53300 if it would have to wait beside too many others.
+    pub async fn delay(
+        &self,
+        client: Option<SocketAddr>,
+        name: Option<&str>,
+        is_right: bool,
+    ) -> Result<()> {
+        let wait = self.record(client, name, is_right, Instant::now());
+        if wait.is_zero() {
+            return Ok(());
+        }
+        let _permit = self.waiting.try_acquire().map_err(|_| {
+            let message = "too many failed logins; try again later";
+            Error::new(SqlState::TOO_MANY_CONNECTIONS, message)
+        })?;
+        tokio::time::sleep(wait).await;
+        Ok(())
+    }
+
+    /// Returns how long the attempt must wait.
+    fn record(
+        &self,
+        client: Option<SocketAddr>,
+        name: Option<&str>,
+        is_right: bool,
+        now: Instant,
+    ) -> Duration {
+        let address = client.map(|client| network(client.ip()));
+        let address_key = self.hasher.hash_one(address);
+        let name_key = self.hasher.hash_one((address, name));
+        let mut history = self.history.lock();
+        let mut of_name = history.queue(name_key, now);
+        let mut of_address = history.queue(address_key, now);
+        if is_right {
+            if history.succeeded.get(&name_key).is_some() {
+                return of_name.left(now);
+            }
+            history.succeeded.insert(name_key, ());
+        } else {
+            // A flood against one name is slow already, and must not hold up other users.
+            if of_name.left(now) <= PAUSE_MAX {
+                of_address.add(ADDRESS_PAUSE, now);
+                history.queues.insert(address_key, of_address);
+            }
+            of_name.add((of_name.last_pause * 2).clamp(PAUSE_MIN, PAUSE_MAX), now);
+            history.queues.insert(name_key, of_name);
+        }
+        of_name.left(now).max(of_address.left(now))
+    }
+}
+
+impl History {
+    fn queue(&self, key: u64, now: Instant) -> Queue {
+        let known = self.queues.get(&key).copied();
+        let recent = known.filter(|queue| now < queue.ends + FORGET_AFTER);
+        recent.unwrap_or(Queue {
+            ends: now,
+            last_pause: Duration::ZERO,
+        })
+    }
+}
+
+impl Queue {
+    fn left(&self, now: Instant) -> Duration {
+        self.ends.saturating_duration_since(now)
+    }
+
+    fn add(&mut self, pause: Duration, now: Instant) {
+        self.ends = now + (self.left(now) + pause).min(WAIT_MAX);
+        self.last_pause = pause;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(number: u8) -> Option<SocketAddr> {
+        Some(SocketAddr::from(([10, 0, 0, number], 5000)))
+    }
+
+    #[test]
+    fn parallel_guesses_queue_up_and_hold_up_nobody_else() {
+        let logins = Logins::default();
+        let now = Instant::now();
+        let guess = || logins.record(host(1), Some("ann"), false, now);
+        let waits: Vec<u128> = (0..100).map(|_| guess().as_millis()).collect();
+        assert_eq!(waits[..4], [250, 750, 1750, 2750]);
+        assert_eq!(logins.record(host(1), Some("ann"), true, now), WAIT_MAX);
+        assert!(logins.record(host(2), Some("ann"), true, now).is_zero());
+        assert!(logins.record(host(1), Some("bob"), true, now) < PAUSE_MAX);
+        let later = now + WAIT_MAX;
+        assert!(logins.record(host(1), Some("ann"), true, later).is_zero());
+    }
+
+    #[test]
+    fn guesses_on_many_names_spare_known_users() {
+        let logins = Logins::default();
+        let now = Instant::now();
+        let attempt = |name: &str, is_right| logins.record(host(1), Some(name), is_right, now);
+        attempt("ann", true);
+        for number in 0..100 {
+            attempt(&number.to_string(), false);
+        }
+        assert!(attempt("ann", true).is_zero());
+        assert_eq!(attempt("bob", true), WAIT_MAX);
+        assert_eq!(attempt("ann", false), attempt("nobody", false));
+    }
+}
