@@ -1,7 +1,10 @@
 //! Logins, and the effect of changed passwords and access rights on open
 //! sessions.
 
+pub(crate) mod budgets;
 mod guests;
+mod names;
+mod stored_code;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,13 +26,7 @@ struct Checks<'a> {
 }
 
 pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
-    let admin = sandbox.client_as("admin", "abcd1234", "pyql").await;
-    let mut checks = Checks {
-        sandbox,
-        http: crate::cluster::http(),
-        admin: admin.expect("the admin gets in"),
-        wrong: Vec::new(),
-    };
+    let mut checks = Checks::on(sandbox).await;
     checks.passwords().await;
     checks.tokens().await;
     checks.sharing().await;
@@ -42,7 +39,49 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     checks.wrong
 }
 
+/// What one user may try against the others.
+pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
+    let mut checks = Checks::on(sandbox).await;
+    for user in ["ann", "app", "eve"] {
+        let create = format!("CREATE USER {user} PASSWORD '{user}-one'");
+        checks.admin(&create).await;
+    }
+    checks.names_stay().await;
+    checks.stored_code().await;
+    checks.locks_need_privileges().await;
+    checks.wrong
+}
+
 impl Checks<'_> {
+    async fn on(sandbox: &Sandbox) -> Checks<'_> {
+        let admin = sandbox.client_as("admin", "abcd1234", "pyql").await;
+        Checks {
+            sandbox,
+            http: crate::cluster::http(),
+            admin: admin.expect("the admin gets in"),
+            wrong: Vec::new(),
+        }
+    }
+
+    /// Connects as the admin, or as a user whose password is its name and `-one`.
+    async fn client(&self, user: &str, database: &str) -> Client {
+        let password = match user {
+            "admin" => "abcd1234".to_owned(),
+            _ => format!("{user}-one"),
+        };
+        let client = self.sandbox.client_as(user, &password, database).await;
+        client.unwrap_or_else(|error| panic!("{user} cannot connect to {database}: {error:?}"))
+    }
+
+    /// Checks the text that a query returns.
+    async fn expect_text(&mut self, client: &Client, sql: &str, text: &str) {
+        let row = client.query_one(sql, &[]).await;
+        let seen = row.map(|row| row.get::<_, String>(0));
+        if seen.as_deref().ok() != Some(text) {
+            self.wrong.push(format!("{sql}: {seen:?}, not {text:?}"));
+        }
+    }
+
     async fn admin(&mut self, sql: &str) {
         if let Err(error) = self.admin.batch_execute(sql).await {
             self.wrong.push(format!("{sql}: {error:?}"));
@@ -281,7 +320,7 @@ impl Checks<'_> {
             .await;
         self.expect_databases("ben", &["amy/shop", "pyql", "shop"])
             .await;
-        for (database, state) in [("shop", "3D000"), ("amy/shop", "42501"), ("none", "3D000")] {
+        for (database, state) in [("shop", "42501"), ("amy/shop", "42501"), ("none", "3D000")] {
             let refused = self.sandbox.client_as("admin", "abcd1234", database).await;
             let seen = refused.map(|_| ()).map_err(|error| state_of(&error));
             if seen != Err(state.to_owned()) {

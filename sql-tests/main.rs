@@ -315,6 +315,17 @@ async fn rights_that_change_hold_at_once() {
     report(&access::run(&sandbox).await);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_are_safe_from_each_other() {
+    report(&access::tenants(&Sandbox::start()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicated_state_has_a_budget() {
+    let data = tempfile::tempdir().expect("a directory can be made");
+    report(&access::budgets::run(data.path()).await);
+}
+
 #[test]
 fn ends_cleanly_on_a_signal() {
     let mut sandbox = Sandbox::start();

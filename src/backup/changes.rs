@@ -92,6 +92,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         properties: _,
         rights: _,
         default_grants: _,
+        authors: _,
         // These are no objects.
         version: _,
         next_object: _,
@@ -198,7 +199,14 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
         .map(|(oid, it)| RightsChange::Put(*oid, Box::new(owned(it))));
     let defaults = schema.default_grants.iter();
     let defaults = defaults.map(|(id, it)| RightsChange::Defaults(*id, Some(it.clone())));
-    changes.extend(rights.chain(defaults).map(SchemaChange::Rights));
+    let authors = schema.authors.iter();
+    let authors = authors.map(|(oid, authors)| RightsChange::Authors(*oid, authors.clone()));
+    changes.extend(
+        rights
+            .chain(defaults)
+            .chain(authors)
+            .map(SchemaChange::Rights),
+    );
     changes
 }
 

@@ -88,6 +88,7 @@ impl Renumbering {
                 |it| self.oid(*it),
                 |it| Arc::new(self.rights(it)),
             ),
+            authors: map(&old.authors, |oid| self.oid(*oid), Clone::clone),
             ..old.clone()
         }
     }

@@ -95,6 +95,7 @@ impl Target {
         };
         let owner = catalog.user_named(owner).ok_or_else(missing)?.id;
         check_name(name)?;
+        user.check_creates_databases()?;
         if catalog
             .clusters
             .values()
@@ -190,6 +191,14 @@ pub(super) fn with_own_roles(
         (it.owner, it.grants) = (owning(it.owner), own_grants(&it.grants, find));
         stays
     });
+    // A backup can claim any authors, so its code never gets more rights than `user` has.
+    for oid in definitions.schema.stored_objects() {
+        let mut authors = definitions.schema.recorded_authors(oid);
+        if !authors.is_empty() {
+            authors.extend([user.id]);
+            schema.authors.insert(oid, authors);
+        }
+    }
     check_owners(&schema, catalog, user)?;
     let note =
         format!("the privileges and policies of these missing roles are left out: {missing}");

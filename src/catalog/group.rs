@@ -63,8 +63,14 @@ pub const FORMAT_EXCLUSION: u32 = 7;
 /// The format from which on there is the extension `moddatetime`.
 pub const FORMAT_MODDATETIME: u32 = 7;
 
+/// The format from which on schemas record who has written their code.
+pub const FORMAT_AUTHORS: u32 = 8;
+
+/// The format from which on admins can set limits and bind names.
+pub const FORMAT_BUDGETS: u32 = 8;
+
 /// The format of this program. It grows with each new kind of log entry or key.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 
 /// The ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;

@@ -7,6 +7,10 @@
 pub mod actor;
 mod apply;
 pub mod arrival;
+mod author_lookup;
+pub mod authors;
+pub mod budget;
+mod budget_lookup;
 mod certificate;
 pub mod change;
 mod default_lookup;
@@ -78,6 +82,20 @@ pub struct Catalog {
     pub epoch: Option<group::Epoch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Arc<Vec<defaults::Defaults>>,
+    /// What the plain names of data clusters mean to users, the oldest first.
+    #[serde(default)]
+    pub names: Arc<Vec<NameBinding>>,
+    /// The limits that admins have set.
+    #[serde(default)]
+    pub limits: Arc<Vec<budget::Setting>>,
+}
+
+/// The users for whom the plain name of a data cluster means that of one owner.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NameBinding {
+    pub name: String,
+    pub owner: UserId,
+    pub users: BTreeSet<UserId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -93,6 +111,9 @@ pub struct Node {
     /// The number of replicas of each data cluster that it keeps in its process.
     #[serde(default)]
     pub replicas: u32,
+    /// The memory in bytes that its process may use; 0 if it has not told.
+    #[serde(default)]
+    pub memory: u64,
     /// The index of the entry with these addresses.
     #[serde(default)]
     pub since: Index,

@@ -1,46 +1,136 @@
 //! The names by which users find data clusters.
 //!
-//! Names are unique among the data clusters of one owner. Two users can own
-//! data clusters of the same name; `owner/name` names exactly one of them.
+//! Names are unique among the data clusters of one owner. Two users can own data clusters of the
+//! same name; `owner/name` names exactly one of them. A plain name is *bound* for each user to the
+//! owner of the first data cluster that the user could see under it. It stays bound when that is
+//! renamed or dropped, so that nobody can take over the name by granting access to their own.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Catalog, Cluster, User};
-use crate::types::id::UserId;
+use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
+use crate::types::id::{ClusterId, UserId};
+
+/// For each owner, the number of names that stay bound after their data clusters are gone.
+const RETIRED_NAMES_MAX: usize = 100;
 
 impl Catalog {
-    /// Returns the data clusters that a name can mean for a user: the user's
-    /// own, else those that others share with the user, else (for an admin)
-    /// those of all users, else the one that `owner/name` names. Users other
-    /// than admins find only data clusters to which they have access.
+    /// Returns the data clusters that a name can mean for a user: the user's own, else the one to
+    /// whose owner the name is bound, or the one that `owner/name` names. Users other than admins
+    /// find only data clusters to which they have access.
     pub fn clusters_named(&self, name: &str, user: &User) -> Vec<&Arc<Cluster>> {
-        let named = |name: &str, wanted: &dyn Fn(&Cluster) -> bool| -> Vec<_> {
-            let clusters = self.clusters.values();
-            clusters.filter(|c| c.name == name && wanted(c)).collect()
+        let of_owner = |owner: Option<UserId>, name: &str| -> Vec<_> {
+            let named = self.clusters.values().filter(|it| it.name == name);
+            let owned = named.filter(|it| owner.is_none_or(|owner| it.owner == owner));
+            owned.filter(|it| it.is_visible_to(user)).collect()
         };
-        let groups: [&dyn Fn(&Cluster) -> bool; 3] = [
-            &|cluster| cluster.owner == user.id,
-            &|cluster| cluster.admits(user.id),
-            &|cluster| cluster.is_visible_to(user),
-        ];
-        for group in groups {
-            let found = named(name, group);
-            if !found.is_empty() {
-                return found;
+        if let Some((owner, name)) = name.split_once('/') {
+            let owner = self.user_named(owner);
+            return owner.map_or_else(Vec::new, |owner| of_owner(Some(owner.id), name));
+        }
+        let own = of_owner(Some(user.id), name);
+        let bound = self.bound_owner(name, user.id);
+        if !own.is_empty() || bound.is_none() && SYSTEM_NAMES.contains(&name) {
+            return own;
+        }
+        of_owner(bound, name)
+    }
+
+    fn bound_owner(&self, name: &str, user: UserId) -> Option<UserId> {
+        let mut bindings = self.names.iter();
+        let found = bindings.find(|it| it.name == name && it.users.contains(&user));
+        found.map(|binding| binding.owner)
+    }
+
+    /// Binds the names of the data clusters that users have come to see, and forgets the oldest
+    /// retired ones. Called after each change of users or data clusters.
+    pub fn bind_names(&mut self) {
+        let mut clusters: Vec<_> = self.clusters.values().cloned().collect();
+        clusters.sort_by_key(|cluster| cluster.created_at);
+        let users = self.users.clone();
+        let admins = users.values().filter(|user| user.kind == UserKind::Admin);
+        let admins: Vec<UserId> = admins.map(|user| user.id).collect();
+        // The names of the system's database work for everybody, so only an admin may take them.
+        clusters.retain(|it| !SYSTEM_NAMES.contains(&&*it.name) || admins.contains(&it.owner));
+        for cluster in &clusters {
+            let admitted = cluster.access.iter().chain(&cluster.guests).copied();
+            self.bind(cluster, admitted.chain([cluster.owner]));
+        }
+        for cluster in &clusters {
+            self.bind(cluster, admins.iter().copied());
+        }
+        self.forget_retired_names();
+    }
+
+    /// Binds the name of a data cluster for those of these users who have no binding for it.
+    fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
+        let unbound = users.filter(|user| self.bound_owner(&cluster.name, *user).is_none());
+        let users: BTreeSet<UserId> = unbound.collect();
+        if users.is_empty() {
+            return;
+        }
+        let names = Arc::make_mut(&mut self.names);
+        let mut known = names.iter_mut();
+        match known.find(|it| it.name == cluster.name && it.owner == cluster.owner) {
+            Some(binding) => binding.users.extend(users),
+            None => names.push(NameBinding {
+                name: cluster.name.clone(),
+                owner: cluster.owner,
+                users,
+            }),
+        }
+    }
+
+    /// Lets the name of a data cluster mean it for these users, whatever it has meant so far.
+    pub fn rebind_name(&mut self, cluster: ClusterId, users: &[UserId]) {
+        let Some(cluster) = self.cluster(cluster).cloned() else {
+            return;
+        };
+        let names = Arc::make_mut(&mut self.names).iter_mut();
+        for binding in names.filter(|binding| binding.name == cluster.name) {
+            binding.users.retain(|user| !users.contains(user));
+        }
+        self.bind(&cluster, users.iter().copied());
+    }
+
+    /// Lets the name of a data cluster follow it to a new owner.
+    pub fn move_name(&mut self, name: &str, from: UserId, to: UserId) {
+        let names = Arc::make_mut(&mut self.names).iter_mut();
+        for binding in names.filter(|binding| binding.name == name && binding.owner == from) {
+            binding.owner = to;
+        }
+    }
+
+    fn forget_retired_names(&mut self) {
+        let clusters = self.clusters.values();
+        let live: BTreeSet<_> = clusters.map(|it| (it.owner, it.name.as_str())).collect();
+        // All owners that were dropped count as one.
+        let mut retired = BTreeMap::<Option<UserId>, usize>::new();
+        let names = Arc::make_mut(&mut self.names);
+        names.reverse();
+        names.retain_mut(|binding| {
+            binding.users.retain(|user| self.users.contains_key(user));
+            if binding.users.is_empty() {
+                return false;
             }
-        }
-        let qualified = name.split_once('/');
-        match qualified.and_then(|(owner, name)| Some((self.user_named(owner)?.id, name))) {
-            Some((owner, name)) => named(name, &|c| c.owner == owner && c.is_visible_to(user)),
-            None => Vec::new(),
-        }
+            if live.contains(&(binding.owner, binding.name.as_str())) {
+                return true;
+            }
+            let owner = self.users.get(&binding.owner).map(|owner| owner.id);
+            let count = retired.entry(owner).or_default();
+            *count += 1;
+            *count <= RETIRED_NAMES_MAX
+        });
+        names.reverse();
     }
 
     /// Returns the name that `clusters_named` resolves to this data cluster:
     /// its own if that is unambiguous for the user, else `owner/name`.
     pub fn name_for(&self, cluster: &Cluster, user: &User) -> String {
         match self.clusters_named(&cluster.name, user).as_slice() {
-            [] => cluster.name.clone(),
+            [] if !cluster.is_visible_to(user) || !self.clusters.contains_key(&cluster.id) => {
+                cluster.name.clone()
+            }
             [only] if only.id == cluster.id => cluster.name.clone(),
             _ => self.qualified_name(cluster),
         }
@@ -78,6 +168,6 @@ impl Cluster {
 
     /// Whether the user may share, rename and drop the data cluster.
     pub fn is_administered_by(&self, user: &User) -> bool {
-        self.owner == user.id || user.kind == super::UserKind::Admin
+        self.owner == user.id || user.kind == UserKind::Admin
     }
 }

@@ -25,7 +25,9 @@ impl Schema {
                 SchemaChange::DropSequence(id) | SchemaChange::DropRoutine(id) => oids.insert(id.0),
                 SchemaChange::PutView(view) => oids.insert(view.id.0),
                 SchemaChange::DropView(id) => oids.insert(id.0),
-                SchemaChange::Rights(RightsChange::Put(oid, _)) => oids.insert(*oid),
+                SchemaChange::Rights(RightsChange::Put(oid, _) | RightsChange::Authors(oid, _)) => {
+                    oids.insert(*oid)
+                }
                 SchemaChange::Comment { on, .. } => oids.insert(oid_of(*on)?),
                 SchemaChange::PutRoutine(_) | SchemaChange::CreateNamespace(_) => continue,
                 other => tables.insert(other.table()?),
@@ -47,9 +49,18 @@ impl Schema {
         for on in self.orphans(&self.properties, touched) {
             self.properties.remove(&on);
         }
-        let all = || self.rights.keys().copied().collect();
+        let all = || {
+            self.rights
+                .keys()
+                .chain(self.authors.keys())
+                .copied()
+                .collect()
+        };
         for oid in touched.map_or_else(all, BTreeSet::clone) {
             self.remove_orphaned_rights(oid);
+            if self.authors.contains_key(&oid) && !self.has_object(oid) {
+                self.authors.remove(&oid);
+            }
         }
         let mut defaults = std::mem::take(&mut self.default_grants);
         defaults.retain(|_, it| it.namespace.is_none_or(|oid| self.has_object(oid)));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::authors::Authors;
 use super::privilege::{Grants, Kind, Privileges, Role};
 use crate::types::id::{ColumnId, ObjectId};
 
@@ -67,6 +68,8 @@ pub enum RightsChange {
     Put(u32, Box<Rights>),
     /// Replaces the default grants with this id; `None` removes them.
     Defaults(ObjectId, Option<DefaultGrants>),
+    /// Replaces the authors of the object with this oid.
+    Authors(u32, Authors),
 }
 
 impl Rights {

@@ -126,6 +126,7 @@ impl Schema {
                 self.default_grants.insert(*id, defaults.clone());
             }
             RightsChange::Defaults(id, None) => drop(self.default_grants.remove(id)),
+            RightsChange::Authors(oid, authors) => self.authors.insert(*oid, authors.clone()),
         }
     }
 }

@@ -24,6 +24,7 @@ pub struct RoleOptions {
     /// Whether it has the privileges of its roles only after SET ROLE.
     pub no_inherit: bool,
     pub bypasses_row_security: bool,
+    pub no_createdb: bool,
     /// The roles that were granted to it, each with whether it may grant it to others.
     pub member_of: BTreeMap<UserId, bool>,
 }
@@ -35,6 +36,7 @@ pub struct Attributes {
     pub login: Option<bool>,
     pub inherit: Option<bool>,
     pub bypass_row_security: Option<bool>,
+    pub createdb: Option<bool>,
 }
 
 /// A GRANT or REVOKE that the catalog records, as opposed to the schema of a data cluster.
@@ -61,6 +63,7 @@ impl RoleOptions {
     pub fn with(mut self, attributes: Attributes) -> RoleOptions {
         self.no_login = attributes.login.map_or(self.no_login, |it| !it);
         self.no_inherit = attributes.inherit.map_or(self.no_inherit, |it| !it);
+        self.no_createdb = attributes.createdb.map_or(self.no_createdb, |may| !may);
         let bypasses = attributes.bypass_row_security;
         self.bypasses_row_security = bypasses.unwrap_or(self.bypasses_row_security);
         self

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::authors::Authors;
 use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use super::indexed::Indexed;
@@ -79,6 +80,9 @@ pub struct Schema {
     pub rights: SharedMap<u32, Arc<Rights>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub default_grants: BTreeMap<ObjectId, DefaultGrants>,
+    /// By oid, for the objects that have had code.
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub authors: SharedMap<u32, Authors>,
 }
 
 /// How far the tables have come that a database brings; see [`super::arrival`].

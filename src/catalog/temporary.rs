@@ -38,6 +38,7 @@ impl Schema {
         both.comments.add_all(&temporary.comments);
         both.properties.add_all(&temporary.properties);
         both.rights.add_all(&temporary.rights);
+        both.authors.add_all(&temporary.authors);
         both.types.extend(temporary.types.clone());
         both.views.extend(temporary.views.clone());
         both.routines.extend(temporary.routines.clone());
@@ -178,7 +179,9 @@ impl SchemaChange {
             SchemaChange::PutRoutine(routine) => routine.id,
             SchemaChange::PutTypes(types) => return types.iter().any(|it| it.id().is_temporary()),
             SchemaChange::PutView(view) => ObjectId(view.id.0),
-            SchemaChange::Rights(RightsChange::Put(oid, _)) => ObjectId(*oid),
+            SchemaChange::Rights(RightsChange::Put(oid, _) | RightsChange::Authors(oid, _)) => {
+                ObjectId(*oid)
+            }
             SchemaChange::DropView(id) => ObjectId(id.0),
             SchemaChange::Comment { on, .. } => match on {
                 CommentTarget::Relation(id)

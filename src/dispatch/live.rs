@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Dispatch, transactions};
+use crate::catalog::budget::Limit;
 use crate::catalog::{Cluster, User};
 use crate::leader::cluster::DataCluster;
 use crate::plan::context::Context;
@@ -12,7 +13,7 @@ use crate::system::statistics::{DatabaseCounts, StatementCounts};
 use crate::system::work::{JobView, QuorumView, TransactionView};
 use crate::system::{Live, LockView, NodeView, ReplicaView, SessionView};
 use crate::types::difference::Difference;
-use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId};
+use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
 use crate::types::two_phase::PreparedTransaction;
 
 /// The node as one statement sees it.
@@ -39,6 +40,10 @@ impl Viewpoint {
 impl Live for Viewpoint {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
         self.dispatch.node_views()
+    }
+
+    fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
+        self.dispatch.usage(limit, owner)
     }
 
     fn quorum(&self) -> QuorumView {

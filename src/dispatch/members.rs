@@ -27,6 +27,9 @@ pub struct NodeRecord {
     pub peer: Option<PeerAddress>,
     /// The number of replicas of each data cluster that it keeps in its process.
     pub replicas: u32,
+    /// The memory in bytes that its process may use.
+    #[serde(default)]
+    pub memory: u64,
     #[serde(default)]
     pub version: Option<Version>,
 }
@@ -47,6 +50,8 @@ impl NodeRecord {
         self.address == node.address
             && self.peer == node.peer
             && self.replicas == node.replicas
+            // A leader of an earlier version does not record it.
+            && (self.memory == node.memory || node.memory == 0)
             && self.version == node.version
     }
 }
@@ -66,6 +71,7 @@ impl Dispatch {
             address: record.address.clone(),
             peer: record.peer.clone(),
             replicas: record.replicas,
+            memory: record.memory,
             version: record.version.clone(),
         })
         .await

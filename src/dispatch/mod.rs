@@ -12,6 +12,7 @@
 //! What outlasts a statement is in [`crate::leader`].
 
 pub mod admin;
+mod budget;
 mod compact;
 pub mod detour;
 pub mod evaluate;
@@ -186,11 +187,16 @@ impl Dispatch {
                 }
             }
         });
-        dispatch.open_clusters().await?;
+        match dispatch.open_clusters().await {
+            // The node must serve the others, so that data clusters can be dropped.
+            Err(error) if error.state() == SqlState::OUT_OF_MEMORY => {}
+            opened => opened?,
+        }
         dispatch.start_choosing_routes();
         dispatch.start_compaction();
         dispatch.start_tending();
         dispatch.start_resting();
+        dispatch.start_measuring();
         dispatch.start_comparing_nodes();
         dispatch.drop_unfinished_restores();
         Ok(dispatch)
@@ -285,7 +291,10 @@ impl Dispatch {
         let _alone = self.opening.lock().await;
         let state = self.log.state();
         let mut opened = Ok(());
-        for (id, definition) in &state.catalog.clusters {
+        // If the memory does not suffice for all, the oldest are served.
+        let mut clusters = Vec::from_iter(&state.catalog.clusters);
+        clusters.sort_by_key(|(_, definition)| definition.created_at);
+        for (id, definition) in clusters {
             if Some(*id) == state.catalog.system_cluster {
                 continue;
             }
@@ -299,6 +308,7 @@ impl Dispatch {
             };
             match done {
                 Ok(()) => {}
+                Err(error) if error.state() == SqlState::OUT_OF_MEMORY => opened = Err(error),
                 Err(error) => {
                     tracing::error!(cluster = %id, %error, "the data cluster cannot be opened");
                     opened = Err(error);
@@ -374,6 +384,7 @@ impl Dispatch {
     async fn endpoint(&self, cluster: &Cluster, replica: &Replica) -> Result<Arc<dyn Endpoint>> {
         match (&replica.place, &self.peers) {
             (Place::Embedded(node), _) if *node == self.node => {
+                self.host.check_memory(replica.id)?;
                 let opened = self.host.open(cluster, replica).await;
                 let failed = |fault| Error::new(SqlState::IO_ERROR, format!("{fault}"));
                 Ok(opened.map_err(failed)?)

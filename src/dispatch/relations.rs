@@ -77,7 +77,7 @@ impl Dispatch {
         for (id, counter) in counters.chain(call.sequences.iter().flat_map(|own| own.moved())) {
             Arc::make_mut(&mut definition).counters.insert(id, counter);
         }
-        let user = call.viewer.as_ref().unwrap_or(&call.user);
+        let user = &call.user;
         let dispatch = self.this.upgrade();
         let live = Viewpoint {
             dispatch: dispatch.ok_or_else(|| Error::unavailable("the node is stopping"))?,

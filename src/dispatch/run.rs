@@ -55,8 +55,6 @@ pub struct Call<'a> {
     pub sequences: Option<Arc<OwnSequences>>,
     pub temporary: &'a Arc<Temporary>,
     pub user: Arc<User>,
-    /// Whose view system relations show, if not that of `user`.
-    pub viewer: Option<Arc<User>>,
     /// The request, if it has come through another node.
     pub relayed: Option<Relayed>,
     /// Takes the transaction of a statement outside a block if its result does not fit into a

@@ -9,8 +9,8 @@ pub mod delivery;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -23,6 +23,8 @@ pub use crate::endpoint::message::PATH;
 use crate::endpoint::message::{self, Answer, Call, Order, Outcome, Request};
 use crate::endpoint::running::Running;
 use crate::endpoint::{Apply, Delivery, Endpoint, Fault};
+use crate::error::{Error, SqlState};
+use crate::limits::NodeLimits;
 use crate::log::Log;
 use crate::runtime::{Instant, Runtime, TaskSet};
 use crate::types::id::{ClusterId, Index, ReplicaId};
@@ -40,6 +42,13 @@ const CLOSE_MAX: Duration = Duration::from_secs(5);
 /// The time after its start for which a node is not ready while its replicas catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
+/// So many replicas are opened however little memory there is.
+const REPLICAS_MIN: usize = 48;
+
+/// No more replicas are opened than the memory has this many bytes for. It is half of what the
+/// default limit on data clusters plans for each.
+const REPLICA_BYTES: usize = 2 << 20;
+
 /// The replicas in the process of this node.
 pub struct Host {
     runtime: Runtime,
@@ -51,6 +60,9 @@ pub struct Host {
     replicas: DashMap<ReplicaId, Arc<Embedded>>,
     /// The number of replicas that have been opened.
     opened: AtomicU64,
+    /// Unless it is set, any number of replicas are opened.
+    limits: OnceLock<Arc<NodeLimits>>,
+    has_warned_of_memory: AtomicBool,
     /// Held while a replica is opened, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
 }
@@ -72,6 +84,8 @@ impl Host {
             has_caught_up: AtomicBool::new(false),
             replicas: DashMap::new(),
             opened: AtomicU64::new(0),
+            limits: OnceLock::new(),
+            has_warned_of_memory: AtomicBool::new(false),
             opening: tokio::sync::Mutex::new(()),
         });
         let (stop, sweeping) = (tasks.token().clone(), host.clone());
@@ -92,8 +106,37 @@ impl Host {
         host
     }
 
+    /// Sets the memory within which replicas are opened.
+    pub fn limit_memory(&self, limits: &Arc<NodeLimits>) {
+        self.limits.get_or_init(|| limits.clone());
+    }
+
+    /// Fails with 53200 if a replica is not open and there is no memory for it. A node with more
+    /// data clusters than fit must still start, or nobody could drop them.
+    pub fn check_memory(&self, id: ReplicaId) -> Result<(), Error> {
+        let open = self.replicas.len();
+        let Some(limits) = self.limits.get().filter(|_| open >= REPLICAS_MIN) else {
+            return Ok(());
+        };
+        let fits = open < limits.process_bytes / REPLICA_BYTES
+            && limits.check_available(REPLICA_BYTES).is_ok();
+        if fits || self.replicas.contains_key(&id) {
+            return Ok(());
+        }
+        let message = "the node has no memory for further replicas";
+        if !self.has_warned_of_memory.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                open,
+                "{message}: drop data clusters, or give it more memory"
+            );
+        }
+        Err(Error::new(SqlState::OUT_OF_MEMORY, message))
+    }
+
     /// Opens a replica, or returns it if it is open.
     pub async fn open(&self, cluster: &Cluster, replica: &Replica) -> Result<Arc<Embedded>, Fault> {
+        let fits = self.check_memory(replica.id);
+        fits.map_err(|error| Fault::Failed(error.message().to_owned()))?;
         self.open_file(cluster.id, replica.id, cluster.created_at)
             .await
     }

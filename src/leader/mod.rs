@@ -33,6 +33,7 @@ pub mod replica;
 pub mod sequence;
 pub mod sequencer;
 pub mod statistics;
+pub mod storage;
 pub mod submit;
 pub mod successor;
 pub mod temporary;

@@ -17,6 +17,7 @@ use super::order::{Content, Order};
 use super::pieces::{self, ENTRY_BYTES_MAX, abandon, log_piece};
 use super::refused::{Refused, cancelled, dropped, no_access};
 use super::sequence::Counters;
+use super::storage::Storage;
 use crate::catalog::change::SchemaChange;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::replica::{Decided, Replicas};
@@ -54,6 +55,7 @@ struct Submission {
 pub struct Sequencer {
     queue: mpsc::Sender<Submission>,
     replicas: Arc<Replicas>,
+    pub storage: Arc<Storage>,
 }
 
 impl Sequencer {
@@ -66,7 +68,9 @@ impl Sequencer {
     ) -> Sequencer {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let stop = tasks.token().clone();
+        let storage = Arc::<Storage>::default();
         let worker = Worker {
+            storage: storage.clone(),
             log,
             replicas: replicas.clone(),
             counters,
@@ -78,6 +82,7 @@ impl Sequencer {
         tasks.spawn("sequence", worker.run(receiver, stop));
         Sequencer {
             queue: sender,
+            storage,
             replicas,
         }
     }
@@ -156,6 +161,7 @@ fn too_old() -> Error {
 }
 
 struct Worker {
+    storage: Arc<Storage>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
     counters: Arc<Counters>,
@@ -316,6 +322,10 @@ impl Worker {
             if !same {
                 return Err(Refused::Replan);
             }
+        }
+        // The promise to commit a prepared transaction outlasts the limit.
+        if order.receipt.as_ref().is_none_or(|it| it.phase.is_none()) {
+            self.storage.take(&order.content)?;
         }
         let Some(read) = &order.read else {
             return Ok(());

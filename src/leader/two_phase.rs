@@ -17,6 +17,7 @@ use super::refused::Refused;
 use super::submit::submit;
 use super::transaction::OpenTransaction;
 use crate::catalog::User;
+use crate::catalog::budget::Limit;
 use crate::error::{Error, Result, SqlState};
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::{Index, UserId};
@@ -52,6 +53,7 @@ pub async fn prepare(
     if bytes > BYTES_MAX {
         return Err(too_large());
     }
+    check_budget(&cluster, bytes)?;
     if logged(&cluster, name).is_some() {
         return Err(name_in_use(name));
     }
@@ -76,6 +78,27 @@ pub async fn prepare(
         Vec::new(),
     )
     .await
+}
+
+/// Every node keeps prepared transactions in memory, so together they may be only as large as
+/// definitions may.
+fn check_budget(cluster: &DataCluster, bytes: usize) -> Result<()> {
+    let catalog = cluster.log.state().catalog.clone();
+    let owner = cluster.definition()?.owner;
+    for limit in [Limit::DefinitionBytesPerUser, Limit::DefinitionBytes] {
+        let counted = catalog.counted(limit, owner);
+        let prepared =
+            counted.flat_map(|other| cluster.log.with_signals(other.id, |it| it.prepared.all()));
+        let used = bytes + prepared.map(|transaction| transaction.bytes).sum::<usize>();
+        if let Some(value) = catalog.limit(limit, owner, None)
+            && used as u64 > value
+        {
+            return Err(limit
+                .exceeded(value)
+                .detail("It also bounds the size of prepared transactions."));
+        }
+    }
+    Ok(())
 }
 
 /// Commits or rolls back the prepared transaction with a name.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::budget::Limit;
 use crate::catalog::change::{SchemaChange, SchemaStep};
 use crate::catalog::defaults::{DefaultChange, Sessions};
 use crate::catalog::group::Version;
@@ -86,6 +87,8 @@ pub enum Command {
         #[serde(default)]
         replicas: u32,
         #[serde(default)]
+        memory: u64,
+        #[serde(default)]
         version: Option<Version>,
     },
     /// Begins the removal of a node: its replicas no longer become in sync.
@@ -166,6 +169,17 @@ pub enum Command {
     RenameCluster {
         id: ClusterId,
         name: String,
+    },
+    /// Lets the plain name of a data cluster mean it for these users.
+    BindName {
+        cluster: ClusterId,
+        users: Vec<UserId>,
+    },
+    /// Sets a limit, for one user or as the default. `None` resets it.
+    SetLimit {
+        limit: Limit,
+        user: Option<UserId>,
+        value: Option<u64>,
     },
     /// Gives data clusters to another user. Their previous owners lose access.
     SetOwner {

@@ -12,6 +12,7 @@
 pub mod command;
 
 mod apply;
+mod budget;
 mod codec;
 mod contact;
 mod disk_space;
@@ -40,6 +41,7 @@ use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, Raft};
 use tokio::sync::watch;
 
+use self::budget::Budget;
 use self::command::{Answer, Command, PieceList};
 use self::contact::Contacts;
 use self::disk_space::CHECK_INTERVAL;
@@ -60,6 +62,7 @@ use crate::types::piece::Pieces;
 use crate::types::receipt::Relayed;
 
 pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
+pub use budget::encoded_size;
 pub use leadership::Leadership;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use presence::Isolation;
@@ -90,6 +93,8 @@ pub struct Log {
     hearing: Arc<Hearing>,
     contacts: Arc<Contacts>,
     presence: Arc<Presence>,
+    /// Held from the check of a command until it is applied, so that the next check counts it.
+    budget: Arc<tokio::sync::Mutex<Budget>>,
     /// The term of the sequencer that proposes through this object.
     tenure: Option<Arc<Tenure>>,
     tasks: TaskSet,
@@ -183,6 +188,7 @@ impl Log {
             leadership,
             contacts,
             presence: Arc::default(),
+            budget: Arc::default(),
             tenure: None,
             tasks,
         });
@@ -240,6 +246,12 @@ impl Log {
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
                 format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
             ));
+        }
+        let mut budget = None;
+        if Budget::concerns(&proposal.command) {
+            let budget = budget.insert(self.budget.lock().await);
+            self.check_tenure()?;
+            budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
         }
         if proposal.command.brings_data() {
             self.check_other_disks()?;

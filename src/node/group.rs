@@ -20,6 +20,7 @@ use crate::catalog::{Node, SYSTEM_CLUSTER};
 use crate::dispatch::members::{Admission, NodeRecord};
 use crate::endpoint::directory::keep;
 use crate::error::{Error, Result, SqlState};
+use crate::limits::NodeLimits;
 use crate::log::{Call, Transport, no_transport};
 use crate::peer::joining::{self, Login};
 use crate::peer::{LOG, Peers};
@@ -71,6 +72,7 @@ impl Membership {
                 address: http.to_string(),
                 peer: None,
                 replicas: config.replicas,
+                memory: NodeLimits::new(config.memory_bytes, &config.data).process_bytes as u64,
                 version: Some(Version::current()),
             },
             peers: None,

@@ -99,6 +99,7 @@ impl Node {
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
         *parts.metrics.certificate_ends.lock() = tls.ends();
         let serving = Serving::new(parts.clone());
+        parts.host.limit_memory(&parts.space.limits);
         let node = Node {
             serving: serving.clone(),
             pg,

@@ -12,6 +12,7 @@ mod alter_type;
 mod alter_user_type;
 mod arbiter;
 mod authorize;
+mod authorship;
 mod call;
 mod callers;
 mod canonical;
@@ -310,9 +311,9 @@ impl<'a> Binder<'a> {
             } => self.explain(statement, *analyze, *format),
             Statement::Lock {
                 tables,
-                exclusive,
+                mode,
                 no_wait,
-            } => self.lock(tables, *exclusive, *no_wait),
+            } => self.lock(tables, *mode, *no_wait),
             Statement::Transaction(statement) => {
                 Ok((Planned::Transaction(statement.clone()), Vec::new()))
             }
@@ -330,6 +331,7 @@ impl<'a> Binder<'a> {
     /// Builds the plan. Fails if the type of a parameter is still unknown.
     fn finish(self, statement: Planned, columns: Vec<OutputColumn>) -> Result<Plan> {
         self.expect_secured()?;
+        let authors = self.authors(&statement);
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, ty) in self.parameters.into_iter().enumerate() {
             parameters.push(ty.ok_or_else(|| {
@@ -365,6 +367,7 @@ impl<'a> Binder<'a> {
             search_path: self.binding.context.settings.search_path.clone(),
             text: Arc::from(""),
             actor: Some(self.binding.context.actor.clone()),
+            authors,
             derived: super::Derived::default(),
         })
     }
@@ -633,6 +636,7 @@ impl<'a> Binder<'a> {
         arguments: Vec<Expression>,
         places: &[Place],
     ) -> Result<Expression> {
+        self.check_outward(resolved.function)?;
         let arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
         let arguments = call::padded_for(&resolved.result, arguments);
         self.comparable_rows(resolved.function, &arguments, places)?;

@@ -12,6 +12,7 @@ use super::invocation::Invocation;
 use super::replay::Replay;
 use crate::catalog::Catalog;
 use crate::catalog::actor::Actor;
+use crate::catalog::authors::Authors;
 use crate::catalog::schema::Schema;
 use crate::error::{Error, Result};
 use crate::limits::Limits;
@@ -73,6 +74,8 @@ pub struct Calling {
     pub trigger_depth: u32,
     /// In a script, when its current step began. The statement's time is that of the client's.
     pub step_time: Option<i64>,
+    /// Those who have written the stored code that is running.
+    pub authors: Authors,
 }
 
 /// Runs routines that need no session.

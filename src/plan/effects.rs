@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::monitor::{Interrupt, Monitor};
+use crate::catalog::authors::Authors;
 use crate::error::Result;
 
 /// The session of a statement, as its functions see it from any thread.
@@ -25,7 +26,7 @@ pub trait Effects: Send + Sync {
     fn transaction_number(&self, assigns: bool) -> Option<i64>;
     /// Interrupts a session when the statement has ended. Returns whether there is one with this
     /// process id. Fails with 42501 if the user may not.
-    fn interrupt(&self, process: i32, how: Interrupt) -> Result<bool>;
+    fn interrupt(&self, process: i32, how: Interrupt, authors: &Authors) -> Result<bool>;
     fn monitor(&self) -> &dyn Monitor;
     /// The address of the client, and the one to which it has connected. A REST request has neither.
     fn addresses(&self) -> (Option<SocketAddr>, Option<SocketAddr>);

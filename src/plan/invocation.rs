@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::catalog::actor::Roles;
+use crate::catalog::authors::Authors;
 use crate::catalog::routine::Routine;
-use crate::catalog::schema::Table;
+use crate::catalog::schema::{Schema, Table};
 use crate::catalog::trigger::{Event, Trigger};
 use crate::error::{Error, SqlState};
 use crate::types::{Type, Value};
@@ -32,6 +34,20 @@ pub struct Firing {
 }
 
 impl Invocation {
+    /// Those who have written the routine, and the trigger that calls it.
+    pub fn authors(&self, schema: &Schema, roles: &Roles) -> Authors {
+        let mut authors = schema.authors_of(self.routine.id.0, roles);
+        // Another transaction may have replaced or dropped the routine since the call was planned.
+        let current = schema.routines.get(&self.routine.id);
+        if !current.is_some_and(|now| Arc::ptr_eq(now, &self.routine) || *now == self.routine) {
+            authors.extend([Authors::UNKNOWN]);
+        }
+        if let Some(firing) = &self.firing {
+            authors.extend(schema.authors_of(firing.table.id.0, roles).iter());
+        }
+        authors
+    }
+
     /// The oid of the object whose owner it runs as. `None` if it has the rights of its caller.
     pub fn definer(&self) -> Option<u32> {
         match &self.firing {

@@ -44,6 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::catalog::actor::Actor;
+use crate::catalog::authors::Authors;
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
 use crate::types::id::{SchemaVersion, TableId};
@@ -89,6 +90,8 @@ pub struct Plan {
     pub search_path: Vec<String>,
     /// The role whose rights were checked and applied; `None` if it needs none.
     pub actor: Option<Arc<Actor>>,
+    /// Those who have written the stored code that the statement runs.
+    pub authors: Authors,
     pub derived: Derived,
 }
 
@@ -147,6 +150,7 @@ impl Plan {
             schema_version: SchemaVersion::default(),
             search_path: Vec::new(),
             actor: None,
+            authors: Authors::default(),
             derived: Derived::default(),
         }
     }

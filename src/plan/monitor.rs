@@ -1,5 +1,6 @@
 //! What functions can find out about other sessions, locks and storage.
 
+use crate::catalog::authors::Authors;
 use crate::error::Result;
 use crate::types::id::{ObjectId, TableId};
 
@@ -12,9 +13,9 @@ pub trait Monitor: Send + Sync {
     fn started_at(&self) -> i64;
     /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a data
     /// cluster that the user may not see.
-    fn size(&self, of: Stored) -> Result<Option<u64>>;
+    fn size(&self, of: Stored, authors: &Authors) -> Result<Option<u64>>;
     /// Fails with 42501 unless the user administers the data cluster.
-    fn reset(&self, counters: Counters) -> Result<()>;
+    fn reset(&self, counters: Counters, authors: &Authors) -> Result<()>;
 }
 
 /// What takes space on disk.

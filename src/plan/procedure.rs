@@ -14,6 +14,8 @@ pub enum Procedure {
     SetEmbedded,
     /// Removes a node from the group.
     RemoveNode,
+    /// Sets a limit on what users can make the nodes keep.
+    SetLimit,
 }
 
 /// A parameter of a procedure.
@@ -28,11 +30,12 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 4] = [
+    pub const ALL: [Procedure; 5] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
         Procedure::RemoveNode,
+        Procedure::SetLimit,
     ];
 
     pub fn name(self) -> &'static str {
@@ -41,6 +44,7 @@ impl Procedure {
             Procedure::Remove => "remove",
             Procedure::SetEmbedded => "set_embedded",
             Procedure::RemoveNode => "remove_node",
+            Procedure::SetLimit => "set_limit",
         }
     }
 
@@ -66,6 +70,11 @@ impl Procedure {
                     parameter("embedded", Type::Bool, Some(Value::Null)),
                 ]
             }
+            Procedure::SetLimit => vec![
+                parameter("name", Type::Text, None),
+                parameter("value", Type::Int8, None),
+                parameter("owner", Type::Text, Some(Value::Null)),
+            ],
             Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],

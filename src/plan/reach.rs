@@ -122,7 +122,10 @@ impl Reach {
         self.needs_session |= uses.has_clauses || uses.has_changes || self.is_opaque;
         self.changes |= uses.has_changes;
         for function in uses.calls.iter().flat_map(|it| registry::named(it)) {
-            self.needs_session |= !function.is_scalar() || function.has_effects || function.waits();
+            self.needs_session |= !function.is_scalar()
+                || function.has_effects
+                || function.is_outward
+                || function.waits();
             self.is_volatile |= function.volatility == Volatility::Volatile;
             self.changes |= function.changes() || function.waits();
         }
@@ -145,14 +148,17 @@ fn reaches_session(
     schema: &Schema,
     reach: fn(TableId, &Schema) -> Reach,
 ) -> bool {
+    let mut tables = written_tables(statement, schema).into_iter();
+    tables.any(|table| reach(table, schema).needs_session)
+}
+
+/// The tables to which a statement may write, also as partitions and by foreign-key actions.
+pub fn written_tables(statement: &Statement, schema: &Schema) -> BTreeSet<TableId> {
     let (mut due, mut seen) = (Vec::new(), BTreeSet::new());
-    written_tables(statement, &mut due);
+    add_targets(statement, &mut due);
     while let Some((table, has_actions)) = due.pop() {
         if !seen.insert((table, has_actions)) {
             continue;
-        }
-        if reach(table, schema).needs_session {
-            return true;
         }
         due.extend(
             schema
@@ -166,20 +172,25 @@ fn reaches_session(
             .filter(|(_, key)| has_actions && (acts(key.on_delete) || acts(key.on_update)));
         due.extend(children.map(|(child, _)| (child.id, true)));
     }
-    false
+    seen.into_iter().map(|(table, _)| table).collect()
 }
 
 /// Adds each table with whether foreign-key actions may follow.
-fn written_tables(statement: &Statement, tables: &mut Vec<(TableId, bool)>) {
+fn add_targets(statement: &Statement, tables: &mut Vec<(TableId, bool)>) {
     match statement {
         Statement::Insert(insert) => tables.push((insert.table.id, insert.on_conflict.is_some())),
         Statement::Update(update) => tables.push((update.table.id, true)),
         Statement::Delete(delete) => tables.push((delete.table.id, true)),
         Statement::Truncate { tables: all, .. } => tables.extend(all.iter().map(|it| (*it, false))),
+        Statement::Explain {
+            plan,
+            analyze: true,
+            ..
+        } => add_targets(&plan.statement, tables),
         Statement::Compound(compound) => compound
             .steps
             .iter()
-            .for_each(|it| written_tables(&it.plan.statement, tables)),
+            .for_each(|it| add_targets(&it.plan.statement, tables)),
         _ => {}
     }
 }

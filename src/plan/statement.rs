@@ -496,9 +496,23 @@ pub enum TransactionStatement {
     /// LOCK TABLE, which claims whole tables.
     Lock {
         tables: Vec<TableId>,
-        exclusive: bool,
+        mode: LockMode,
         no_wait: bool,
     },
+}
+
+/// The modes of LOCK TABLE, by whom they make wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockMode {
+    /// ACCESS SHARE: schema changes and exclusive locks.
+    AccessShare,
+    /// ROW SHARE and ROW EXCLUSIVE: the same, and the latter also SHARE.
+    RowShare,
+    RowExclusive,
+    /// SHARE: also writers.
+    Share,
+    /// All others: also those who lock rows or the table.
+    Exclusive,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -435,7 +435,7 @@ pub enum Statement {
     Rights(Box<RightsStatement>),
     Lock {
         tables: Vec<Path>,
-        exclusive: bool,
+        mode: super::statement::LockMode,
         no_wait: bool,
     },
     Explain {

@@ -31,7 +31,17 @@ impl Session {
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
         self.block.recorded.has_written = true;
+        let schema = self.schema()?;
+        let mut authors = self.authors.clone();
+        for written in schema
+            .partition_tree(table.id)
+            .into_iter()
+            .chain([table.id])
+        {
+            authors.extend(schema.authors_of(written.0, &self.actor.roles).iter());
+        }
         self.copying = Some(Copying {
+            authors,
             table: table.clone(),
             columns: columns.clone(),
             defaults: defaults.clone(),
@@ -66,6 +76,7 @@ impl Session {
             Ok(()) => {
                 self.limits.set_deadline(self.copy_deadline);
                 let claimed = self.claim_partitioned(&copying).await;
+                let callers = self.add_authors(&copying.authors);
                 let take = async |evaluator: &mut Evaluator<'_>| {
                     evaluator.copy_rows(&mut copying, rows).await
                 };
@@ -73,6 +84,7 @@ impl Session {
                     Ok(()) => self.with_evaluator(take).await,
                     failed => failed,
                 };
+                self.authors = callers;
                 self.limits.set_deadline(None);
                 taken
             }
@@ -114,9 +126,12 @@ impl Session {
             )),
             false => {
                 self.check_access().inspect_err(|_| self.block.fail())?;
+                let callers = self.add_authors(&copying.authors);
                 let end =
                     async |evaluator: &mut Evaluator<'_>| evaluator.copy_end(&mut copying).await;
-                self.with_evaluator(end).await
+                let ended = self.with_evaluator(end).await;
+                self.authors = callers;
+                ended
             }
         };
         if let Err(error) = ended {

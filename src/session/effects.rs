@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::monitor::Observer;
 use super::variables::SessionVariables;
+use crate::catalog::authors::Authors;
 use crate::dispatch::presence::Presence;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::Owner;
@@ -275,8 +276,11 @@ impl Running {
 }
 
 impl Effects for SessionEffects {
-    fn interrupt(&self, process: i32, how: Interrupt) -> Result<bool> {
-        let found = self.observer.interruptible(process)?.map(|it| (it, how));
+    fn interrupt(&self, process: i32, how: Interrupt, authors: &Authors) -> Result<bool> {
+        let found = self
+            .observer
+            .interruptible(process, authors)?
+            .map(|it| (it, how));
         let exists = found.is_some();
         let effect = Effect::Interrupt(process, found);
         self.running()?.statement.journal.push(effect);

@@ -28,6 +28,7 @@ mod listing;
 mod logged;
 mod modes;
 mod monitor;
+mod names;
 mod notices;
 mod notifications;
 mod ownership;
@@ -70,6 +71,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::User;
 use crate::catalog::actor::{Actor, Roles};
+use crate::catalog::authors::Authors;
 use crate::catalog::privilege::Role;
 use crate::catalog::schema::Schema;
 use crate::dispatch::Dispatch;
@@ -128,6 +130,8 @@ pub struct Session {
     actor: Arc<Actor>,
     /// The role of the running function with SECURITY DEFINER.
     definer: Option<Role>,
+    /// Those who have written the stored code that is running.
+    authors: Authors,
     /// See [`restricted`].
     is_restricted: bool,
     database: Arc<str>,
@@ -213,6 +217,8 @@ struct Prepared {
     prepared_at: i64,
     /// The result columns at the time of PREPARE.
     columns: Vec<OutputColumn>,
+    /// The authors of the stored code that has prepared it, if any has.
+    authors: Authors,
     _kept: Arc<Kept>,
 }
 
@@ -283,6 +289,7 @@ impl Session {
         let mut session = Session {
             actor: Actor::system(),
             definer: None,
+            authors: Authors::default(),
             is_restricted: false,
             temporary: Arc::new(Temporary::new(&cluster, &limits)),
             had_temporary: false,
@@ -378,6 +385,7 @@ impl Session {
                 is_replica: self.parsed.is_replica,
                 trigger_depth: self.trigger_depth,
                 step_time: self.statement_time.map(|_| self.now()),
+                authors: self.authors.clone(),
             },
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
@@ -485,6 +493,7 @@ impl Session {
                 &renewed
             }
         };
+        let callers = self.add_authors(&plan.authors);
         let reply = match self.resent.is_current
             || self.resent.only_answers
             || self.parsed.request_id.is_some()
@@ -493,6 +502,7 @@ impl Session {
             true => Box::pin(self.execute_once(plan, parameters)).await,
             false => self.execute_any(plan, parameters).await,
         };
+        self.authors = callers;
         reply.map_err(|error| self.discreet(error))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::auth::rights::is_admin;
 use crate::catalog::User;
+use crate::catalog::authors::Authors;
 use crate::dispatch::Dispatch;
 use crate::dispatch::presence::Presence;
 use crate::error::{Error, Result, SqlState};
@@ -22,12 +23,17 @@ pub(super) struct Observer {
 
 impl Observer {
     /// Returns the session with a process id. Fails with 42501 if the user may not interrupt it.
-    pub(super) fn interruptible(&self, process: i32) -> Result<Option<Arc<Presence>>> {
+    pub(super) fn interruptible(
+        &self,
+        process: i32,
+        authors: &Authors,
+    ) -> Result<Option<Arc<Presence>>> {
         let Some(other) = self.dispatch.presences().get(process) else {
             return Ok(None);
         };
-        let user = self.current_user()?;
-        match is_admin(&user) || *other.user == user.name {
+        let may = |user: &User| is_admin(user) || *other.user == user.name;
+        self.dispatch.catalog().check_authors(authors, may)?;
+        match may(&*self.current_user()?) {
             true => Ok(Some(other)),
             false => Err(denied(
                 "must be an admin to interrupt the session of another user",
@@ -63,7 +69,7 @@ impl Monitor for Observer {
         self.dispatch.presences().since
     }
 
-    fn size(&self, stored: Stored) -> Result<Option<u64>> {
+    fn size(&self, stored: Stored, authors: &Authors) -> Result<Option<u64>> {
         let cluster = match stored {
             Stored::Table(id) if id.is_temporary() => return Ok(None),
             Stored::Database(oid) => match self.database(oid) {
@@ -80,17 +86,21 @@ impl Monitor for Observer {
         if !cluster.definition()?.is_visible_to(&*self.current_user()?) {
             return Err(denied("permission denied for the database"));
         }
+        if cluster.id != self.cluster.id {
+            let definition = cluster.definition()?;
+            let catalog = self.dispatch.catalog();
+            catalog.check_authors(authors, |author| definition.is_visible_to(author))?;
+        }
         let size = cluster.statistics.size(&cluster.replicas, stored)?;
         Ok(size.map(|it| it.bytes))
     }
 
-    fn reset(&self, counters: Counters) -> Result<()> {
+    fn reset(&self, counters: Counters, authors: &Authors) -> Result<()> {
         let statistics = &self.cluster.statistics;
-        if !self
-            .cluster
-            .definition()?
-            .is_administered_by(&*self.current_user()?)
-        {
+        let definition = self.cluster.definition()?;
+        let catalog = self.dispatch.catalog();
+        catalog.check_authors(authors, |author| definition.is_administered_by(author))?;
+        if !definition.is_administered_by(&*self.current_user()?) {
             return Err(denied(
                 "must be the owner of the database to reset its statistics",
             ));

@@ -29,7 +29,10 @@ impl Session {
     ) -> Result<Option<&'a Arc<Cluster>>> {
         match catalog.clusters_named(name, &self.user).as_slice() {
             [] => Ok(None),
-            [only] if only.is_administered_by(self.current_user()?) => Ok(Some(*only)),
+            [only] if only.is_administered_by(self.current_user()?) => {
+                self.check_authors(|author| only.is_administered_by(author))?;
+                Ok(Some(*only))
+            }
             [_] => Err(not_owner(name)),
             _ => Err(ambiguous(name)),
         }
@@ -46,8 +49,29 @@ impl Session {
         })
     }
 
-    /// GRANT or REVOKE … ON DATABASE. Without privileges, it shares the data cluster or ends that.
+    /// Runs GRANT or REVOKE … ON DATABASE, and makes the name work for new grantees.
     pub(super) async fn grant(
+        &mut self,
+        database: &str,
+        privileges: Option<Privileges>,
+        users: &[String],
+        is_revoke: bool,
+    ) -> Result<()> {
+        let cluster = self.existing(&self.catalog(), database)?.id;
+        self.change_access(database, privileges, users, is_revoke)
+            .await?;
+        if is_revoke {
+            return Ok(());
+        }
+        let grantees: Vec<_> = users
+            .iter()
+            .filter_map(|name| self.role(name).ok())
+            .collect();
+        self.offer_name(cluster, &grantees).await
+    }
+
+    /// GRANT or REVOKE … ON DATABASE. Without privileges, it shares the data cluster or ends that.
+    async fn change_access(
         &mut self,
         database: &str,
         privileges: Option<Privileges>,
@@ -143,6 +167,17 @@ impl Session {
         self.change_roles(Command::RenameUser { id, name }).await
     }
 
+    pub(super) async fn create_database(&mut self, name: &str, owner: Option<&str>) -> Result<()> {
+        let owner = self.role(owner.unwrap_or("current_user"))?;
+        self.need_admin_unless(owner)?;
+        self.current_user()?.check_creates_databases()?;
+        let id = self
+            .dispatch
+            .create_cluster(name, owner, self.relayed)
+            .await?;
+        self.reuse_name(id).await
+    }
+
     /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
     pub(super) async fn rename_database(&mut self, name: &str, to: &str) -> Result<()> {
         let catalog = self.dispatch.catalog();
@@ -153,6 +188,7 @@ impl Session {
                 "current database cannot be renamed",
             ));
         }
+        self.current_user()?.check_creates_databases()?;
         let sessions = self.dispatch.presences().views();
         if sessions.iter().any(|other| other.database == id.oid()) {
             let message = format!("database \"{name}\" is being accessed by other users");

@@ -8,6 +8,7 @@ use super::joining::{Joining, join, remove};
 use super::ownership::not_owner;
 use super::reply::{Reply, done};
 use crate::auth::rights;
+use crate::catalog::budget::Limit;
 use crate::catalog::{Cluster, SYSTEM_CLUSTER};
 use crate::dispatch::joining::Applicant;
 use crate::error::{Error, Result, SqlState};
@@ -27,6 +28,10 @@ impl Session {
         if self.in_block() {
             let message = format!("CALL pyql.{name} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if call.procedure == Procedure::SetLimit {
+            let values = self.arguments(call, parameters)?;
+            return self.set_limit(&values).await;
         }
         if call.procedure == Procedure::RemoveNode {
             let values = self.arguments(call, parameters)?;
@@ -66,6 +71,33 @@ impl Session {
         Ok(done("CALL"))
     }
 
+    async fn set_limit(&mut self, values: &[Value]) -> Result<Reply> {
+        self.need_admin()?;
+        let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        let [Value::Text(name), value, owner] = values else {
+            return Err(null_argument());
+        };
+        let limit = Limit::ALL.into_iter().find(|limit| limit.name() == &**name);
+        let limit = limit.ok_or_else(|| invalid(format!("there is no limit \"{name}\"")))?;
+        let value = match value {
+            Value::Int(..0) => return Err(invalid("a limit cannot be negative".to_owned())),
+            Value::Int(value) => Some(value.unsigned_abs()),
+            _ => None,
+        };
+        let owner = match owner {
+            Value::Text(owner) if limit.is_per_user() => Some(self.user_id(owner)?),
+            Value::Text(_) => {
+                return Err(invalid(format!(
+                    "the limit {name} is for all users together"
+                )));
+            }
+            _ => None,
+        };
+        self.dispatch.note_request(self.relayed).await?;
+        self.dispatch.set_limit(limit, owner, value).await?;
+        Ok(done("CALL"))
+    }
+
     async fn remove_node(&mut self, values: &[Value]) -> Result<Reply> {
         if !rights::is_admin(self.current_user()?) {
             return Err(Error::new(
@@ -73,6 +105,7 @@ impl Session {
                 "only an admin can remove a node",
             ));
         }
+        self.check_authors(rights::is_admin)?;
         let [Value::Int(id)] = values else {
             return Err(null_argument());
         };
@@ -107,6 +140,7 @@ impl Session {
             let error = Error::new(SqlState::WRONG_OBJECT_TYPE, message);
             return Err(error.hint("Connect to the database whose replicas are to change."));
         }
+        self.check_authors(|author| cluster.is_administered_by(author))?;
         match cluster.is_administered_by(self.current_user()?) {
             true => Ok(cluster),
             false => Err(not_owner(&cluster.name)),

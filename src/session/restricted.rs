@@ -1,12 +1,8 @@
 //! REFRESH MATERIALIZED VIEW runs code of the view's owner in the session of another user. That
 //! code has only the owner's rights, and must leave nothing that the user would run later.
 
-use std::sync::Arc;
-
 use super::Session;
 use super::reply::Reply;
-use crate::auth::rights::is_admin;
-use crate::catalog::User;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::privilege::Role;
 use crate::error::{Error, Result, SqlState};
@@ -64,11 +60,5 @@ impl Session {
             Statement::Session(S::Channel(ChannelStatement::Unlisten(_))) => "execute UNLISTEN",
             _ => return Ok(()),
         })
-    }
-
-    /// The user whose view of the system replaces that of an admin in restricted work.
-    pub(super) fn restricted_viewer(&self) -> Option<Arc<User>> {
-        let is_replaced = self.is_restricted && is_admin(&self.user);
-        is_replaced.then(|| self.actor.user.clone()).flatten()
     }
 }

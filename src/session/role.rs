@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::Session;
 use super::variables::{AUTHORIZATION, REPLICATION_ROLE, ROLE};
+use crate::catalog::User;
 use crate::catalog::actor::{Actor, Roles};
+use crate::catalog::authors::Authors;
 use crate::catalog::privilege::Role;
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
@@ -78,6 +80,19 @@ impl Session {
             self.choose_actor(&self.actor.roles.clone());
         }
         outside
+    }
+
+    /// Limits the following statements to the rights of further authors. Returns the previous
+    /// ones, which the caller puts back.
+    pub(super) fn add_authors(&mut self, authors: &Authors) -> Authors {
+        let previous = self.authors.clone();
+        self.authors.extend(authors.iter());
+        previous
+    }
+
+    /// Fails with 42501 unless each author of the running code `may` do what it asks for.
+    pub(super) fn check_authors(&self, may: impl Fn(&User) -> bool) -> Result<()> {
+        self.dispatch.catalog().check_authors(&self.authors, may)
     }
 
     /// Removes the values of rows from the error of a constraint, unless the role could read them.

@@ -231,6 +231,8 @@ impl Session {
     }
 
     async fn call_with_settings(&mut self, invocation: &Invocation) -> Result<Vec<Value>> {
+        let authors = invocation.authors(&*self.schema()?, &self.actor.roles);
+        let callers = self.add_authors(&authors);
         let mut outside = Vec::new();
         let ran = async {
             for (name, values) in &invocation.routine.options.settings {
@@ -250,6 +252,7 @@ impl Session {
             ran
         };
         let ran = ran.await;
+        self.authors = callers;
         for (name, value) in outside {
             self.set(name, value.as_deref(), true)?;
         }

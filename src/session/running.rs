@@ -56,7 +56,11 @@ impl Session {
             if plan.needs_session && !self.in_block() {
                 return Box::pin(self.run_with_effects(&plan, parameters)).await;
             }
-            match self.run_once(&plan, parameters.clone()).await {
+            // A cursor or a new plan has authors that the statement did not have.
+            let callers = self.add_authors(&plan.authors);
+            let ran = self.run_once(&plan, parameters.clone()).await;
+            self.authors = callers;
+            match ran {
                 Ok(reply) => return Ok(reply),
                 Err(Refused::Error(error)) => return Err(error),
                 Err(Refused::Replan) if plan.text.is_empty() => {
@@ -97,6 +101,8 @@ impl Session {
             return self.run_current(plan, parameters, schema).await;
         };
         let owner = self.actor.roles.owning(schema.owner_of(view.0));
+        self.authors
+            .extend(schema.authors_of(view.0, &self.actor.roles).iter());
         let plan = plan.clone();
         let refresh =
             async move |session: &mut Session| session.run_current(&plan, parameters, schema).await;
@@ -146,7 +152,6 @@ impl Session {
             relayed: self.relayed,
             uncommitted: self.resent.answers_ahead.then_some(&uncommitted),
             user: self.user.clone(),
-            viewer: self.restricted_viewer(),
             session: plan.system.then(|| Arc::new(self.objects())),
         };
         let ran = match self.block.transaction.take_if(|_| plan.needs_session) {

@@ -9,6 +9,7 @@ use super::Session;
 use super::block::Kind;
 use super::cancel::check_cancel;
 use super::reply::{Notice, Reply, Tag, done};
+use crate::catalog::authors::Authors;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Report, Result, SqlState};
 use crate::plan::Plan;
@@ -47,7 +48,10 @@ impl Session {
     ) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
             let (name, outside) = (quote(name.unwrap_or(&self.actor.name)), self.definer);
+            // The statements inside run as the schema's owner, but this user has written them.
+            let callers = self.add_authors(&Authors::from_iter([self.user.id]));
             let ran = self.fill_schema(&name, inside, owner).await;
+            self.authors = callers;
             self.act_as(outside);
             ran.map(|()| done("CREATE SCHEMA"))
                 .map_err(Error::without_position)

@@ -105,7 +105,7 @@ impl Session {
             }
             T::Lock {
                 tables,
-                exclusive,
+                mode,
                 no_wait,
             } => {
                 if !self.block.is_open() {
@@ -113,7 +113,7 @@ impl Session {
                         "LOCK TABLE can only be used in transaction blocks",
                     ));
                 }
-                self.lock_tables(tables, *exclusive, *no_wait).await
+                self.lock_tables(tables, *mode, *no_wait).await
             }
         }
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::Session;
 use super::variables::AUTHORIZATION;
 use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
-use crate::catalog::actor::Roles;
+use crate::auth::rights::is_admin;
+use crate::catalog::actor::{Actor, Roles};
 use crate::catalog::privilege::Role;
 use crate::catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
 use crate::catalog::schema::Schema;
@@ -204,6 +205,9 @@ impl Session {
                 let message = format!("must have admin option on role \"{}\"", role.name);
                 return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
             }
+            self.check_authors(|author| {
+                Actor::new(&self.actor.roles, Role::User(author.id), true).administers(role)
+            })?;
             for member in found(&grantees) {
                 let text = |verb| {
                     format!(
@@ -266,7 +270,7 @@ impl Session {
 
     pub(super) fn need_admin(&self) -> Result<()> {
         match self.actor.user.as_ref().map(|it| it.kind) {
-            Some(UserKind::Admin) if self.definer.is_none() => Ok(()),
+            Some(UserKind::Admin) if self.definer.is_none() => self.check_authors(is_admin),
             _ => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "permission denied: only an admin may",
@@ -277,7 +281,7 @@ impl Session {
     /// The same unless the statement concerns the current user.
     pub(super) fn need_admin_unless(&self, user: UserId) -> Result<()> {
         match self.actor.user.as_ref().is_some_and(|it| it.id == user) {
-            true => Ok(()),
+            true => self.check_authors(|author| author.id == user || is_admin(author)),
             false => self.need_admin(),
         }
     }

@@ -15,6 +15,7 @@ use crate::leader::transaction::ReadState;
 use crate::plan::Plan;
 use crate::plan::bind::Binding;
 use crate::plan::evaluate::{NoScope, Total, evaluate};
+use crate::plan::statement::LockMode;
 use crate::plan::statement::{
     AdminStatement, SessionStatement, SettingValue, Statement, TransactionStatement,
 };
@@ -205,6 +206,7 @@ impl Session {
                 parameters: plan.parameters.clone(),
                 prepared_at,
                 columns: plan.columns.clone(),
+                authors: self.authors.clone(),
                 _kept: kept,
             },
         );
@@ -228,6 +230,10 @@ impl Session {
         arguments: &[String],
         around: Option<&[String; 2]>,
     ) -> Result<Reply> {
+        if let Some(prepared) = self.prepared.get(name) {
+            // The statement EXECUTE puts the previous authors back when it ends.
+            self.authors.extend(prepared.authors.iter());
+        }
         let mut plan = self.prepared_plan(name)?;
         if let Some([before, after]) = around {
             if !matches!(plan.statement, Statement::Query(_)) {
@@ -279,19 +285,20 @@ impl Session {
     pub(super) async fn lock_tables(
         &mut self,
         tables: &[TableId],
-        exclusive: bool,
+        mode: LockMode,
         no_wait: bool,
     ) -> Result<Reply> {
         let lock = TransactionStatement::Lock {
             tables: tables.to_vec(),
-            exclusive,
+            mode,
             no_wait,
         };
         self.enter_transaction(&Statement::Transaction(lock), false)?;
-        let mode = if exclusive {
-            Mode::ForUpdate
-        } else {
-            Mode::Share
+        let mode = match mode {
+            LockMode::AccessShare | LockMode::RowShare => Mode::RowShare,
+            LockMode::RowExclusive => Mode::Intent,
+            LockMode::Share => Mode::Share,
+            LockMode::Exclusive => Mode::ForUpdate,
         };
         let contended = if no_wait {
             Contended::Fail
@@ -319,16 +326,8 @@ impl Session {
             let message = format!("{} cannot run inside a transaction block", statement.tag());
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let dispatch = self.dispatch.clone();
         let changed = match statement {
-            A::CreateDatabase { name, owner } => {
-                let owner = self.role(owner.as_deref().unwrap_or("current_user"))?;
-                self.need_admin_unless(owner)?;
-                dispatch
-                    .create_cluster(name, owner, self.relayed)
-                    .await
-                    .map(drop)
-            }
+            A::CreateDatabase { name, owner } => self.create_database(name, owner.as_deref()).await,
             A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
             A::CreateUser { name, options } => self.create_user(name, options).await,
             A::AlterUser { name, options } => self.alter_user(name, options).await,

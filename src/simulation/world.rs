@@ -283,6 +283,7 @@ impl World {
                 name,
                 peer,
                 replicas: 1,
+                memory: 0,
                 version: Some(Version::current()),
             };
             dispatch.register(NodeId(node), &record).await?;

@@ -15,6 +15,7 @@ use super::CatalogView;
 use super::relation::Relation;
 use crate::catalog::User;
 use crate::catalog::actor::Actor;
+use crate::catalog::authors::Authors;
 use crate::catalog::schema::{Namespace, Schema};
 use crate::types::id::{ClusterId, TableId, UserId};
 use crate::types::settings::Settings;
@@ -59,6 +60,7 @@ struct Key {
     /// The id, name, owner and access list of the data cluster.
     cluster: (ClusterId, Arc<str>, UserId, Vec<UserId>),
     user: UserId,
+    authors: Authors,
     actor: Arc<Actor>,
     /// Stored expressions are shown according to them.
     settings: Arc<Settings>,
@@ -76,6 +78,7 @@ impl Key {
                 view.cluster.access.clone(),
             ),
             user: view.user.id,
+            authors: view.context.calling.authors.clone(),
             actor: view.context.actor.clone(),
             settings: view.context.settings.clone(),
         }
@@ -86,6 +89,7 @@ impl Key {
             && Arc::ptr_eq(&self.users, &other.users)
             && self.cluster == other.cluster
             && self.user == other.user
+            && self.authors == other.authors
             && self.actor == other.actor
             && self.settings == other.settings
     }

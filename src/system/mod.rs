@@ -16,6 +16,7 @@ mod partitioned;
 mod pg_catalog;
 mod pg_type;
 mod pyql;
+mod pyql_limits;
 mod pyql_work;
 mod relation;
 pub mod statistics;
@@ -25,8 +26,9 @@ pub mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::catalog::budget::Limit;
 use crate::catalog::schema::{Schema, Table};
-use crate::catalog::{Catalog, Cluster, User};
+use crate::catalog::{Catalog, Cluster, User, UserKind};
 use crate::engine::sqlite::dialect::{self, Overlaid};
 use crate::engine::sqlite::execution::Execution;
 use crate::engine::sqlite::query::{self, Failure};
@@ -41,7 +43,7 @@ use crate::plan::function::{names, shown};
 use crate::plan::query::Query;
 use crate::plan::visit;
 use crate::types::difference::Difference;
-use crate::types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId};
+use crate::types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
 use crate::types::two_phase::PreparedTransaction;
 use crate::types::{Row, Type, Value};
 use filled::{Filled, Kept};
@@ -127,6 +129,8 @@ pub struct CatalogView {
 /// asks, since that takes time and may delay writes.
 pub trait Live: Send + Sync {
     fn nodes(&self) -> BTreeMap<NodeId, NodeView>;
+    /// The value of a limit for the data clusters of an owner, and how much of it they use.
+    fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64);
     fn quorum(&self) -> work::QuorumView;
     fn jobs(&self) -> Vec<work::JobView>;
     fn replicas(&self) -> Vec<ReplicaView>;
@@ -144,12 +148,22 @@ pub trait Live: Send + Sync {
 }
 
 impl CatalogView {
+    /// Whether the user may see something, and so may the authors of the running stored code.
+    fn may(&self, may: impl Fn(&User) -> bool) -> bool {
+        may(&self.user) && self.context.calling.authors.all(&self.catalog.users, may)
+    }
+
+    fn is_admin(&self) -> bool {
+        self.may(|user| user.kind == UserKind::Admin)
+    }
+
     /// The data clusters that the user owns or shares (for an admin all), and
     /// the session's own.
     fn clusters(&self) -> impl Iterator<Item = &Cluster> {
-        let user = &self.user;
         let clusters = self.catalog.clusters.values().map(|cluster| &**cluster);
-        let seen = clusters.filter(|cluster| cluster.is_visible_to(user));
+        let seen = clusters.filter(|cluster| {
+            cluster.id == self.cluster.id || self.may(|user| cluster.is_visible_to(user))
+        });
         // The system cluster is not in the catalog.
         let own = (!self.catalog.clusters.contains_key(&self.cluster.id)).then_some(&*self.cluster);
         own.into_iter().chain(seen)

@@ -37,6 +37,7 @@ const REPLICAS: [(&str, Type); 18] = [
 /// The relations of schema `pyql`.
 pub(crate) fn relations() -> Vec<Relation> {
     let mut all = of_catalog();
+    all.push(super::pyql_limits::relation());
     all.extend(super::pyql_work::relations());
     all.push(super::pg_catalog::statistics::statements_relation());
     all
@@ -221,7 +222,7 @@ fn differences(view: &CatalogView) -> Vec<Row> {
 
 /// The user itself, or all users for an admin. Secrets are not included.
 fn users(view: &CatalogView) -> Vec<Row> {
-    let seen = |id| view.user.kind == UserKind::Admin || view.user.id == id;
+    let seen = |id| view.is_admin() || view.user.id == id;
     let users = view.catalog.users.values();
     let people = users.filter(|user| user.kind != UserKind::Service && seen(user.id));
     people

@@ -4,7 +4,6 @@ use super::CatalogView;
 use super::relation::{Relation, Rows};
 use super::value::{int, list, optional};
 use super::work::{JobView, TransactionView};
-use crate::catalog::UserKind;
 use crate::catalog::schema::Namespace;
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::{Type, Value};
@@ -69,7 +68,7 @@ fn quorum(view: &CatalogView) -> Rows {
 
 /// As in `pg_stat_activity`, only admins see who the clients of other users are.
 fn transactions(view: &CatalogView) -> Rows {
-    let is_admin = view.user.kind == UserKind::Admin;
+    let is_admin = view.is_admin();
     let row = |open: TransactionView| {
         let client = open.client.as_ref();
         let shown = client.filter(|it| is_admin || it.user == view.user.name);
@@ -115,7 +114,7 @@ fn jobs(view: &CatalogView) -> Rows {
             job.seconds_left.map_or(Value::Null, Value::Float),
         ]
     };
-    let is_shown = |job: &&JobView| job.cluster.is_some() || view.user.kind == UserKind::Admin;
+    let is_shown = |job: &&JobView| job.cluster.is_some() || view.is_admin();
     Rows::new(
         &[],
         view.live.jobs().iter().filter(is_shown).map(row).collect(),

@@ -12,6 +12,7 @@ use super::found::PORTION_BYTES;
 use super::queries::CHILD;
 use super::target::Target;
 use super::triggers::RowEvent;
+use crate::catalog::authors::Authors;
 use crate::catalog::schema::Table;
 use crate::catalog::trigger::Event;
 use crate::error::Result;
@@ -32,6 +33,8 @@ use crate::types::{Array, Row, Type, Value, row_bytes};
 
 /// The state of a COPY.
 pub struct Copying {
+    /// Those who have written the defaults, checks and triggers of the table.
+    pub authors: Authors,
     pub table: Arc<Table>,
     pub columns: Vec<usize>,
     pub filter: Option<Box<(Expression, RelationId)>>,

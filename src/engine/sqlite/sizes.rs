@@ -19,8 +19,9 @@ const PAGES: &str =
     "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
     FROM dbstat('main') WHERE name = ?";
 
-const FILE: &str =
-    "SELECT page_count * page_size, 0 FROM pragma_page_count, pragma_page_size WHERE ? IS NOT NULL";
+/// Free pages do not count: new rows use them before the file grows.
+const FILE: &str = "SELECT (page_count - freelist_count) * page_size, 0
+    FROM pragma_page_count, pragma_freelist_count, pragma_page_size WHERE ? IS NOT NULL";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {

@@ -61,6 +61,8 @@ pub(super) async fn create_named(
     if name == SYSTEM_CLUSTER {
         return Err(wrong(format!("cluster name {name} is reserved")));
     }
+    let allowed = caller.user.check_creates_databases();
+    allowed.map_err(|error| Failure::request(&error))?;
     let created = http
         .dispatch
         .create_cluster(name, caller.user.id, request)

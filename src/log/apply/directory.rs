@@ -57,13 +57,14 @@ impl Machine {
                 cluster.access = access.clone();
             }
             Command::RenameUser { id, name } => self.rename_user(*id, name)?,
-            Command::RenameCluster { id, name } => {
-                let owner = self.cluster(*id)?.owner;
-                self.refuse_duplicate(*id, name, owner)?;
-                let cluster = self.cluster_mut(*id).ok_or_else(no_cluster)?;
-                cluster.name.clone_from(name);
-            }
+            Command::RenameCluster { id, name } => self.rename_cluster(*id, name)?,
             Command::SetOwner { clusters, owner } => self.set_owner(clusters, *owner)?,
+            Command::BindName { cluster, users } => {
+                Arc::make_mut(&mut self.catalog).rebind_name(*cluster, users);
+            }
+            Command::SetLimit { limit, user, value } => {
+                Arc::make_mut(&mut self.catalog).set_limit(*limit, *user, *value);
+            }
             other => {
                 let message = format!("{other:?} does not change the catalog");
                 return Err(Error::internal(message));
@@ -71,7 +72,9 @@ impl Machine {
         }
         if !matches!(command, Command::Replica { .. }) {
             self.admit_guests();
-            Arc::make_mut(&mut self.catalog).forget_defaults();
+            let catalog = Arc::make_mut(&mut self.catalog);
+            catalog.forget_defaults();
+            catalog.bind_names();
         }
         Ok(Answer::default())
     }
@@ -269,6 +272,14 @@ impl Machine {
         Ok(())
     }
 
+    fn rename_cluster(&mut self, id: ClusterId, name: &str) -> Result<()> {
+        let owner = self.cluster(id)?.owner;
+        self.refuse_duplicate(id, name, owner)?;
+        let cluster = self.cluster_mut(id).ok_or_else(no_cluster)?;
+        name.clone_into(&mut cluster.name);
+        Ok(())
+    }
+
     fn set_owner(&mut self, clusters: &[ClusterId], owner: UserId) -> Result<()> {
         if !self.catalog.users.contains_key(&owner) {
             return Err(no_user(owner));
@@ -282,6 +293,8 @@ impl Machine {
             }
         }
         for id in clusters {
+            let old = self.cluster(*id)?.clone();
+            Arc::make_mut(&mut self.catalog).move_name(&old.name, old.owner, owner);
             if let Some(cluster) = self.cluster_mut(*id) {
                 cluster.owner = owner;
                 cluster.access.retain(|user| *user != owner);
@@ -316,6 +329,7 @@ impl Machine {
         }
         self.expect_unnamed(user)?;
         self.forget_role(id);
+        Arc::make_mut(&mut self.catalog).forget_limits(id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters

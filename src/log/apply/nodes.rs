@@ -17,6 +17,7 @@ impl Machine {
             address,
             peer,
             replicas,
+            memory,
             version,
         } = command
         else {
@@ -47,6 +48,7 @@ impl Machine {
                 address: address.clone(),
                 peer: peer.clone(),
                 replicas: *replicas,
+                memory: *memory,
                 since: index,
                 boot,
                 version: version.clone(),

@@ -18,6 +18,14 @@ const REQUESTS_MAX: usize = 65_536;
 /// Fewer are kept if their results have more bytes than this.
 const BYTES_MAX: usize = 16 << 20;
 
+/// The memory for the request ids of all data clusters together, and that which one takes
+/// besides its result. Beyond it, the data cluster that keeps the most forgets its oldest.
+const ALL_REQUESTS_BYTES_MAX: usize = 48 << 20;
+const REQUEST_BYTES: usize = 256;
+
+/// The same for notifications.
+const ALL_NOTIFICATIONS_BYTES_MAX: usize = 8 << 20;
+
 /// Stands for the transaction of an entry that changes the catalog. No node has the id 0.
 const NO_TRANSACTION: TransactionId = TransactionId {
     node: NodeId(0),
@@ -136,6 +144,12 @@ impl Receipts {
             if let Some(phase) = &receipt.phase {
                 signals.prepared.note(index, transaction, phase);
             }
+            while let Some(largest) = largest_beyond(
+                &mut self.signals,
+                Signals::bytes,
+                ALL_NOTIFICATIONS_BYTES_MAX,
+            ) && largest.forget_oldest()
+            {}
         }
         if let Some(relayed) = receipt.relayed {
             self.sessions
@@ -146,6 +160,11 @@ impl Receipts {
                 .entry(cluster)
                 .or_default()
                 .insert(request, logged(), REQUESTS_MAX);
+            let bytes = |kept: &Newest<u128>| kept.bytes + kept.by_key.len() * REQUEST_BYTES;
+            while let Some(largest) =
+                largest_beyond(&mut self.clients, bytes, ALL_REQUESTS_BYTES_MAX)
+                && largest.forget_oldest()
+            {}
         }
     }
 
@@ -182,6 +201,18 @@ impl Receipts {
     }
 }
 
+/// What the data cluster with the most bytes keeps, if all together have more than `limit`.
+fn largest_beyond<T>(
+    all: &mut BTreeMap<ClusterId, T>,
+    bytes: impl Fn(&T) -> usize,
+    limit: usize,
+) -> Option<&mut T> {
+    if all.values().map(&bytes).sum::<usize>() <= limit {
+        return None;
+    }
+    all.values_mut().max_by_key(|kept| bytes(kept))
+}
+
 impl<K: Ord + Copy> Newest<K> {
     fn insert(&mut self, key: K, logged: LoggedReceipt, count_max: usize) {
         let index = logged.index;
@@ -190,12 +221,17 @@ impl<K: Ord + Copy> Newest<K> {
             self.uncount(key, &earlier);
         }
         self.by_age.insert((index, key));
-        while (self.by_key.len() > count_max || self.bytes > BYTES_MAX)
-            && let Some((index, oldest)) = self.by_age.pop_first()
-        {
-            self.forgotten = index;
-            self.remove(oldest);
-        }
+        while (self.by_key.len() > count_max || self.bytes > BYTES_MAX) && self.forget_oldest() {}
+    }
+
+    /// Returns whether there was a receipt to forget.
+    fn forget_oldest(&mut self) -> bool {
+        let Some((index, oldest)) = self.by_age.pop_first() else {
+            return false;
+        };
+        self.forgotten = index;
+        self.remove(oldest);
+        true
     }
 
     fn remove(&mut self, key: K) {

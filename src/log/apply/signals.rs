@@ -75,12 +75,22 @@ impl Signals {
                 self.notifications.insert(turn, (transaction, all));
             }
         }
-        while self.bytes > NOTIFICATION_BYTES_MAX
-            && let Some((turn, (_, all))) = self.notifications.pop_first()
-        {
-            self.bytes -= Notification::bytes_of(&all);
-            self.forgotten = self.forgotten.max(turn);
-        }
+        while self.bytes > NOTIFICATION_BYTES_MAX && self.forget_oldest() {}
+    }
+
+    /// The size of the notifications.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether there were notifications to forget.
+    pub(super) fn forget_oldest(&mut self) -> bool {
+        let Some((turn, (_, all))) = self.notifications.pop_first() else {
+            return false;
+        };
+        self.bytes -= Notification::bytes_of(&all);
+        self.forgotten = self.forgotten.max(turn);
+        true
     }
 
     pub(super) fn void(&mut self, transaction: TransactionId) {

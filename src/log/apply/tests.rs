@@ -550,6 +550,7 @@ fn node_ids_and_names_are_unique() {
         name: name.to_owned(),
         address: address.to_owned(),
         peer: None,
+        memory: 0,
         replicas: 1,
         version: None,
     };

@@ -29,6 +29,7 @@ fn a_single_node_leads_and_restores_its_state() {
             name: "one".to_owned(),
             address: "127.0.0.1:1".to_owned(),
             peer: None,
+            memory: 0,
             replicas: 1,
             version: None,
         };

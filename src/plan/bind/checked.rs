@@ -1,5 +1,7 @@
 //! What the binder keeps in order to check the rights of a statement.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::actor::Actor;
@@ -22,6 +24,8 @@ pub(super) struct Checked {
     pub(super) policies: Vec<(ObjectId, bool)>,
     /// The targets of writes whose rights are limited and have not been applied yet.
     pub(super) unsecured: Vec<RelationId>,
+    /// The oids of the routines that the statement calls, and of the views that it names.
+    pub(super) code: RefCell<BTreeSet<u32>>,
 }
 
 /// A table or view, and who uses it.
@@ -49,6 +53,7 @@ impl Checked {
             barriers: Vec::new(),
             policies: Vec::new(),
             unsecured: Vec::new(),
+            code: RefCell::default(),
         }
     }
 

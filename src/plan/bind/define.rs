@@ -60,6 +60,8 @@ pub(super) struct Definer<'a> {
     pub(super) names: Assigned,
     /// Whether the statement names its table with ONLY, and so leaves out the partitions.
     pub(super) is_only: bool,
+    /// The routine that CREATE OR REPLACE has written anew, so that it loses its earlier authors.
+    pub(super) replaced_routine: Option<ObjectId>,
 }
 
 impl Binder<'_> {
@@ -84,6 +86,7 @@ impl Binder<'_> {
             on_commit: None,
             names: Assigned::default(),
             is_only: false,
+            replaced_routine: None,
             namespace: Namespace::Public,
         };
         let tag = self.define_with(&mut definer, statement).map_err(|error| {
@@ -160,6 +163,7 @@ impl Binder<'_> {
         definer.rewrite_policies(statement.cascades())?;
         definer.count_cascades();
         definer.put_remarks()?;
+        definer.record_authors()?;
         Ok(tag)
     }
 }

@@ -56,6 +56,10 @@ impl Binder<'_> {
         (binder.variables, binder.as_written, binder.inlined) =
             (Some(names.into()), self.as_written, self.inlined + 1);
         let query = binder.query(query, true).ok()?;
+        self.checked
+            .code
+            .borrow_mut()
+            .extend(binder.checked.code.take());
         let [body] = query.without_clauses()? else {
             return None;
         };

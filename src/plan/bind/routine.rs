@@ -112,6 +112,7 @@ impl Definer<'_> {
             Some(old) if or_replace => {
                 self.check_replacement(&old, routine)?;
                 (routine.id, routine.comment) = (old.id, old.comment.clone());
+                self.replaced_routine = Some(old.id);
             }
             Some(_) => {
                 let message = format!(

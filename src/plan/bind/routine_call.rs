@@ -239,6 +239,7 @@ impl<'a> Binder<'a> {
 
     /// Fails without the privilege EXECUTE. Calls in definitions are checked when they are made.
     pub(super) fn check_call(&self, routine: &Routine) -> Result<()> {
+        self.checked.code.borrow_mut().insert(routine.id.0);
         match self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
             true => Ok(()),
             false => Err(denied(self.binding.schema, routine.id.0)),

@@ -13,6 +13,7 @@ use crate::plan::expression::Expression;
 use crate::plan::parse;
 use crate::plan::query::{Body, Distinct, Select};
 use crate::plan::query::{From, OutputColumn, Query as Bound};
+use crate::plan::statement::LockMode;
 use crate::plan::statement::{
     AdminStatement, Copy as Planned, CopyDirection, CopyFormat, CopyHeader, ExplainFormat,
     SessionStatement, Statement as PlannedStatement, TransactionStatement,
@@ -153,10 +154,12 @@ impl Binder<'_> {
         ))
     }
 
-    pub(super) fn lock(&mut self, paths: &[Path], exclusive: bool, no_wait: bool) -> Outcome {
+    pub(super) fn lock(&mut self, paths: &[Path], mode: LockMode, no_wait: bool) -> Outcome {
         let mut wanted = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
-        if !exclusive {
-            wanted |= Privileges::SELECT | Privileges::INSERT;
+        match mode {
+            LockMode::AccessShare => wanted |= Privileges::SELECT | Privileges::INSERT,
+            LockMode::RowExclusive => wanted |= Privileges::INSERT,
+            LockMode::RowShare | LockMode::Share | LockMode::Exclusive => {}
         }
         for path in paths {
             if !self.use_view(path, wanted)? {
@@ -168,7 +171,7 @@ impl Binder<'_> {
         let tables = self.tables.clone();
         let planned = PlannedStatement::Transaction(TransactionStatement::Lock {
             tables,
-            exclusive,
+            mode,
             no_wait,
         });
         Ok((planned, Vec::new()))

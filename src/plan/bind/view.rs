@@ -32,6 +32,8 @@ impl<'a> Binder<'a> {
         let heading = self
             .locate(path)?
             .and_then(|(namespace, name)| schema.view_named(namespace, name));
+        let named = heading.map(|heading| heading.id.0);
+        self.checked.code.borrow_mut().extend(named);
         Ok(heading.and_then(|it| Some((&**schema.views.get(&it.id)?, it))))
     }
 

@@ -12,6 +12,7 @@ pub(super) struct Definition {
     pub(super) volatility: Volatility,
     pub(super) strict: bool,
     pub(super) has_effects: bool,
+    pub(super) is_outward: bool,
     pub(super) body: FunctionBody,
 }
 
@@ -75,6 +76,7 @@ const fn define(name: &'static str, signature: &'static str, body: FunctionBody)
         volatility: Volatility::Immutable,
         strict: true,
         has_effects: false,
+        is_outward: false,
         body,
     }
 }
@@ -93,6 +95,12 @@ impl Definition {
 
     pub(super) const fn volatile(mut self) -> Definition {
         self.volatility = Volatility::Volatile;
+        self
+    }
+
+    /// Marks a function that acts on other sessions or on the data cluster as a whole.
+    pub(super) const fn outward(mut self) -> Definition {
+        self.is_outward = true;
         self
     }
 

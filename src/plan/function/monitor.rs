@@ -21,9 +21,14 @@ const SESSIONS: &[Definition] = &[
     scalar("pg_cancel_backend", "int4 -> bool", |call, a| {
         interrupt(call, &a[0], Interrupt::Cancel)
     })
-    .with_effects(),
-    scalar("pg_terminate_backend", "int4 -> bool", terminate).with_effects(),
-    scalar("pg_terminate_backend", "int4 int8 -> bool", terminate).with_effects(),
+    .with_effects()
+    .outward(),
+    scalar("pg_terminate_backend", "int4 -> bool", terminate)
+        .with_effects()
+        .outward(),
+    scalar("pg_terminate_backend", "int4 int8 -> bool", terminate)
+        .with_effects()
+        .outward(),
     scalar("pg_blocking_pids", "int4 -> int4[]", |call, a| {
         let blockers = monitor(call)?.blockers(int(&a[0])? as i32).into_iter();
         let blockers = blockers.map(|it| Value::Int(it.into()));
@@ -35,7 +40,8 @@ const SESSIONS: &[Definition] = &[
     scalar("pg_stat_reset", "-> void", |call, _| {
         reset(call, Counters::Database)
     })
-    .volatile(),
+    .volatile()
+    .outward(),
     // Each statement reads the counters anew.
     scalar("pg_stat_clear_snapshot", "-> void", |_, _| {
         Ok(Value::text(""))
@@ -81,7 +87,8 @@ pub(super) const STATEMENTS: &[Definition] =
     &[scalar("pg_stat_statements_reset", "-> void", |call, _| {
         reset(call, Counters::Statements)
     })
-    .volatile()];
+    .volatile()
+    .outward()];
 
 const SIZES: &[Definition] = &[
     scalar("pg_relation_size", "regclass -> int8", own_size).volatile(),
@@ -165,7 +172,9 @@ fn monitor<'a>(call: &'a Call<'_>) -> Result<&'a dyn Monitor> {
 }
 
 fn interrupt(call: &Call<'_>, process: &Value, how: Interrupt) -> Result<Value> {
-    let found = call.effects()?.interrupt(int(process)? as i32, how);
+    let found = call
+        .effects()?
+        .interrupt(int(process)? as i32, how, &call.context.calling.authors);
     found.map(Value::Bool)
 }
 
@@ -182,7 +191,9 @@ fn started_at(call: &Call<'_>, _: &[Value]) -> Result<Value> {
 }
 
 fn reset(call: &Call<'_>, counters: Counters) -> Result<Value> {
-    monitor(call)?.reset(counters).map(|()| Value::text(""))
+    monitor(call)?
+        .reset(counters, &call.context.calling.authors)
+        .map(|()| Value::text(""))
 }
 
 fn own_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
@@ -263,7 +274,9 @@ fn tablespace_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn sum(call: &Call<'_>, all: impl IntoIterator<Item = Stored>) -> Result<Value> {
     let monitor = monitor(call)?;
-    let sizes = all.into_iter().map(|it| monitor.size(it));
+    let sizes = all
+        .into_iter()
+        .map(|it| monitor.size(it, &call.context.calling.authors));
     let bytes = sizes.sum::<Result<Option<u64>>>()?;
     Ok(bytes.map_or(Value::Null, |it| Value::Int(it as i64)))
 }

@@ -179,6 +179,7 @@ fn function(definition: &Definition) -> Function {
         volatility: definition.volatility,
         strict: definition.strict,
         has_effects: definition.has_effects,
+        is_outward: definition.is_outward,
         body: definition.body,
         extension: None,
     }

@@ -71,6 +71,8 @@ impl Routines for Programs {
         step(outer)?;
         let (program, mut context) = (self.get(invocation)?, outer.over(&outer.schema));
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
+        let authors = invocation.authors(&outer.schema, &outer.actor.roles);
+        context.calling.authors.extend(authors.iter());
         if let Some(object) = invocation.definer() {
             context.actor = outer.actor.owner_of(&outer.schema, object);
         }

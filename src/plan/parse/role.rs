@@ -102,7 +102,8 @@ impl Parser<'_> {
                 "login" | "nologin" => attributes.login = is_on,
                 "inherit" | "noinherit" => attributes.inherit = is_on,
                 "bypassrls" | "nobypassrls" => attributes.bypass_row_security = is_on,
-                "createdb" | "nocreatedb" | "nocreaterole" | "noreplication" => {}
+                "createdb" | "nocreatedb" => attributes.createdb = is_on,
+                "nocreaterole" | "noreplication" => {}
                 "in" if is_new && self.take_one_of(&["role", "group"]).is_some() => {
                     options.member_of = self.role_names()?;
                 }

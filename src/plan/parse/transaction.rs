@@ -3,6 +3,7 @@
 use super::Parser;
 use super::lexer::Token;
 use crate::error::Result;
+use crate::plan::statement::LockMode;
 use crate::plan::statement::{
     FetchCount, Isolation, SessionStatement, SettingValue, TransactionModes, TransactionStatement,
 };
@@ -454,7 +455,7 @@ impl Parser<'_> {
         self.expect_keyword("lock")?;
         self.take_keyword("table");
         let tables = self.table_list()?.into_iter().map(|it| it.0).collect();
-        let mut exclusive = true;
+        let mut mode = LockMode::Exclusive;
         if self.take_keyword("in") {
             let start = self.at;
             while !self.is_keyword("mode") && !self.at_end() {
@@ -466,12 +467,15 @@ impl Parser<'_> {
                     _ => None,
                 })
                 .collect();
-            exclusive = match words.join(" ").as_str() {
-                "access share" | "row share" | "row exclusive" | "share" => false,
+            mode = match words.join(" ").as_str() {
+                "access share" => LockMode::AccessShare,
+                "row share" => LockMode::RowShare,
+                "row exclusive" => LockMode::RowExclusive,
+                "share" => LockMode::Share,
                 "share update exclusive"
                 | "share row exclusive"
                 | "exclusive"
-                | "access exclusive" => true,
+                | "access exclusive" => LockMode::Exclusive,
                 _ => {
                     self.at = start;
                     return self.unexpected();
@@ -482,7 +486,7 @@ impl Parser<'_> {
         let no_wait = self.take_keyword("nowait");
         Ok(Statement::Lock {
             tables,
-            exclusive,
+            mode,
             no_wait,
         })
     }

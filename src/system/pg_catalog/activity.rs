@@ -16,9 +16,16 @@ pub(super) const HIDDEN: &str = "<insufficient privilege>";
 
 /// The user's own sessions; for an admin all.
 fn visible(view: &CatalogView) -> impl Iterator<Item = SessionView> {
-    let is_admin = view.user.kind == UserKind::Admin;
     let sessions = view.live.sessions().into_iter();
-    sessions.filter(move |it| is_admin || it.user == view.user.name)
+    sessions.filter(|it| {
+        is_own(view, it) || view.may(|user| user.kind == UserKind::Admin || it.user == user.name)
+    })
+}
+
+/// Whether this is the session that runs the query, which stored code of any author may see.
+fn is_own(view: &CatalogView, session: &SessionView) -> bool {
+    let process = view.context.variables.get("pyql.backend_pid");
+    session.user == view.user.name && process == Some(session.id.to_string())
 }
 
 pub(crate) fn sessions(view: &CatalogView) -> Rows {
@@ -60,8 +67,10 @@ pub(crate) fn sessions(view: &CatalogView) -> Rows {
         }
         .unzip();
         // Statements have values of rows, which admins see only where they are granted access.
-        let may_read =
-            session.user == view.user.name || database.is_some_and(|it| it.admits(view.user.id));
+        let may_read = is_own(view, &session)
+            || view.may(|user| {
+                session.user == user.name || database.is_some_and(|it| it.admits(user.id))
+            });
         vec![
             database.map_or(Value::Null, |it| oid(it.id.oid())),
             database.map_or(Value::Null, |it| Value::text(view.database_name(it))),

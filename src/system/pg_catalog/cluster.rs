@@ -82,7 +82,7 @@ fn visible_users(view: &CatalogView) -> Vec<&User> {
         Role::User(id) => Some(id),
         _ => None,
     }));
-    let admin = view.user.kind == UserKind::Admin;
+    let admin = view.is_admin();
     let users = view.catalog.users.values().map(|user| &**user);
     users
         .filter(|user| user.kind != UserKind::Service && (admin || ids.contains(&user.id)))
@@ -121,8 +121,7 @@ fn roles_with(view: &CatalogView, password: &Value) -> Rows {
             Value::Bool(admin),
             Value::Bool(options.is_none_or(|it| !it.no_inherit)),
             Value::Bool(admin),
-            // All users may create data clusters.
-            Value::Bool(options.is_some_and(|it| !it.no_login)),
+            Value::Bool(options.is_some_and(|it| !it.no_login && !it.no_createdb)),
             Value::Bool(options.is_some_and(|it| !it.no_login)),
             Value::Bool(false),
             Value::Int(-1),
@@ -188,7 +187,7 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
         vec![
             Value::text(user.name.as_str()),
             oid(user.id.oid()),
-            Value::Bool(true),
+            Value::Bool(!user.options.no_createdb),
             Value::Bool(admin),
             Value::Bool(false),
             Value::Bool(user.options.bypasses_row_security),

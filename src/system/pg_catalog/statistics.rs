@@ -9,9 +9,10 @@ use super::super::relation::{Relation, Rows};
 use super::super::statistics::{RowCounts, StatementCounts};
 use super::super::value::{int, oid};
 use super::activity::HIDDEN;
+use crate::auth::rights::is_admin;
+use crate::catalog::Cluster;
 use crate::catalog::extension::STATEMENTS;
 use crate::catalog::schema::{Namespace, Sequence};
-use crate::catalog::{Cluster, UserKind};
 use crate::types::datetime::zone::{self, Listed};
 use crate::types::interval::Interval;
 use crate::types::{Row, Type, Value};
@@ -218,9 +219,8 @@ fn statements(view: &CatalogView) -> Rows {
         "stddev_plan_time",
         "plans",
     ];
-    let sees_all = view.user.kind == UserKind::Admin;
     let row = |it: StatementCounts| {
-        let (id, text) = match sees_all || it.user == view.user.id.oid() {
+        let (id, text) = match view.may(|user| is_admin(user) || it.user == user.id.oid()) {
             true => (Value::Int(it.id), Value::Text(it.text)),
             false => (Value::Null, Value::text(HIDDEN)),
         };

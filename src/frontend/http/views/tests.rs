@@ -61,6 +61,7 @@ fn catalog(last: ReplicaState) -> Catalog {
         name: "node".to_owned(),
         address: "127.0.0.1:80".to_owned(),
         peer: None,
+        memory: 0,
         replicas: 1,
         since: Index(1),
         boot: None,

@@ -1,0 +1,51 @@
+//! The limits on what users can make all nodes keep.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::id::UserId;
+
+/// What a limit counts, and whether for all users together or for the data clusters of one owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Limit {
+    Databases,
+    DatabasesPerUser,
+    /// The encoded size of schemas.
+    DefinitionBytes,
+    DefinitionBytesPerUser,
+    /// The size of one replica of each data cluster.
+    StorageBytesPerUser,
+}
+
+/// The value that an admin has given a limit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Setting {
+    pub limit: Limit,
+    /// `None` for the whole group, or as the default of all users.
+    pub user: Option<UserId>,
+    pub value: u64,
+}
+
+impl Limit {
+    pub const ALL: [Limit; 5] = [
+        Limit::Databases,
+        Limit::DatabasesPerUser,
+        Limit::DefinitionBytes,
+        Limit::DefinitionBytesPerUser,
+        Limit::StorageBytesPerUser,
+    ];
+
+    /// Its name in `pyql.limits` and for `pyql.set_limit`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Limit::Databases => "databases",
+            Limit::DatabasesPerUser => "databases_per_user",
+            Limit::DefinitionBytes => "definition_bytes",
+            Limit::DefinitionBytesPerUser => "definition_bytes_per_user",
+            Limit::StorageBytesPerUser => "storage_bytes_per_user",
+        }
+    }
+
+    pub fn is_per_user(self) -> bool {
+        !matches!(self, Limit::Databases | Limit::DefinitionBytes)
+    }
+}

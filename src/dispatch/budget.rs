@@ -1,0 +1,104 @@
+//! Sets and shows the [limits](crate::catalog::budget), and measures the storage that they bound.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Dispatch;
+use crate::catalog::budget::Limit;
+use crate::catalog::group::FORMAT_BUDGETS;
+use crate::catalog::{Catalog, Cluster};
+use crate::error::Result;
+use crate::leader::cluster::DataCluster;
+use crate::log::command::Command;
+use crate::log::encoded_size;
+use crate::plan::monitor::Stored;
+use crate::types::id::UserId;
+
+/// The interval at which the data clusters with new writes are measured.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+
+impl Dispatch {
+    /// Sets a limit for one user, or as the default. `None` resets it.
+    pub async fn set_limit(
+        &self,
+        limit: Limit,
+        user: Option<UserId>,
+        value: Option<u64>,
+    ) -> Result<()> {
+        self.catalog().expect_format(FORMAT_BUDGETS, "limits")?;
+        self.agree(Command::SetLimit { limit, user, value }).await?;
+        self.measure_storage().await;
+        Ok(())
+    }
+
+    /// The value of a limit for the data clusters of an owner, and how much of it they use.
+    pub(super) fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
+        let catalog = self.catalog();
+        let used = catalog.counted(limit, owner).map(|cluster| match limit {
+            Limit::Databases | Limit::DatabasesPerUser => 1,
+            Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => {
+                encoded_size(&*cluster.schema)
+            }
+            Limit::StorageBytesPerUser => {
+                let served = self.cluster(cluster.id);
+                served.map_or(0, |it| it.sequencer.storage.used.load(Ordering::Relaxed))
+            }
+        });
+        (self.limit(&catalog, limit, owner), used.sum())
+    }
+
+    fn limit(&self, catalog: &Catalog, limit: Limit, owner: UserId) -> Option<u64> {
+        catalog.limit(limit, owner, self.log.disk_bytes().map(|[_, total]| total))
+    }
+
+    pub(super) fn start_measuring(self: &Arc<Self>) {
+        self.repeat("measure storage", MEASURE_EVERY, |dispatch| async move {
+            dispatch.measure_storage().await;
+        });
+    }
+
+    /// Tells each sequencer how much the data clusters of its owner have left.
+    async fn measure_storage(&self) {
+        let catalog = self.catalog();
+        let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
+        for definition in catalog.clusters.values() {
+            if let Ok(cluster) = self.cluster(definition.id) {
+                by_owner
+                    .entry(definition.owner)
+                    .or_default()
+                    .push((definition, cluster));
+            }
+        }
+        for (owner, clusters) in by_owner {
+            let limit = self.limit(&catalog, Limit::StorageBytesPerUser, owner);
+            let mut used = 0;
+            for (definition, cluster) in clusters.iter().filter(|_| limit.is_some()) {
+                used += self.measure(definition, cluster).await;
+            }
+            for (_, cluster) in clusters {
+                cluster.sequencer.storage.allow(limit, used);
+            }
+        }
+    }
+
+    /// The bytes that a data cluster uses. If it cannot be measured now, the last value counts.
+    async fn measure(&self, definition: &Cluster, cluster: &Arc<DataCluster>) -> u64 {
+        let storage = &cluster.sequencer.storage;
+        let measured_at = storage.measured_at.load(Ordering::Relaxed);
+        if definition.last_write.0 > measured_at.max(definition.created_at.0) {
+            let stable = cluster.replicas.stable();
+            let own = cluster.clone();
+            let size = move || {
+                own.statistics
+                    .size(&own.replicas, Stored::Database(own.id.oid()))
+            };
+            if let Ok(Some(size)) = self.runtime.blocking(size).await {
+                storage.used.store(size.bytes, Ordering::Relaxed);
+                storage.measured_at.store(stable.0, Ordering::Relaxed);
+            }
+        }
+        storage.used.load(Ordering::Relaxed)
+    }
+}

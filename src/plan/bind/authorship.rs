@@ -1,0 +1,114 @@
+//! Finds the [authors](crate::catalog::authors) of the stored code that a statement runs, and
+//! records those of the code that it stores.
+
+use std::collections::BTreeSet;
+
+use super::Binder;
+use super::define::Definer;
+use super::scope::Clause;
+use crate::catalog::authors::Authors;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::group::FORMAT_AUTHORS;
+use crate::catalog::rights::RightsChange;
+use crate::catalog::routine::called_in;
+use crate::error::{Error, Result};
+use crate::plan::function::Function;
+use crate::plan::reach::written_tables;
+use crate::plan::statement::Statement;
+use crate::types::id::{ObjectId, TableId};
+
+impl Binder<'_> {
+    /// The authors of the views, policies and routines that the statement uses, and of the code
+    /// of the tables that it may write to.
+    pub(super) fn authors(&self, statement: &Statement) -> Authors {
+        let schema = self.binding.schema;
+        let mut objects = self.checked.code.borrow().clone();
+        if !self.checked.policies.is_empty() || matches!(statement, Statement::Schema(_)) {
+            objects.extend(self.tables.iter().map(|table| table.0));
+        }
+        if !schema.routines.is_empty() {
+            objects.extend(written_tables(statement, schema).iter().map(|id| id.0));
+        }
+        let roles = &self.binding.context.actor.roles;
+        let mut authors = Authors::default();
+        for oid in objects {
+            authors.extend(schema.authors_of(oid, roles).iter());
+        }
+        authors
+    }
+
+    /// Fails with 0A000 if an expression of a table or a domain would act outside the data
+    /// cluster. Such expressions are evaluated without regard to who wrote them.
+    pub(super) fn check_outward(&self, function: &Function) -> Result<()> {
+        let clause = self.scopes.last().map(|scope| scope.clause);
+        let is_definition = matches!(
+            clause,
+            Some(Clause::Check | Clause::Default | Clause::Generated | Clause::Predicate)
+        );
+        let is_stored_expression = self.stored && self.views.is_empty();
+        if function.is_outward && (is_definition || is_stored_expression) {
+            let what = format!("the function {} in this definition", function.name);
+            return Err(Error::unsupported(what));
+        }
+        Ok(())
+    }
+}
+
+impl Definer<'_> {
+    /// Adds the user, and the authors of the code that runs the statement, to the authors of each
+    /// object that the statement has changed.
+    pub(super) fn record_authors(&mut self) -> Result<()> {
+        let context = self.binding.context;
+        if !context.catalog.all_nodes_know(FORMAT_AUTHORS) {
+            return Ok(());
+        }
+        let before = self.binding.schema;
+        let users = [
+            context.catalog.user_named(&context.actor.login),
+            context.actor.user.as_ref(),
+        ];
+        let mut writers = context.calling.authors.clone();
+        writers.extend(users.map(|user| user.map_or(Authors::UNKNOWN, |user| user.id)));
+        let mut changed: BTreeSet<u32> = self.changes.iter().filter_map(changed_object).collect();
+        changed.extend(self.replaced_routine.map(|id| id.0));
+        for oid in changed {
+            if !self.schema.has_code(oid) {
+                continue;
+            }
+            let mut authors = writers.clone();
+            if self.replaced_routine != Some(ObjectId(oid)) {
+                authors.extend(before.recorded_authors(oid).iter());
+            }
+            for source in self.sources_of(oid) {
+                authors.extend(before.recorded_authors(source).iter());
+            }
+            if self.schema.authors.get(&oid) != Some(&authors) {
+                self.change(SchemaChange::Rights(RightsChange::Authors(oid, authors)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The objects whose code is part of an object's: the parent from which a partition has its
+    /// triggers and checks, and the routines in the defaults of a routine's parameters.
+    fn sources_of(&self, oid: u32) -> Vec<u32> {
+        let parent = self.schema.partition_parent(TableId(oid));
+        let routine = self.schema.routines.get(&ObjectId(oid));
+        let parameters = routine.into_iter().flat_map(|routine| &routine.parameters);
+        let defaults = parameters.flat_map(|parameter| &parameter.default);
+        let called = defaults.flat_map(|text| called_in(text)).map(|id| id.0);
+        called.chain(parent.map(|parent| parent.0.0)).collect()
+    }
+}
+
+/// The oid of the object whose code a change may alter.
+fn changed_object(change: &SchemaChange) -> Option<u32> {
+    match change {
+        SchemaChange::PutRoutine(routine) => Some(routine.id.0),
+        SchemaChange::PutView(view) => Some(view.id.0),
+        SchemaChange::Rights(RightsChange::Put(oid, rights)) if !rights.policies.is_empty() => {
+            Some(*oid)
+        }
+        other => other.table().map(|table| table.0),
+    }
+}

@@ -1,0 +1,46 @@
+//! `pyql.limits`: what users may make the nodes keep, and how much of it they use.
+
+use super::CatalogView;
+use super::relation::{Relation, Rows};
+use super::value::{int, optional};
+use crate::auth::rights::is_admin;
+use crate::catalog::budget::Limit;
+use crate::catalog::schema::Namespace;
+use crate::catalog::{User, UserKind};
+use crate::types::{Type, Value};
+
+pub(super) fn relation() -> Relation {
+    let columns = [
+        ("name", Type::Text),
+        ("owner", Type::Text),
+        ("value", Type::Int8),
+        ("used", Type::Int8),
+    ];
+    Relation::new(9020, Namespace::Pyql, "limits", &columns, limits)
+}
+
+/// The limits of the user; for an admin those of all users and of the group.
+fn limits(view: &CatalogView) -> Rows {
+    let row = |limit: Limit, owner: Option<&User>| {
+        let (value, used) = view.live.usage(limit, owner.unwrap_or(&view.user).id);
+        vec![
+            Value::text(limit.name()),
+            optional(owner.map(|owner| owner.name.as_str())),
+            value.map_or(Value::Null, int),
+            int(used),
+        ]
+    };
+    let is_shown = |owner: &&User| {
+        owner.kind != UserKind::Service && view.may(|user| is_admin(user) || user.id == owner.id)
+    };
+    let mut rows = Vec::new();
+    for limit in Limit::ALL {
+        if limit.is_per_user() {
+            let owners = view.catalog.users.values().map(|user| &**user);
+            rows.extend(owners.filter(is_shown).map(|owner| row(limit, Some(owner))));
+        } else if view.is_admin() {
+            rows.push(row(limit, None));
+        }
+    }
+    Rows::new(&[], rows)
+}
