@@ -39,7 +39,7 @@ impl Evaluator<'_> {
                 self.claim_key(rules.table.id, key.claim, *mode, ReadState::Fresh)
                     .await?;
                 if let Some((found, _)) = self.find_unique(rules, &key).await? {
-                    return Err(rules.conflict(&key, &found, &self.context).into());
+                    return Err(self.conflict(rules, &key, &found).into());
                 }
             }
         }
@@ -142,7 +142,7 @@ impl Evaluator<'_> {
             };
             let other = |(row, _): &(Row, ReadState)| !same_values(&rules.key_of(row), &before);
             if let Some((found, _)) = found.filter(other) {
-                return Err(rules.conflict(&key, &found, &self.context).into());
+                return Err(self.conflict(rules, &key, &found).into());
             }
         }
         let after = new.map(|new| rules.key_of(new));
@@ -223,7 +223,7 @@ impl Evaluator<'_> {
             .any(|(old, _)| same_values(&rules.key_of(old), &its_key))
         {
             true => Ok(()),
-            false => Err(rules.conflict(key, &found, &self.context).into()),
+            false => Err(self.conflict(rules, key, &found).into()),
         }
     }
 }

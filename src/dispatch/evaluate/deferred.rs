@@ -148,8 +148,14 @@ impl Evaluator<'_> {
                         .await?;
                 }
             }
-            if !self.holds(&check).await? {
-                return Err(Box::pin(self.broken(&check)).await?.into());
+            if self.holds(&check).await? {
+                continue;
+            }
+            match &check {
+                Deferred::Foreign(check) if check.end == End::Parent => {
+                    Box::pin(self.refuse_children(&check.reference, &check.values)).await?;
+                }
+                _ => return Err(Box::pin(self.broken(&check)).await?.into()),
             }
         }
         Ok(())
@@ -173,11 +179,14 @@ impl Evaluator<'_> {
         Ok(match check {
             Deferred::Unique(check) if check.is_exclusion() => {
                 let found = self.find_excluding_later(check).await?;
-                check
-                    .rules
-                    .conflict(&check.key, &found.ok_or(Interrupted::Stale)?, &self.context)
+                self.conflict(&check.rules, &check.key, &found.ok_or(Interrupted::Stale)?)
             }
-            Deferred::Unique(check) => check.rules.duplicate(&check.key, &self.context),
+            Deferred::Unique(check) => {
+                let error = check.rules.duplicate(&check.key, &self.context);
+                let table = check.rules.table.id;
+                self.transaction
+                    .violation(table, check.key.claim, Mode::KeyShare, error)
+            }
             Deferred::Foreign(check) => {
                 let (reference, values) = (&check.reference, &check.values);
                 let claim = self.parent_claim(reference, values).ok().flatten();

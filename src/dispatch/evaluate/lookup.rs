@@ -9,6 +9,8 @@ use std::sync::Arc;
 use super::evaluator::{Attempt, Evaluator};
 use crate::catalog::schema::Table;
 use crate::dispatch::read;
+use crate::error::Error;
+use crate::leader::claim::Mode;
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::{Rules, UniqueKey};
 use crate::plan::query::Query;
@@ -36,6 +38,13 @@ impl Evaluator<'_> {
         let (index, committed) = self.committed(table, lookup, &key.values).await?;
         let first = committed.into_iter().next();
         Ok(first.map(|row| (row, ReadState::Read(index))))
+    }
+
+    /// The error for a unique or exclusion key that conflicts with the row `found`.
+    pub(super) fn conflict(&self, rules: &Rules, key: &UniqueKey, found: &Row) -> Error {
+        let error = rules.conflict(key, found, &self.context);
+        self.transaction
+            .violation(rules.table.id, key.claim, Mode::KeyShare, error)
     }
 
     /// Returns the latest committed rows without those that the transaction has

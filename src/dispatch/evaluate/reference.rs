@@ -10,7 +10,7 @@ use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
 use crate::leader::deferral::{Deferred, End, ForeignCheck};
-use crate::leader::transaction::ReadState;
+use crate::leader::transaction::{ReadState, concurrent_update};
 use crate::plan::bind::{self, Binding};
 use crate::plan::coerce::{Strength, coerce};
 use crate::plan::constraints::{Reference, Rules};
@@ -138,11 +138,7 @@ impl Evaluator<'_> {
             }
             match action {
                 Action::NoAction => self.remember(reference.clone(), values, End::Parent),
-                Action::Restrict => {
-                    if !self.find_children(reference, &values).await?.1.is_empty() {
-                        return Err(reference.still_referenced(&values, &self.context).into());
-                    }
-                }
+                Action::Restrict => Box::pin(self.refuse_children(reference, &values)).await?,
                 _ => {
                     if action == Action::SetDefault {
                         // The default may be the key that is lost. Even a deferred key checks that now.
@@ -160,6 +156,50 @@ impl Evaluator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Fails if a row still references a key that this transaction has claimed and removed. As in
+    /// PostgreSQL, it first waits for a transaction that deletes that row or changes its keys.
+    pub(super) async fn refuse_children(
+        &mut self,
+        reference: &Reference,
+        values: &[Value],
+    ) -> Attempt<()> {
+        let table = reference.child.id;
+        let mut awaited = None;
+        // No child can be added meanwhile, so each round finds fewer.
+        loop {
+            let (_, children) = self.find_children(reference, values).await?;
+            if children.is_empty() && awaited.is_none() {
+                return Ok(());
+            }
+            let rules = self.rules(&reference.child)?;
+            let key_of = |child: &Row| ClaimKey::primary(table, &rules.key_of(child));
+            if let Some(key) = awaited {
+                if children.iter().any(|child| key_of(child) == key) {
+                    let error = reference.still_referenced(values, &self.context);
+                    let error = self.transaction.violation(table, key, Mode::Update, error);
+                    return Err(error.into());
+                }
+                if self.transaction.changed_since_snapshot(key) {
+                    return Err(concurrent_update().into());
+                }
+            }
+            let Some(key) = children.first().map(key_of) else {
+                return Ok(());
+            };
+            // A transaction that has claimed the whole table has not claimed its keys.
+            self.claim_key(
+                table,
+                ClaimKey::table(table),
+                Mode::RowShare,
+                ReadState::Fresh,
+            )
+            .await?;
+            self.claim_key(table, key, Mode::KeyShare, ReadState::Fresh)
+                .await?;
+            awaited = Some(key);
+        }
     }
 
     /// Fires the statement triggers of the table on which a key was declared, not those of its partitions.

@@ -95,7 +95,7 @@ impl Evaluator<'_> {
                 None => {}
                 // The row was inserted after the lookup above.
                 Some(_) if is_arbiter(target, unique) => return Err(Interrupted::Stale),
-                Some((found, _)) => return Err(rules.conflict(&key, &found, &self.context).into()),
+                Some((found, _)) => return Err(self.conflict(rules, &key, &found).into()),
             }
         }
         touched.insert((rules.table.id, encode::encode_key(&rules.key_of(&row))));

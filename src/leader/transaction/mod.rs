@@ -388,6 +388,21 @@ impl OpenTransaction {
         fixed.is_some_and(|index| self.cluster.claims.changed_since(key, Mode::Update, index))
     }
 
+    /// Returns the error for a constraint that a row of another transaction violates. If this one
+    /// is SERIALIZABLE and has read the table without seeing that change, it is 40001: a repetition
+    /// would see the row. `mode` tells which changes of the key count.
+    pub fn violation(&self, table: TableId, key: ClaimKey, mode: Mode, error: Error) -> Error {
+        let snapshot = self.snapshot_index();
+        let snapshot = snapshot.filter(|_| self.tables_read.contains(&table));
+        if snapshot.is_some_and(|index| self.cluster.claims.changed_since(key, mode, index)) {
+            let message =
+                "could not serialize access due to read/write dependencies among transactions";
+            return Error::new(SqlState::SERIALIZATION_FAILURE, message)
+                .hint("The transaction might succeed if retried.");
+        }
+        error
+    }
+
     pub fn savepoint(&mut self, name: String) {
         let claims = self.cluster.claims.mark(self.owner);
         self.savepoints.push(Savepoint {
