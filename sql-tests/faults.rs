@@ -65,6 +65,7 @@ macro_rules! faults {
 faults! {
     kill: Kill,
     pause: Pause,
+    two_leaders_pause: TwoLeadersPause,
     partition: Partition,
     one_way: OneWay,
     ring: Ring,
@@ -170,6 +171,7 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     ));
     wrong.extend(load.errors_other_than(fault.errors()));
     wrong.extend(load.anomalies().await.unwrap_or_else(|error| vec![error]));
+    wrong.extend(stage.has_no_differences().await.err());
     wrong.extend(stage.replicas_are_equal().await.err());
     wrong.extend(
         crate::cluster::has_logged("panicked").then(|| "a process has panicked".to_owned()),

@@ -5,6 +5,7 @@ pub(crate) mod answers;
 mod changes;
 pub(crate) mod encodings;
 pub(crate) mod failover;
+mod fences;
 pub(crate) mod members;
 mod monitoring;
 pub(crate) mod reads;

@@ -26,6 +26,7 @@ const LOCK: &str = "UPDATE register SET v = v + 1 WHERE k = 1";
 pub(super) enum Fault {
     Kill,
     Pause,
+    TwoLeadersPause,
     Partition,
     OneWay,
     Ring,
@@ -153,6 +154,7 @@ impl<'a> Nemesis<'a> {
                 served
             }
             (Fault::Pause, _) => self.pause(victim).await,
+            (Fault::TwoLeadersPause, _) => self.pause_in_turn(leader).await,
             (Fault::Partition, _) => self.isolate(victim, &[from(victim), to(victim)]).await,
             (Fault::OneWay, 0) => self.isolate(leader, &[to(leader)]).await,
             // The others can still call the leader.
@@ -252,6 +254,20 @@ impl<'a> Nemesis<'a> {
             self.stage.signal(leader, "-CONT");
         }
         served
+    }
+
+    /// The first leader resumes when its successor pauses, which later wakes up deposed.
+    async fn pause_in_turn(&self, first: usize) -> Result<(), String> {
+        self.stage.signal(first, "-STOP");
+        let second = stage::leader_among(&others(first)).await;
+        sleep(Duration::from_millis(700)).await;
+        second
+            .iter()
+            .for_each(|host| self.stage.signal(*host, "-STOP"));
+        self.stage.signal(first, "-CONT");
+        sleep(Duration::from_millis(1300)).await;
+        self.stage.signal(second?, "-CONT");
+        Ok(())
     }
 
     async fn spoil_links(&self, variant: usize) -> Result<(), String> {

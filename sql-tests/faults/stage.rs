@@ -54,8 +54,12 @@ pub(super) async fn is_ready(node: usize) -> Result<(), String> {
 }
 
 pub(super) async fn leader() -> Result<usize, String> {
-    until("one of the three nodes leads", async || {
-        for node in NODES {
+    leader_among(&NODES).await
+}
+
+pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
+    until("one of the nodes leads", async || {
+        for &node in nodes {
             if get(node, "/metrics")
                 .await
                 .is_ok_and(|it| it.contains("\npyql_leader 1"))
@@ -245,6 +249,16 @@ impl Stage {
         .await?;
         self.kill(&[GUEST]);
         Ok(())
+    }
+
+    /// Fails if a repair has kept rows: no fault here damages a replica.
+    pub(super) async fn has_no_differences(&self) -> Result<(), String> {
+        self.is_whole().await?;
+        let kept = until("the differences are read", async || {
+            ask(0, DATABASE, "SELECT d::text FROM pyql.differences d").await
+        })
+        .await?;
+        require(kept.is_empty(), kept)
     }
 
     /// Ends the nodes and compares the files of their replicas.

@@ -45,7 +45,7 @@ impl Applicant {
 const SECOND_MAX: Duration = Duration::from_secs(2);
 
 /// The number of the replica that a description is asked for. It does not exist.
-const NO_REPLICA: ReplicaId = ReplicaId(0);
+pub(super) const NO_REPLICA: ReplicaId = ReplicaId(0);
 
 impl Dispatch {
     /// Adds the database of a program to a data cluster, as a replica that is then

@@ -48,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catalog::{Catalog, Cluster, EngineKind, Place, Replica, SYSTEM_NAMES, User};
 use crate::endpoint::Endpoint;
+use crate::endpoint::fenced::Fenced;
 use crate::endpoint::line::Line;
 use crate::endpoint::remote::Remote;
 use crate::error::{Error, Result, SqlState};
@@ -164,6 +165,7 @@ impl Dispatch {
     pub async fn start(parts: &NodeParts) -> Result<Arc<Dispatch>> {
         let runtime = &parts.runtime;
         let (node, boot) = (parts.log.node(), parts.log.boot());
+        parts.log.confirm_election().await?;
         let opened = parts
             .log
             .propose(Command::Opened {
@@ -174,6 +176,9 @@ impl Dispatch {
             })
             .await?;
         let log = Arc::new(parts.log.under(opened.index));
+        if log.own_term() > opened.term {
+            return Err(Error::unavailable("this node no longer leads"));
+        }
         let leadership = Leadership::new(runtime.clone());
         leadership.opened(opened.index);
         let dispatch = Dispatch::new(parts, log.clone(), leadership.clone());
@@ -249,6 +254,12 @@ impl Dispatch {
     /// Checks with a majority of voters whether this node is still the leader.
     pub async fn prove_leadership(&self) -> Result<()> {
         self.log.prove_leadership().await.map(|_| ())
+    }
+
+    /// Like [`Dispatch::prove_leadership`], but a recent proof is enough. Every answer from the
+    /// catalog needs it, since a leader that wakes from a pause does not know its successor yet.
+    pub async fn confirm_lead(&self) -> Result<()> {
+        self.leadership.confirm(&self.log).await
     }
 
     /// The other nodes; `None` if this one works alone.
@@ -387,7 +398,10 @@ impl Dispatch {
                 self.host.check_memory(replica.id)?;
                 let opened = self.host.open(cluster, replica).await;
                 let failed = |fault| Error::new(SqlState::IO_ERROR, format!("{fault}"));
-                Ok(opened.map_err(failed)?)
+                Ok(Arc::new(Fenced {
+                    replica: opened.map_err(failed)?,
+                    term: self.log.own_term(),
+                }))
             }
             (Place::Embedded(node), Some(peers)) => {
                 let (peers, node) = (peers.clone(), *node);
@@ -415,7 +429,9 @@ impl Dispatch {
 
     fn remote(&self, line: Line, engine: EngineKind, id: (ClusterId, ReplicaId)) -> Remote {
         let space = (self.space.directory.clone(), &self.space.limits);
-        Remote::new(line, engine, &self.runtime, id, space)
+        // A database that is no replica yet may know the terms of another group.
+        let term = (id.1 != joining::NO_REPLICA).then(|| self.log.own_term());
+        Remote::new(line, engine, &self.runtime, id, term, space)
     }
 
     fn replicas(&self, cluster: ClusterId) -> Arc<Replicas> {

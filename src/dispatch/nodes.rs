@@ -17,6 +17,7 @@ impl Dispatch {
     /// The nodes of the group.
     pub(super) fn node_views(&self) -> BTreeMap<NodeId, NodeView> {
         let (voters, followers) = (self.log.voters(), self.log.followers());
+        let rolled_back = self.log.rolled_back();
         let view = |id: NodeId| {
             if id == self.node {
                 let behind = Some(0);
@@ -27,6 +28,7 @@ impl Dispatch {
             }
             let follower = followers.get(&id);
             let state = match follower {
+                _ if rolled_back.contains(&id) => "rolled_back",
                 Some(_) if !voters.contains_key(&id) && self.log.missing().contains_key(&id) => {
                     "missing"
                 }

@@ -116,6 +116,7 @@ impl Dispatch {
     pub(super) async fn tend_voters(&self) -> Result<()> {
         self.note_additions();
         self.log.complete_change().await?;
+        self.log.readmit_rolled_back().await?;
         let (catalog, members) = (self.catalog(), self.log.members());
         for id in members.iter().filter(|it| catalog.was_removed(**it)) {
             self.log.remove_learner(*id).await?;

@@ -8,6 +8,7 @@ use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
 use super::{Copied, CopySource, Endpoint, Fault};
 use crate::engine::sqlite::copy::{copy_path, remove_leftovers};
 use crate::runtime::Runtime;
+use crate::types::id::Term;
 
 /// A replica that the leader calls.
 pub struct Called<'a> {
@@ -17,10 +18,21 @@ pub struct Called<'a> {
     pub beside: &'a Path,
     /// Counts the rows of a copy.
     pub told: Arc<Copied>,
+    /// The term of the leader, which the replica has admitted.
+    pub term: Option<Term>,
 }
 
 impl Called<'_> {
+    /// Fails if a later leader has called meanwhile, since the answer may show its work.
     pub async fn answer(&self, request: Request) -> Outcome {
+        let answer = self.carry_out(request).await?;
+        if let Some(term) = self.term {
+            self.replica.admit(term)?;
+        }
+        Ok(answer)
+    }
+
+    async fn carry_out(&self, request: Request) -> Outcome {
         let replica = self.replica;
         match request {
             Request::Position => replica.position().await.map(Answer::Position),
@@ -109,6 +121,7 @@ impl Called<'_> {
             chain: head.chain,
             path: self.path(head.copy),
             schema: head.schema,
+            term: self.term,
         }
     }
 }

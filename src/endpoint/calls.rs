@@ -7,7 +7,7 @@ use super::message::{self, Answer, Call, CallId, Outcome, PART_BYTES, Request};
 use super::{Copied, Fault};
 use crate::limits::network::transfer_max;
 use crate::runtime::Runtime;
-use crate::types::id::{ClusterId, ReplicaId};
+use crate::types::id::{ClusterId, ReplicaId, Term};
 
 /// The interval at which the process is asked about a call that has no answer yet.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
@@ -24,6 +24,8 @@ pub(super) struct Calls {
     pub(super) runtime: Runtime,
     pub(super) cluster: ClusterId,
     pub(super) replica: ReplicaId,
+    /// See [`Call::term`].
+    pub(super) term: Option<Term>,
 }
 
 impl Calls {
@@ -103,6 +105,7 @@ impl Calls {
             database: self.line.database(),
             request,
             id,
+            term: self.term,
         })
     }
 

@@ -50,7 +50,7 @@ use crate::plan::query::Query;
 use crate::runtime::{Next, Runtime, SharedWorker, Worker};
 use crate::types::Row;
 use crate::types::difference::{Difference, Written};
-use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, UserId};
+use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, Term, UserId};
 use idle::Idle;
 use job::{Job, Pin, Reply};
 use source::File;
@@ -308,6 +308,10 @@ fn unreadable(error: StorageError) -> Fault {
 
 #[async_trait]
 impl Endpoint for Embedded {
+    fn admit(&self, term: Term) -> Result<(), Fault> {
+        self.gate.admit_term(term)
+    }
+
     async fn position(&self) -> Result<Position, Fault> {
         self.ask(Job::Position).await
     }
@@ -478,6 +482,7 @@ impl Endpoint for Embedded {
                     chain: standing.chain,
                     schema,
                     path: target,
+                    term: None,
                 }),
                 Err(error) => {
                     // The incomplete copy is useless.
@@ -505,9 +510,15 @@ impl Endpoint for Embedded {
     async fn keep_differences(&self, source: &CopySource, since: Written) -> Result<u64, Fault> {
         let (own, agreed) = (self.path.clone(), source.path.clone());
         let now = self.runtime.unix_micros();
+        let find = move || difference::find(&own, &agreed, &since, now);
+        let found = self.background.run(find).await.map_err(failed)?;
+        // Rows that a later leader has written meanwhile are no damage.
+        self.gate.check_term(source.term)?;
         let kept = self.kept.clone();
-        let keep = move || kept.add(difference::find(&own, &agreed, &since, now)?);
-        self.background.run(keep).await.map_err(failed)
+        self.background
+            .run(move || kept.add(found))
+            .await
+            .map_err(failed)
     }
 
     fn kept(&self) -> Vec<Difference> {

@@ -30,6 +30,9 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// taken out, and a read that began again would wait for later ones.
 const STABLE_WAIT: Duration = Duration::from_secs(4);
 
+/// The interval at which long work checks whether its leader was replaced.
+const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The state that readers share with the writer's thread.
 pub(super) struct Gate {
     runtime: Runtime,
@@ -54,6 +57,8 @@ pub(super) struct Gate {
     changes: RwLock<Changes>,
     /// The latest delivery that has reached this incarnation.
     latest: Mutex<Option<(Term, Attempt)>>,
+    /// The highest term of a leader that has called, in any incarnation.
+    term: AtomicU64,
 }
 
 /// The index of the last change of each table, stored before the change becomes
@@ -82,6 +87,7 @@ impl Gate {
             moving_log: AtomicBool::new(false),
             changes: RwLock::default(),
             latest: Mutex::default(),
+            term: AtomicU64::new(0),
         }
     }
 
@@ -120,6 +126,35 @@ impl Gate {
         let done = body();
         self.moving_log.store(false, Ordering::Relaxed);
         done
+    }
+
+    /// Notes a call of a leader. Fails if that of a later term has called.
+    pub(super) fn admit_term(&self, term: Term) -> Result<(), Fault> {
+        // Every read comes here, so the common case must not write to shared memory.
+        if self.term.load(Ordering::Acquire) < term.0 {
+            self.term.fetch_max(term.0, Ordering::AcqRel);
+        }
+        self.check_term(Some(term))
+    }
+
+    /// Fails if a later leader has called since the one that has asked for some work. Leaders of
+    /// earlier versions name no term.
+    pub(super) fn check_term(&self, term: Option<Term>) -> Result<(), Fault> {
+        let highest = Term(self.term.load(Ordering::Acquire));
+        if term.is_some_and(|term| term < highest) {
+            return Err(Fault::StaleTerm(highest));
+        }
+        Ok(())
+    }
+
+    /// Completes when [`Gate::check_term`] fails.
+    pub(super) async fn deposed(&self, term: Option<Term>) -> Fault {
+        loop {
+            if let Err(fault) = self.check_term(term) {
+                return fault;
+            }
+            self.runtime.sleep(TERM_CHECK_INTERVAL).await;
+        }
     }
 
     /// Notes a delivery that is about to be applied. Fails if a later one came first.

@@ -53,6 +53,10 @@ pub struct Call {
     /// Set if the leader may ask for its [`Request::Progress`].
     #[serde(default)]
     pub id: Option<CallId>,
+    /// The term of the leader. `None` from earlier versions, and for a database that is no
+    /// replica of the caller's group.
+    #[serde(default)]
+    pub term: Option<Term>,
 }
 
 /// A random number that identifies a call.

@@ -9,6 +9,7 @@ mod calls;
 pub mod channel;
 pub mod directory;
 pub mod embedded;
+pub mod fenced;
 mod fetching;
 mod gate;
 mod kept;
@@ -55,6 +56,12 @@ const NO_QUERIES: ReadError = ReadError::CannotServe("it answers no queries");
 /// One replica of a data cluster, local or remote.
 #[async_trait]
 pub trait Endpoint: Send + Sync {
+    /// Notes that the leader of a term calls. Fails if that of a later term has called before.
+    /// Only the process that has the replica can tell.
+    fn admit(&self, _term: Term) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// The position of the replica in the log, read from its own database.
     async fn position(&self) -> Result<Position, Fault>;
 
@@ -357,7 +364,7 @@ pub enum Fault {
     WrongPosition(Box<Position>),
     #[error("the replica has a new incarnation")]
     Incarnation(Incarnation),
-    #[error("a higher term has delivered")]
+    #[error("the leader of a later term has called it")]
     StaleTerm(Term),
     #[error("the database was changed behind our back: {0}")]
     Tampered(String),
@@ -530,4 +537,12 @@ pub struct CopySource {
     pub chain: u128,
     pub schema: Arc<Schema>,
     pub path: std::path::PathBuf,
+    /// The term of the leader that wants it installed. It is checked again during the work.
+    pub term: Option<Term>,
+}
+
+impl CopySource {
+    fn of_term(self, term: Option<Term>) -> CopySource {
+        CopySource { term, ..self }
+    }
 }

@@ -175,6 +175,9 @@ impl Program {
             return self.describe().await;
         }
         let Opened { replica, reads } = self.replica(call.cluster).await?;
+        if let Some(term) = call.term {
+            replica.admit(term)?;
+        }
         match call.request {
             Request::Release(counters) => {
                 self.end(&*replica, counters).await;
@@ -205,6 +208,7 @@ impl Program {
                     runtime: &self.runtime,
                     replica: &*replica,
                     told,
+                    term: call.term,
                     beside: &copies(&self.directory),
                 };
                 Box::pin(called.answer(request)).await
@@ -419,6 +423,7 @@ mod tests {
             cluster: ClusterId(uuid::Uuid::nil()),
             replica: ReplicaId(1),
             id: None,
+            term: None,
             database: None,
             request: Request::WriteCopy {
                 copy: CopyId(5),

@@ -32,7 +32,9 @@ use crate::limits::NodeLimits;
 use crate::plan::query::Query;
 use crate::runtime::Runtime;
 use crate::types::difference::{Difference, Written};
-use crate::types::id::{ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, UserId};
+use crate::types::id::{
+    ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, Term, UserId,
+};
 use crate::types::piece::{self, Pieces};
 
 /// The time limit for calls that the replica answers from memory.
@@ -75,6 +77,7 @@ impl Remote {
         engine: EngineKind,
         runtime: &Runtime,
         (cluster, replica): (ClusterId, ReplicaId),
+        term: Option<Term>,
         (directory, limits): (PathBuf, &Arc<NodeLimits>),
     ) -> Remote {
         let calls = Arc::new(Calls {
@@ -82,6 +85,7 @@ impl Remote {
             runtime: runtime.clone(),
             cluster,
             replica,
+            term,
         });
         Remote {
             fetching: Fetching::new(&calls, directory.clone(), limits),
@@ -352,6 +356,7 @@ impl Endpoint for Remote {
             chain: head.chain,
             schema: head.schema,
             path,
+            term: None,
         })
     }
 

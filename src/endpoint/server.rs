@@ -323,6 +323,10 @@ async fn take_pins(pins: &mut Vec<Pin>, at: Index) {
 
 #[async_trait]
 impl Endpoint for InServer {
+    fn admit(&self, term: Term) -> Result<(), Fault> {
+        self.gate.admit_term(term)
+    }
+
     async fn position(&self) -> Result<Position, Fault> {
         let mut state = self.lock_soon(&self.state).await?;
         self.check_in(&mut state).await?;
@@ -360,6 +364,7 @@ impl Endpoint for InServer {
         if request.term < state.term {
             return Err(Fault::StaleTerm(state.term));
         }
+        self.gate.check_term(Some(request.term))?;
         state.term = request.term;
         self.gate.check_attempt(&request)?;
         // With entries, the check is a part of their transaction.
@@ -400,6 +405,7 @@ impl Endpoint for InServer {
             chain: snapshot.standing.chain,
             schema: snapshot.schema.clone(),
             path,
+            term: None,
         })
     }
 
@@ -418,7 +424,15 @@ impl Endpoint for InServer {
             copied.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
         };
-        let copied = copied.await;
+        let copied = tokio::select! {
+            biased;
+            fault = self.gate.deposed(source.term) => Err(fault),
+            copied = copied => copied,
+        };
+        if matches!(copied, Err(Fault::StaleTerm(_))) {
+            // Closing the connection takes back what was loaded.
+            state.writer = None;
+        }
         copy::discard(&source.path);
         copied?;
         self.begin_incarnation(state);
@@ -433,12 +447,18 @@ impl Endpoint for InServer {
         let own = self.copy_out(Arc::default()).await?.path;
         let (agreed, kept) = (source.path.clone(), self.kept.clone());
         let now = self.runtime.unix_micros();
-        let keep = move || {
+        let find = move || {
             let found = difference::find(&own, &agreed, &since, now);
             copy::discard(&own);
-            kept.add(found?)
+            found
         };
-        self.runtime.blocking(keep).await.map_err(failed)
+        let found = self.runtime.blocking(find).await.map_err(failed)?;
+        // Rows that a later leader has written meanwhile are no damage.
+        self.gate.check_term(source.term)?;
+        self.runtime
+            .blocking(move || kept.add(found))
+            .await
+            .map_err(failed)
     }
 
     fn kept(&self) -> Vec<Difference> {

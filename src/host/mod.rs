@@ -247,6 +247,14 @@ impl Host {
         }
         let told = self.running.begin(call.id);
         let replica = self.called(call.cluster, call.replica).await?;
+        if let Some(term) = call.term {
+            // The log remembers later terms across restarts.
+            let known = self.log.term();
+            if term < known {
+                return Err(Fault::StaleTerm(known));
+            }
+            replica.admit(term)?;
+        }
         match call.request {
             Request::Apply(order) => {
                 let apply = self.delivered(call.cluster, order).await?;
@@ -260,6 +268,7 @@ impl Host {
                     runtime: &self.runtime,
                     replica: &*replica,
                     told,
+                    term: call.term,
                     beside: replica.path(),
                 };
                 called.answer(request).await

@@ -24,12 +24,14 @@ mod pieces;
 mod presence;
 mod raft;
 mod recovery;
+mod rollback;
 mod sender;
 mod snapshot;
 mod start;
 mod state_machine;
 mod store;
 mod tenure;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -55,6 +57,7 @@ use self::start::{identify, raft_config};
 use self::state_machine::StateMachine;
 use self::store::{Identity, Store};
 use self::tenure::Tenure;
+use self::witness::Witness;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, Runtime, TaskSet};
 use crate::types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
@@ -92,6 +95,7 @@ pub struct Log {
     leadership: watch::Receiver<Leadership>,
     hearing: Arc<Hearing>,
     contacts: Arc<Contacts>,
+    witness: Arc<Witness>,
     presence: Arc<Presence>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
     budget: Arc<tokio::sync::Mutex<Budget>>,
@@ -155,12 +159,15 @@ impl Log {
         let machine = StateMachine::load(&runtime, &store)
             .await
             .map_err(|error| unreadable(&config.directory, &error))?;
+        let boot = Boot(runtime.random_u64());
+        let witness = Witness::load(&store, boot).await.map_err(fatal)?;
         let (leaders, leadership) = watch::channel(Leadership::default());
         let network = Network {
             identity,
             hearing: Hearing::new(&runtime, leadership.clone()),
             transport: config.transport.clone(),
             boots: Arc::default(),
+            witness: witness.clone(),
             contacts: Arc::default(),
             tasks: TaskSet::new(&runtime),
         };
@@ -178,7 +185,8 @@ impl Log {
         machine.set_running();
         watch_leadership(&raft, leaders, &tasks);
         let log = Arc::new(Log {
-            boot: Boot(runtime.random_u64()),
+            boot,
+            witness,
             hearing: network.hearing.clone(),
             runtime,
             identity,
@@ -194,6 +202,7 @@ impl Log {
         });
         log.watch_floor();
         log.watch_room();
+        log.keep_witness();
         log.watch_presence(network.clone());
         log.watch_elections(network);
         if init {
@@ -454,7 +463,7 @@ impl Log {
     /// Handles a call from another node, received through its [`Transport`].
     pub async fn receive(&self, body: &[u8]) -> Option<Vec<u8>> {
         let own = (self.identity, self.boot);
-        network::receive(&self.raft, own, &self.hearing, body).await
+        network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
     }
 
     /// Lets all nodes delete the entries up to `floor`, or fewer if open
@@ -521,7 +530,9 @@ impl Log {
         let log = self.clone();
         let others = move || {
             let mut voters = log.voters();
-            voters.remove(&log.node())?;
+            voters
+                .remove(&log.node())
+                .filter(|_| !log.is_rolled_back())?;
             let others = voters.into_iter().map(|(id, address)| {
                 let other = (!log.is_quiet(id)).then(|| network.connection(id.0, address));
                 async move { other?.pulse().await }.boxed()

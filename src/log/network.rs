@@ -30,6 +30,7 @@ use super::contact::Contacts;
 use super::election::{Hearing, Pulse};
 use super::raft::{Group, SnapshotMeta, Vote};
 use super::store::Identity;
+use super::witness::{Report, Witness};
 use crate::runtime::{Runtime, TaskSet};
 use crate::types::id::{Boot, NodeId};
 
@@ -71,6 +72,8 @@ struct Envelope {
     /// The target's boot; `None` until the sender knows it.
     boot: Option<Boot>,
     request: Request,
+    #[serde(default)]
+    report: Option<Report>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,6 +107,8 @@ struct Reply {
     since_support: Option<Duration>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_full_disk: bool,
+    #[serde(default)]
+    report: Option<Report>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,7 +117,8 @@ pub(super) enum Response {
     Vote(Result<VoteResponse<u64>, RaftError<u64>>),
     Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
     Pulse(Pulse),
-    /// The call was for another node, or for another boot of this one.
+    /// The call was for another node or for another boot of this one, or one of the two nodes is
+    /// rolled back.
     Misdirected,
 }
 
@@ -121,6 +127,7 @@ pub(super) async fn receive(
     raft: &Raft<Group>,
     (identity, boot): (Identity, Boot),
     hearing: &Hearing,
+    witness: &Witness,
     body: &[u8],
 ) -> Option<Vec<u8>> {
     let envelope: Envelope = match codec::decode(body) {
@@ -130,8 +137,9 @@ pub(super) async fn receive(
             return None;
         }
     };
-    let is_for_this_node = envelope.group == identity.group
-        && envelope.target == identity.node
+    let is_member = envelope.group == identity.group && envelope.target == identity.node;
+    let is_for_this_node = is_member
+        && witness.hear(envelope.sender, envelope.report)
         && envelope.boot.is_none_or(|known| known == boot);
     let response = if is_for_this_node {
         let response = answer(raft, hearing, envelope.request).await;
@@ -152,6 +160,7 @@ pub(super) async fn receive(
         response,
         since_support,
         has_full_disk: hearing.has_full_disk(),
+        report: is_member.then(|| witness.report_for(envelope.sender)),
     })
     .ok()
 }
@@ -194,6 +203,7 @@ pub(super) struct Network {
     pub(super) boots: Arc<Mutex<HashMap<u64, Boot>>>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) hearing: Arc<Hearing>,
+    pub(super) witness: Arc<Witness>,
     pub(super) tasks: TaskSet,
 }
 
@@ -259,6 +269,7 @@ impl Connection {
             target: self.target,
             boot: network.boots.lock().get(&self.target).copied(),
             request,
+            report: Some(network.witness.report_for(self.target)),
         };
         let body = codec::encode(&envelope);
         let body = body.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
@@ -317,6 +328,10 @@ impl Connection {
         let reply = codec::decode(&answer);
         let reply: Reply = reply.map_err(|error| NoAnswer::Network(NetworkError::new(&error)))?;
         network.boots.lock().insert(self.target, reply.boot);
+        if !network.witness.hear(self.target, reply.report) {
+            let reason = AnyError::error("one of the two nodes is rolled back");
+            return Err(NoAnswer::Unreachable(Unreachable::new(&reason)));
+        }
         network.contacts.note_disk(self.target, reply.has_full_disk);
         if matches!(&reply.response, Response::Vote(Ok(vote)) if vote.vote_granted) {
             network

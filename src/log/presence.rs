@@ -215,6 +215,9 @@ impl Log {
         drop(others);
         let reason = is_removed
             .then(|| format!("node {own} was removed from its group"))
+            .or_else(|| {
+                self.is_rolled_back().then(|| format!("node {own} is not in quorum: it was started from an older copy of its directory"))
+            })
             .or(reason);
         self.hearing.set_cut_off(reason.is_some());
         // Heartbeats of a leader without a majority would keep others from electing one.

@@ -13,6 +13,7 @@ use super::fatal;
 use super::raft::{Entry, LogId, Proposal, Vote};
 use super::state_machine::StateMachine;
 use super::store::{Identity, Store};
+use super::witness::Record;
 use crate::error::Result;
 use crate::runtime::Runtime;
 use crate::types::id::{ClusterId, Index, NodeId};
@@ -94,6 +95,9 @@ impl StoppedLog {
             ),
             entry(2, EntryPayload::Membership(alone)),
         ];
+        // A node that was rolled back has nobody left who could readmit it.
+        let forgotten = self.machine.store().save_witness(&Record::default()).await;
+        forgotten.map_err(fatal)?;
         self.machine
             .store()
             .force(Vote::new_committed(term, node), &entries)

@@ -61,6 +61,14 @@ impl Log {
         self.tenure.as_ref().map(|it| it.opening)
     }
 
+    /// The term in which [`Log::under`] was called. Unlike [`Log::term`], it does not change when
+    /// another node is elected, so it is the term for calls to replicas.
+    pub fn own_term(&self) -> Term {
+        self.tenure
+            .as_ref()
+            .map_or_else(|| self.term(), |tenure| tenure.term)
+    }
+
     /// A time after which no earlier leader has proven its leadership; `None` if there are no
     /// other nodes.
     ///

@@ -437,7 +437,10 @@ impl Session {
             ));
         }
         if !ends_block(&plan.statement)
-            && let Err(error) = self.check_access()
+            && let Err(error) = self
+                .confirm_catalog()
+                .await
+                .and_then(|()| self.check_access())
         {
             self.fail();
             return Err(error);

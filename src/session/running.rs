@@ -196,6 +196,15 @@ impl Session {
         })
     }
 
+    /// Fails with 57P03 if the catalog of this node may be out of date, unless the session accepts
+    /// stale reads.
+    pub async fn confirm_catalog(&self) -> Result<()> {
+        match self.parsed.consistency {
+            Consistency::Any | Consistency::Session => Ok(()),
+            Consistency::Strong | Consistency::Quorum => self.dispatch.confirm_lead().await,
+        }
+    }
+
     pub(super) async fn level(&self) -> Result<Level> {
         Ok(match self.parsed.consistency {
             Consistency::Any => Level::Any,

@@ -80,6 +80,10 @@ fn node(node: &Examined, has_leader: bool) -> Option<Finding> {
             says("does not tell its clock, disk and certificate"),
             "Upgrade it. If it has the same version, it has not heard of this admin yet.",
         ),
+        Some(vitals) if vitals.is_rolled_back => Finding::problem(
+            says("was started from an older copy of its directory, and has no vote"),
+            "It is readmitted as soon as the other voters are a majority. Start those that are missing.",
+        ),
         Some(vitals) if vitals.ready || !has_leader => return None,
         Some(vitals) if vitals.in_quorum => Finding::warning(
             says("is not ready"),

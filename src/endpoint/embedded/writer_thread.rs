@@ -218,6 +218,7 @@ impl WriterThread {
         if request.term < self.term {
             return Err(Fault::StaleTerm(self.term));
         }
+        self.gate.check_term(Some(request.term))?;
         self.term = request.term;
         self.gate.check_attempt(request)?;
         let gate = Arc::clone(&self.gate);
@@ -370,6 +371,9 @@ impl WriterThread {
         if standing.applied != source.index || standing.chain != source.chain {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
+        // A later leader that calls from here on waits, and then finds a new incarnation.
+        let admitted = self.gate.check_term(source.term);
+        admitted.inspect_err(|_| copy::discard(&source.path))?;
         self.put_back_tables();
         self.close_file();
         let (path, cluster) = (&self.config.path, self.config.cluster);

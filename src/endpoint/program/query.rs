@@ -96,6 +96,7 @@ impl Program {
                 runtime: self.runtime.clone(),
                 cluster,
                 replica: ReplicaId(0),
+                term: None,
             };
             let limits = Arc::new(NodeLimits::new(None, &self.directory));
             Arc::new(Fetching::new(

@@ -85,6 +85,9 @@ pub struct Vitals {
     /// The free and the total bytes of the log's disk.
     pub disk: Option<[u64; 2]>,
     pub refuses_writes: bool,
+    /// Whether it was started from an older copy of its directory, and has no vote.
+    #[serde(default)]
+    pub is_rolled_back: bool,
     /// When the certificate for clients ends; `None` if it was generated.
     pub certificate_ends: Option<i64>,
 }
@@ -105,6 +108,7 @@ async fn vitals(http: &Http) -> Vitals {
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,
         disk: dispatch.log.disk_bytes(),
+        is_rolled_back: dispatch.log.is_rolled_back(),
         refuses_writes: dispatch.log.check_disk_space().is_err(),
         certificate_ends: *dispatch.metrics().certificate_ends.lock(),
         time: dispatch.runtime().unix_micros(),

@@ -45,8 +45,7 @@ pub(super) struct Caller {
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
 pub(super) struct Admin;
 
-/// Like level `cluster`, but also accepts join tokens and does not require a
-/// quorum.
+/// Like level `cluster`, but also accepts join tokens.
 pub(super) struct Joiner(pub(super) Caller);
 
 /// Authentication level `local`: requires this process's own service token.
@@ -76,7 +75,12 @@ impl FromRequestParts<Arc<Http>> for Caller {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Caller, Failure> {
-        let quorum = http.recent_quorum().await;
+        let mut quorum = http.recent_quorum().await;
+        // The users and all else in the catalog may be outdated on a deposed leader.
+        if quorum.in_quorum && http.dispatch.confirm_lead().await.is_err() {
+            quorum.in_quorum = false;
+            quorum.ready = false;
+        }
         if !quorum.in_quorum {
             let body = json!({
                 "message": format!("node {} is not in quorum", quorum.node),
@@ -128,6 +132,8 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
+        let confirmed = http.dispatch.confirm_lead().await;
+        confirmed.map_err(|error| Failure::read(&error))?;
         let (caller, _) = authenticate(http, parts).await?;
         Ok(Joiner(caller))
     }

@@ -54,11 +54,17 @@ pub(super) async fn own_status(
         dispatch.log.missing(),
     );
     let (mut nodes, mut clusters, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+    let rolled_back = dispatch.log.rolled_back();
     for (id, node) in &catalog.nodes {
-        let state = match missing.contains_key(id) {
-            true => "missing",
-            false if *id == dispatch.node() => "asked",
-            false => "reached",
+        let is_asked = *id == dispatch.node();
+        let state = if rolled_back.contains(id) || is_asked && dispatch.log.is_rolled_back() {
+            "rolled_back"
+        } else if missing.contains_key(id) {
+            "missing"
+        } else if is_asked {
+            "asked"
+        } else {
+            "reached"
         };
         nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
     }

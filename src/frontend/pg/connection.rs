@@ -377,7 +377,10 @@ impl Connection {
             b'F' => return self.function_call().await,
             b'P' => self.parse(&frame.body),
             b'B' => self.bind(&frame.body),
-            b'D' => self.describe(&frame.body),
+            b'D' => match self.session.confirm_catalog().await {
+                Ok(()) => self.describe(&frame.body),
+                Err(error) => Err(error.into()),
+            },
             b'E' => self.execute(&frame.body).await,
             b'C' => self.close(&frame.body),
             b'H' => self.wire.flush().await,
@@ -388,7 +391,11 @@ impl Connection {
             ))),
         };
         match done {
-            Err(Stop::Statement(error)) => {
+            Err(Stop::Statement(mut error)) => {
+                if matches!(frame.tag, b'P' | b'B') {
+                    // The error may come from an outdated schema.
+                    error = self.session.confirm_catalog().await.err().unwrap_or(error);
+                }
                 self.skipping = true;
                 self.fail(&error);
                 self.wire.flush().await

@@ -112,7 +112,12 @@ impl Connection {
 
     async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
         self.session.log_statement(sql, None);
-        let (plan, literals) = self.plan_literals(sql)?;
+        let planned = self.plan_literals(sql);
+        if planned.is_err() {
+            // The error may come from an outdated schema.
+            self.session.confirm_catalog().await?;
+        }
+        let (plan, literals) = planned?;
         self.session.show_statement(sql, &plan);
         refuse_if_failed(&self.session, &plan)?;
         if plan.parameters.len() != literals.len() {

@@ -233,7 +233,18 @@ async fn find_leader(
     let mut tries = 0;
     loop {
         let leader = match server.serving.known_role().await? {
-            Role::Leads(dispatch) => return Ok(Leader::Here(dispatch)),
+            // A deposed leader would check the password against outdated users.
+            Role::Leads(dispatch) => match dispatch.confirm_lead().await {
+                Ok(()) => return Ok(Leader::Here(dispatch)),
+                Err(error) if tries == LEADER_TRIES || dispatch.check_term().is_ok() => {
+                    return Err(error);
+                }
+                Err(_) => {
+                    tries += 1;
+                    tokio::time::sleep(LEADER_RETRY).await;
+                    continue;
+                }
+            },
             Role::Follows(leader) => leader,
             Role::Unknown | Role::Failed(_) | Role::CutOff(_) => continue,
         };

@@ -64,7 +64,7 @@ impl Replicas {
         }
         Some(Apply {
             cluster: self.cluster,
-            term: self.log.term(),
+            term: self.log.own_term(),
             incarnation: position.incarnation,
             after: position.applied,
             upto: entry.index,

@@ -131,7 +131,7 @@ impl Replicas {
             Ok(position) => position,
             Err(fault) => {
                 // A replica that was only away may still replay the log.
-                let copy = !matches!(fault, Fault::Unreachable(_));
+                let copy = !matches!(fault, Fault::Unreachable(_) | Fault::StaleTerm(_));
                 return self.failed_for_good(member, fault.to_string(), copy).await;
             }
         };
@@ -302,7 +302,7 @@ impl Replicas {
         let upto = if idle { position.applied } else { upto };
         let request = Apply {
             cluster: self.cluster,
-            term: self.log.term(),
+            term: self.log.own_term(),
             incarnation: position.incarnation,
             after: if idle { position.applied } else { after },
             upto,

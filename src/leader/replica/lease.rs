@@ -7,7 +7,7 @@
 //! may differ by a tenth.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -47,6 +47,9 @@ const REVOKE_WAIT: Duration = Duration::from_millis(50);
 pub struct Leadership {
     runtime: Runtime,
     state: Mutex<State>,
+    /// The time until which the last proof is recent, in nanoseconds since the start. Every
+    /// statement reads it, so it needs no lock.
+    proven_until: AtomicU64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -54,7 +57,6 @@ struct State {
     /// The log entry with which this node's leadership began, and the time when
     /// it was applied.
     opening: Option<(Index, Instant)>,
-    proven: Option<Instant>,
     /// The number of deliveries that were sent.
     attempts: u64,
 }
@@ -64,6 +66,7 @@ impl Leadership {
         Arc::new(Leadership {
             runtime,
             state: Mutex::default(),
+            proven_until: AtomicU64::new(0),
         })
     }
 
@@ -91,21 +94,56 @@ impl Leadership {
     pub async fn prove(&self, log: Arc<Log>) {
         loop {
             match log.prove_leadership().await {
-                Ok(moment) => self.state.lock().proven = Some(moment),
+                Ok(moment) => self.note_proof(moment),
                 Err(error) => tracing::debug!(%error, "leadership not proven"),
             }
             self.runtime.sleep(PROOF_EVERY).await;
         }
     }
 
+    fn note_proof(&self, moment: Instant) {
+        let until = nanoseconds(moment + PROOF_AGE_MAX);
+        self.proven_until.fetch_max(until, Ordering::AcqRel);
+    }
+
+    /// Whether the last proof is so recent that no other node can have been elected since.
+    fn is_proven(&self) -> bool {
+        let until = self.proven_until.load(Ordering::Acquire);
+        #[cfg(test)]
+        if until > 0 && crate::runtime::Rule::FreshProof.is_off() {
+            return true;
+        }
+        nanoseconds(self.runtime.now()) < until
+    }
+
+    /// Fails with 57P03 unless it is certain that no other leader has acknowledged a change.
+    /// Does nothing on a node that follows.
+    pub async fn confirm(&self, log: &Log) -> Result<()> {
+        if self.is_proven() || self.opening().is_none() {
+            return Ok(());
+        }
+        Box::pin(self.prove_now(log)).await
+    }
+
+    async fn prove_now(&self, log: &Log) -> Result<()> {
+        let deadline = self.runtime.now() + CONFIRM_MAX;
+        while !self.is_proven() {
+            match log.prove_leadership().await {
+                Ok(moment) => {
+                    self.note_proof(moment);
+                    break;
+                }
+                Err(error) if self.runtime.now() >= deadline => return Err(error),
+                Err(_) => log.check_tenure()?,
+            }
+            self.runtime.sleep(PROOF_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// The entry with which the leadership began, if leases may be granted now.
     fn may_grant(&self) -> Option<Index> {
-        let state = *self.state.lock();
-        let proven = state.proven?;
-        let fresh = self.runtime.now().since(proven) <= PROOF_AGE_MAX;
-        #[cfg(test)]
-        let fresh = fresh || crate::runtime::Rule::FreshProof.is_off();
-        state.opening.filter(|_| fresh).map(|(index, _)| index)
+        self.opening().filter(|_| self.is_proven())
     }
 
     pub(super) fn opened_at(&self) -> Option<Instant> {
@@ -113,21 +151,14 @@ impl Leadership {
     }
 }
 
+fn nanoseconds(moment: Instant) -> u64 {
+    u64::try_from(moment.elapsed_since_start().as_nanos()).unwrap_or(u64::MAX)
+}
+
 impl Replicas {
     /// Fails with 57P03 unless it is certain that no other leader has acknowledged a write.
     pub async fn confirm_lead(&self) -> Result<()> {
-        let deadline = self.runtime.now() + CONFIRM_MAX;
-        while self.leads()
-            && self.leadership.may_grant().is_none()
-            && let Err(error) = self.log.prove_leadership().await
-        {
-            self.log.check_tenure()?;
-            if self.runtime.now() >= deadline {
-                return Err(error);
-            }
-            self.runtime.sleep(PROOF_EVERY).await;
-        }
-        Ok(())
+        self.leadership.confirm(&self.log).await
     }
 
     /// Makes a strong read of an evaluation that logs nothing. Evaluations need no lease, and see

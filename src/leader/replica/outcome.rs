@@ -81,7 +81,7 @@ impl Replicas {
             .max_by_key(|it| it.endpoint.queries() == Queries::Run)?;
         let request = Apply {
             cluster: self.cluster,
-            term: self.log.term(),
+            term: self.log.own_term(),
             incarnation: member.incarnation()?,
             after: Index(index.0 - 1),
             upto: index,

@@ -47,7 +47,7 @@ impl Replicas {
         match step {
             Ok(more) => more,
             Err(fault) => {
-                let away = matches!(fault, Fault::Unreachable(_));
+                let away = matches!(fault, Fault::Unreachable(_) | Fault::StaleTerm(_));
                 if !self.is_stalled() && !away {
                     tracing::warn!(cluster = %self.cluster, replica = %member.id, %fault, "repair failed");
                 }
@@ -87,7 +87,7 @@ impl Replicas {
         member.update(|status| status.position = None);
         let position = match self.known_position(member).await {
             Ok(position) if self.may_replay(member, &position) => position,
-            Err(fault @ Fault::Unreachable(_)) => return Err(fault),
+            Err(fault @ (Fault::Unreachable(_) | Fault::StaleTerm(_))) => return Err(fault),
             Err(Fault::Tampered(_)) => {
                 member.update(|status| (status.must_copy, status.keep_differences) = (true, true));
                 self.copy(member).await?
@@ -197,7 +197,7 @@ impl Replicas {
             }
             let went_back = || Fault::Tampered("the source went back".to_owned());
             let there = (chunks.index >= stood).then_some(()).ok_or_else(went_back);
-            if let Err(fault) = checked.and(there) {
+            if let Err(fault) = checked.and(there).and(self.still_leads().await) {
                 let _ = self.runtime.disk().remove(&chunks.path);
                 return Err(fault);
             }
@@ -221,6 +221,13 @@ impl Replicas {
             status.row_check = RowCheck::Due;
         });
         Ok(position)
+    }
+
+    /// Fails unless a majority confirms this leader. A deposed one would take the work of its
+    /// successor for damage, on a replica that the successor has not called since its restart.
+    async fn still_leads(&self) -> Result<(), Fault> {
+        let confirmed = self.confirm_lead().await;
+        confirmed.map_err(|error| Fault::Unreachable(error.to_string()))
     }
 
     /// Delivers the missing entries. Marks the replica as in sync once only a

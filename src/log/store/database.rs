@@ -63,6 +63,8 @@ pub(super) enum Key {
     Purged,
     /// The index of the first entry that deliverers may still need.
     First,
+    /// What the node remembers of the progress of others.
+    Witness,
 }
 
 impl Key {
@@ -73,6 +75,7 @@ impl Key {
             Key::Committed => "committed",
             Key::Purged => "purged",
             Key::First => "first",
+            Key::Witness => "witness",
         }
     }
 }

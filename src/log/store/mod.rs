@@ -12,6 +12,7 @@
 
 mod database;
 mod openraft_storage;
+mod progress;
 mod tail;
 mod writer;
 
@@ -21,10 +22,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use self::database::{Change, Key};
+pub(super) use self::progress::Progress;
 use self::tail::Tail;
 use self::writer::{Done, Job, Removal};
 use super::codec;
@@ -64,6 +67,7 @@ struct Shared {
     reader: Arc<Mutex<Connection>>,
     tail: Arc<Mutex<Tail>>,
     marks: Mutex<Marks>,
+    progress: Arc<Mutex<Progress>>,
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
     removal: Arc<Removal>,
@@ -125,7 +129,10 @@ impl Store {
             opened.lock,
         )?;
         let last = opened.marks.last.map_or(0, |id| id.index);
+        let voted = opened.marks.vote.map(Progress::of_vote);
+        let progress = voted.max(opened.marks.last.map(Progress::of_entry));
         let store = Store(Arc::new(Shared {
+            progress: Arc::new(Mutex::new(progress.unwrap_or_default())),
             runtime: runtime.clone(),
             writer,
             reader: Arc::new(Mutex::new(opened.reader)),
@@ -137,6 +144,25 @@ impl Store {
         }));
         store.0.update_removal();
         Ok((store, opened.identity))
+    }
+
+    /// How far the log is on disk.
+    pub(super) fn progress(&self) -> Progress {
+        *self.0.progress.lock()
+    }
+
+    /// Reads what [`Store::save_witness`] has stored.
+    pub(super) async fn witness<T: DeserializeOwned + Send + 'static>(
+        &self,
+    ) -> Result<Option<T>, String> {
+        let reader = self.0.reader.clone();
+        let read = move || database::meta(&reader.lock(), Key::Witness);
+        self.0.runtime.blocking(read).await
+    }
+
+    /// Stores what this node remembers of the progress of others.
+    pub(super) async fn save_witness<T: Serialize + Sync>(&self, record: &T) -> Result<(), String> {
+        self.write(vec![meta(Key::Witness, record)?]).await
     }
 
     /// The free space on the log's disk.

@@ -10,7 +10,7 @@ use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 use super::super::raft::{Entry, Group, LogId, StorageError, Vote};
 use super::database::{Change, Key};
 use super::writer::{Done, Job};
-use super::{Store, encode, meta};
+use super::{Progress, Store, encode, meta};
 
 /// The maximum size of the entries in one message to a follower; a single entry
 /// may be larger.
@@ -99,6 +99,7 @@ impl RaftLogStorage<Group> for Store {
         let change = meta(Key::Vote, vote).map_err(failed)?;
         self.write(vec![change]).await.map_err(failed)?;
         self.0.marks.lock().vote = Some(*vote);
+        self.0.progress.lock().advance(Progress::of_vote(*vote));
         Ok(())
     }
 
@@ -166,7 +167,8 @@ impl RaftLogStorage<Group> for Store {
         let done = Done::Appended {
             flushed: callback,
             tail: self.0.tail.clone(),
-            last: last.index,
+            progress: self.0.progress.clone(),
+            last,
         };
         self.0
             .writer

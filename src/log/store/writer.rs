@@ -12,8 +12,9 @@ use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use super::super::disk_space::Room;
-use super::super::raft::Group;
+use super::super::raft::{Group, LogId};
 use super::database::{self, Change, Checkpoint};
+use super::progress::Progress;
 use super::tail::Tail;
 use crate::runtime::{DirectoryLock, Next, Runtime, Worker};
 
@@ -53,7 +54,8 @@ pub(super) enum Done {
     Appended {
         flushed: LogFlushed<Group>,
         tail: Arc<Mutex<Tail>>,
-        last: u64,
+        progress: Arc<Mutex<Progress>>,
+        last: LogId,
     },
     Reply(oneshot::Sender<Result<(), String>>),
 }
@@ -65,10 +67,12 @@ impl Done {
             Done::Appended {
                 flushed,
                 tail,
+                progress,
                 last,
             } => {
                 if result.is_ok() {
-                    tail.lock().flushed(last);
+                    tail.lock().flushed(last.index);
+                    progress.lock().advance(Progress::of_entry(last));
                 }
                 flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
             }

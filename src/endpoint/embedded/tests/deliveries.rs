@@ -44,6 +44,36 @@ async fn a_delivery_that_was_overtaken_has_no_effect() {
 }
 
 #[tokio::test]
+async fn a_deposed_leader_installs_no_copy() {
+    use crate::endpoint::fenced::Fenced;
+
+    let replica = Replica::new().await;
+    replica.apply(vec![schema(5)]).await.unwrap();
+    let old = replica.embedded.copy_out(Arc::default()).await.unwrap();
+    replica.apply(vec![insert(6)]).await.unwrap();
+    let before = replica.position().await;
+    let embedded = Arc::new(replica.embedded);
+    let [deposed, successor] = [1, 2].map(|term| Fenced {
+        replica: embedded.clone(),
+        term: Term(term),
+    });
+    successor.alive().await.unwrap();
+    let faults = [
+        deposed.position().await.unwrap_err(),
+        deposed.renew(None).await.unwrap_err(),
+        deposed.copy_in(old, Arc::default()).await.unwrap_err(),
+    ];
+    for fault in faults {
+        assert!(matches!(fault, Fault::StaleTerm(Term(2))), "{fault}");
+    }
+    let after = successor.position().await.unwrap();
+    assert_eq!(
+        (after.incarnation, after.applied),
+        (before.incarnation, before.applied)
+    );
+}
+
+#[tokio::test]
 async fn a_delivery_names_place_incarnation_and_term() {
     let replica = Replica::new().await;
     let position = replica.position().await;

@@ -189,6 +189,7 @@ impl Endpoint for Fake {
             chain: position.chain,
             schema: Arc::default(),
             path: PathBuf::from(self.rows.lock().to_string()),
+            term: None,
         })
     }
 

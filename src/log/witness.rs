@@ -1,0 +1,188 @@
+//! Notices a node that was started from an older copy of its directory.
+//!
+//! Such a node has forgotten votes and entries that it has acknowledged, so Raft's promises do not
+//! hold for it. With every call and answer, nodes tell each other how far their logs are on disk,
+//! and each stores the last that it has heard. A node that has started with less than another one
+//! remembers is *rolled back*. It takes no part in Raft until a leader has removed it from the
+//! voters with a majority of the others, and readmits it as a learner.
+//!
+//! Not handled: a majority that consists of rolled-back nodes and of nodes that never heard of
+//! their later states.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::store::{Progress, Store};
+use crate::types::id::Boot;
+
+/// The progress that a node has reported during one of its starts.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Seen {
+    boot: Boot,
+    progress: Progress,
+}
+
+impl Seen {
+    /// Whether a node that has started with this progress has lost something.
+    fn contradicts(&self, boot: Boot, started: Progress) -> bool {
+        self.boot != boot && self.progress > started
+    }
+}
+
+/// What a node tells with each call and answer.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    boot: Boot,
+    started: Progress,
+    progress: Progress,
+    is_rolled_back: bool,
+    is_readmitted: bool,
+    /// What the sender remembers of the receiver.
+    receiver: Option<Seen>,
+    /// The start of the receiver that the sender has removed from the voters.
+    readmits: Option<Boot>,
+}
+
+/// The part of the state that is stored with the log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    others: BTreeMap<u64, Seen>,
+    is_rolled_back: bool,
+}
+
+#[derive(Default)]
+struct State {
+    record: Record,
+    /// Whether a leader has readmitted this node since its start.
+    is_readmitted: bool,
+    /// The other nodes that say that they are rolled back.
+    rolled_back: BTreeMap<u64, Boot>,
+    readmitted: BTreeMap<u64, Boot>,
+}
+
+/// What this node remembers of the others, and whether it is rolled back itself.
+pub(super) struct Witness {
+    store: Store,
+    boot: Boot,
+    started: Progress,
+    state: Mutex<State>,
+}
+
+impl Witness {
+    /// Must be called before anything is written to the log.
+    pub(super) async fn load(store: &Store, boot: Boot) -> Result<Arc<Witness>, String> {
+        let record = store.witness().await?.unwrap_or_default();
+        Ok(Arc::new(Witness {
+            started: store.progress(),
+            store: store.clone(),
+            boot,
+            state: Mutex::new(State {
+                record,
+                ..State::default()
+            }),
+        }))
+    }
+
+    pub(super) fn report_for(&self, node: u64) -> Report {
+        let progress = self.store.progress();
+        let state = self.state.lock();
+        Report {
+            boot: self.boot,
+            started: self.started,
+            progress,
+            is_rolled_back: state.record.is_rolled_back,
+            is_readmitted: state.is_readmitted,
+            receiver: state.record.others.get(&node).copied(),
+            readmits: state.readmitted.get(&node).copied(),
+        }
+    }
+
+    /// Takes note of a node's report, which earlier versions do not send. Returns whether the two
+    /// nodes may work together: neither is rolled back.
+    pub(super) fn hear(&self, node: u64, report: Option<Report>) -> bool {
+        let mut state = self.state.lock();
+        let is_trusted = report.is_none_or(|report| {
+            self.judge_self(&mut state, node, &report);
+            state.judge_other(node, &report)
+        });
+        is_trusted && !state.record.is_rolled_back
+    }
+
+    fn judge_self(&self, state: &mut State, node: u64, report: &Report) {
+        if state.is_readmitted {
+            return;
+        }
+        if report.readmits == Some(self.boot) {
+            tracing::warn!("this node receives the log again, and votes when it has caught up");
+            state.is_readmitted = true;
+            state.record.is_rolled_back = false;
+        } else if !state.record.is_rolled_back
+            && let Some(seen) = report.receiver
+            && seen.contradicts(self.boot, self.started)
+        {
+            tracing::error!(
+                witness = node,
+                "this node was started from an older copy of its directory: it does not vote until the others have readmitted it"
+            );
+            state.record.is_rolled_back = true;
+        }
+    }
+
+    pub(super) fn is_rolled_back(&self) -> bool {
+        self.state.lock().record.is_rolled_back
+    }
+
+    /// The other nodes that wait to be readmitted.
+    pub(super) fn rolled_back(&self) -> BTreeMap<u64, Boot> {
+        self.state.lock().rolled_back.clone()
+    }
+
+    /// Lets a node take part again. Its removal from the voters must be committed.
+    pub(super) fn readmit(&self, node: u64, boot: Boot) {
+        let mut state = self.state.lock();
+        state.rolled_back.remove(&node);
+        state.readmitted.insert(node, boot);
+    }
+
+    pub(super) fn record(&self) -> Record {
+        self.state.lock().record.clone()
+    }
+}
+
+impl State {
+    /// Returns whether the sender of a report can be trusted, and then remembers its progress.
+    fn judge_other(&mut self, node: u64, report: &Report) -> bool {
+        if report.is_rolled_back {
+            let is_due = self.readmitted.get(&node) != Some(&report.boot);
+            if is_due && self.rolled_back.insert(node, report.boot).is_none() {
+                tracing::error!(
+                    node,
+                    "a node was started from an older copy of its directory, and has lost its vote"
+                );
+            }
+            return false;
+        }
+        let mut seen = Seen {
+            boot: report.boot,
+            progress: report.progress,
+        };
+        match self.record.others.get(&node) {
+            // Messages may overtake each other.
+            Some(known) if known.boot == seen.boot => {
+                seen.progress = seen.progress.max(known.progress);
+            }
+            Some(known)
+                if !report.is_readmitted && known.contradicts(seen.boot, report.started) =>
+            {
+                return false;
+            }
+            _ => {}
+        }
+        self.rolled_back.remove(&node);
+        self.record.others.insert(node, seen);
+        true
+    }
+}
