@@ -31,6 +31,14 @@ impl ClaimKey {
         ClaimKey::table(TableId(0))
     }
 
+    /// Returns the key that SERIALIZABLE transactions mark as changed when they commit after
+    /// reading a table.
+    pub fn readers(table: TableId) -> ClaimKey {
+        let mut bytes = [0xfe; 8];
+        bytes[..4].copy_from_slice(&table.0.to_be_bytes());
+        ClaimKey::hashed(table, &bytes)
+    }
+
     /// The highest bit is set for keys of temporary tables.
     fn hashed(table: TableId, bytes: &[u8]) -> ClaimKey {
         ClaimKey(

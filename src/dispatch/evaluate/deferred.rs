@@ -184,8 +184,7 @@ impl Evaluator<'_> {
             Deferred::Unique(check) => {
                 let error = check.rules.duplicate(&check.key, &self.context);
                 let table = check.rules.table.id;
-                self.transaction
-                    .violation(table, check.key.claim, Mode::KeyShare, error)
+                self.transaction.duplicate(table, check.key.claim, error)
             }
             Deferred::Foreign(check) => {
                 let (reference, values) = (&check.reference, &check.values);

@@ -10,7 +10,6 @@ use super::evaluator::{Attempt, Evaluator};
 use crate::catalog::schema::Table;
 use crate::dispatch::read;
 use crate::error::Error;
-use crate::leader::claim::Mode;
 use crate::leader::transaction::ReadState;
 use crate::plan::constraints::{Rules, UniqueKey};
 use crate::plan::query::Query;
@@ -43,8 +42,7 @@ impl Evaluator<'_> {
     /// The error for a unique or exclusion key that conflicts with the row `found`.
     pub(super) fn conflict(&self, rules: &Rules, key: &UniqueKey, found: &Row) -> Error {
         let error = rules.conflict(key, found, &self.context);
-        self.transaction
-            .violation(rules.table.id, key.claim, Mode::KeyShare, error)
+        self.transaction.duplicate(rules.table.id, key.claim, error)
     }
 
     /// Returns the latest committed rows without those that the transaction has

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 use super::OpenTransaction;
 use crate::catalog::change::{SchemaChange, SchemaStep};
 use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Held;
+use crate::leader::claim::{ClaimKey, Held, Mode};
 use crate::leader::order::{Completed, Content, Order, ReadSet};
 use crate::leader::refused::Refused;
 use crate::leader::submit::submit;
@@ -35,6 +35,7 @@ impl OpenTransaction {
             return Ok(None);
         }
         let read = if logged { self.read_set() } else { None };
+        self.mark_reads(read.as_ref());
         let schema = match self.base.take().or(self.schema.take()) {
             Some(schema) => schema,
             None => self.cluster.definition()?.schema.clone(),
@@ -154,6 +155,16 @@ impl OpenTransaction {
             }
         }
         (steps, pieces)
+    }
+
+    /// Lets concurrent transactions see which tables this one has read; see
+    /// [`OpenTransaction::duplicate`].
+    fn mark_reads(&self, read: Option<&ReadSet>) {
+        let claims = &self.cluster.claims;
+        for table in read.iter().flat_map(|read| &read.tables) {
+            // These keys are only claimed in this mode, so that never fails.
+            claims.try_claim(self.owner, ClaimKey::readers(*table), Mode::Point);
+        }
     }
 
     /// Returns the tables that must not have changed since they were read, if

@@ -403,6 +403,15 @@ impl OpenTransaction {
         error
     }
 
+    /// Like [`OpenTransaction::violation`] for a unique or exclusion key. As in PostgreSQL, 40001
+    /// also needs a concurrent SERIALIZABLE writer that has read the table.
+    pub fn duplicate(&self, table: TableId, key: ClaimKey, error: Error) -> Error {
+        if self.changed_since_snapshot(ClaimKey::readers(table)) {
+            return self.violation(table, key, Mode::KeyShare, error);
+        }
+        error
+    }
+
     pub fn savepoint(&mut self, name: String) {
         let claims = self.cluster.claims.mark(self.owner);
         self.savepoints.push(Savepoint {
