@@ -636,7 +636,7 @@ impl<'a> Binder<'a> {
         arguments: Vec<Expression>,
         places: &[Place],
     ) -> Result<Expression> {
-        self.check_outward(resolved.function)?;
+        self.check_outward(&resolved.function)?;
         let arguments = self.call_arguments(&resolved.arguments, arguments, places)?;
         let arguments = call::padded_for(&resolved.result, arguments);
         self.comparable_rows(resolved.function, &arguments, places)?;
