@@ -328,6 +328,23 @@ impl Error {
         Error::new(SqlState::INTERNAL_ERROR, message)
     }
 
+    /// The error for a failure of an engine. Its own text may name files, hosts and the SQL that
+    /// it was sent, so `cause` goes only to the log, and the client gets a constant message.
+    pub fn of_engine(state: SqlState, message: &'static str, cause: impl fmt::Display) -> Error {
+        tracing::warn!(%state, %cause, "{message}");
+        Error::new(state, message)
+    }
+
+    /// The error of a user's own database, which `pyql rest` serves. Its text is passed on only if
+    /// it is about the request, such as a violated constraint.
+    pub fn of_database(state: SqlState, text: String) -> Error {
+        let error = Error::new(state, text);
+        if error.kind() == Kind::Internal {
+            return Error::of_engine(state, "the database failed", error.message());
+        }
+        error
+    }
+
     /// The error 57P03: the request had no effect and may succeed later.
     pub fn unavailable(message: impl Into<String>) -> Error {
         Error::new(SqlState::CANNOT_CONNECT_NOW, message)
@@ -488,6 +505,18 @@ impl std::error::Error for Error {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_of_an_engine_is_not_reported() {
+        let cause = "no such column: r0.c0";
+        let errors = [
+            Error::of_engine(SqlState::IO_ERROR, "the database failed", cause),
+            Error::of_database(SqlState::INTERNAL_ERROR, cause.to_owned()),
+        ];
+        for error in errors {
+            assert!(!format!("{error:?}").contains(cause));
+        }
+    }
 
     #[test]
     fn the_sqlstate_determines_the_kind() {

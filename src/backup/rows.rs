@@ -100,6 +100,9 @@ pub(super) fn key_of(table: &Table, row: &Row) -> Row {
 
 /// The error for a file with rows that cannot be read or written.
 pub(super) fn failed(error: StorageError) -> Error {
-    let message = format!("the temporary copy of the data cluster failed: {error}");
-    Error::new(SqlState::IO_ERROR, message)
+    Error::of_engine(
+        SqlState::IO_ERROR,
+        "the temporary copy of the data cluster failed",
+        error,
+    )
 }

@@ -132,6 +132,9 @@ impl Stage {
 
 /// The file refuses rows that violate a key, and some definitions.
 fn refused(error: StorageError) -> Error {
-    let message = format!("the contents of the backup cannot be stored: {error}");
-    Error::new(SqlState::DATA_EXCEPTION, message)
+    Error::of_engine(
+        SqlState::DATA_EXCEPTION,
+        "the contents of the backup cannot be stored",
+        error,
+    )
 }

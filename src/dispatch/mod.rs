@@ -397,7 +397,9 @@ impl Dispatch {
             (Place::Embedded(node), _) if *node == self.node => {
                 self.host.check_memory(replica.id)?;
                 let opened = self.host.open(cluster, replica).await;
-                let failed = |fault| Error::new(SqlState::IO_ERROR, format!("{fault}"));
+                let failed = |fault| {
+                    Error::of_engine(SqlState::IO_ERROR, "a replica cannot be opened", fault)
+                };
                 Ok(Arc::new(Fenced {
                     replica: opened.map_err(failed)?,
                     term: self.log.own_term(),

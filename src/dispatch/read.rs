@@ -97,6 +97,11 @@ async fn ask_in_turn(cluster: &DataCluster, question: &Question) -> Result<Rows,
             Ok(rows) => Ok(rows),
             Err(ReadError::Statement(error)) => Err(Refused::Error(error)),
             Err(ReadError::Schema(_)) => Err(Refused::Replan),
+            Err(ReadError::Failed(cause)) => Err(Refused::Error(Error::of_engine(
+                SqlState::SERIALIZATION_FAILURE,
+                "the transaction's snapshot is gone: the database failed",
+                cause,
+            ))),
             Err(error) => Err(Refused::Error(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
                 format!("the transaction's snapshot is gone: {error}"),
@@ -156,6 +161,8 @@ struct Search<'a> {
     behind: bool,
     /// Why the last replica did not answer.
     reason: Option<String>,
+    /// Whether the failure of a database has been logged.
+    has_logged: bool,
 }
 
 impl<'a> Search<'a> {
@@ -167,6 +174,7 @@ impl<'a> Search<'a> {
             deadline: cluster.runtime.now() + READ_WAIT_MAX,
             behind: false,
             reason: None,
+            has_logged: false,
         }
     }
 
@@ -188,7 +196,16 @@ impl<'a> Search<'a> {
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(Refused::Replan),
             ReadError::Schema(_) => self.behind = true,
-            ReadError::CannotServe(_) | ReadError::Failed(_) => {}
+            ReadError::CannotServe(_) => {}
+            ReadError::Failed(cause) => {
+                // A search has hundreds of rounds, which would fill the log.
+                let reason = Some(format!("Replica {}: the database failed.", member.id));
+                if !std::mem::replace(&mut self.has_logged, true) {
+                    tracing::warn!(replica = %member.id, cause, "a read failed");
+                }
+                self.reason = reason;
+                return Ok(());
+            }
         }
         tracing::debug!(replica = %member.id, %error, "passed over");
         self.reason = Some(format!("Replica {}: {error}.", member.id));

@@ -392,12 +392,16 @@ fn run(
     rows.map_err(|failure| match failure {
         Failure::Statement(error) => error,
         Failure::Interrupted => Error::new(SqlState::QUERY_CANCELED, "the query was interrupted"),
-        Failure::Database(message) => Error::internal(message),
+        Failure::Database(cause) => failed(cause),
     })
 }
 
-fn failed(error: rusqlite::Error) -> Error {
-    Error::internal(format!("system relations: {error}"))
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::of_engine(
+        SqlState::INTERNAL_ERROR,
+        "the system relations cannot be read",
+        cause,
+    )
 }
 
 fn fill(

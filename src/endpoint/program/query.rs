@@ -16,7 +16,7 @@ use crate::endpoint::user_database::Opened;
 use crate::endpoint::{Fault, Level, Read, ReadError, RowStream};
 use crate::engine::sqlite::StorageError;
 use crate::engine::sqlite::apply::constant_context;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SqlState};
 use crate::limits::NodeLimits;
 use crate::plan::bind::{self, Binding};
 use crate::plan::parse;
@@ -110,5 +110,9 @@ impl Program {
 }
 
 fn unavailable(reason: &impl std::fmt::Display) -> Error {
-    Error::unavailable(format!("the replica cannot be read now: {reason}"))
+    Error::of_engine(
+        SqlState::CANNOT_CONNECT_NOW,
+        "the replica cannot be read now",
+        reason,
+    )
 }

@@ -305,7 +305,7 @@ async fn send_rows(
                     return false;
                 }
             }
-            Err(error) => break Error::internal(error.to_string()),
+            Err(error) => break Error::of_database(SqlState::INTERNAL_ERROR, error.to_string()),
         }
     };
     let _ = sender.send(Err(failure)).await;
@@ -397,7 +397,10 @@ fn reported(error: tokio_postgres::Error) -> Error {
     };
     let state = <[u8; 5]>::try_from(found.code().code().as_bytes());
     let state = state.map_or(SqlState::INTERNAL_ERROR, SqlState);
-    let mut reported = Error::new(state, found.message());
+    let mut reported = Error::of_database(state, found.message().to_owned());
+    if reported.kind() == crate::error::Kind::Internal {
+        return reported;
+    }
     if let Some(detail) = found.detail() {
         reported = reported.detail(detail);
     }

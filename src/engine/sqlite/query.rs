@@ -266,9 +266,11 @@ fn failed(error: rusqlite::Error) -> Failure {
         (ErrorCode::Unknown, Some(text)) if text.starts_with("frame ") => {
             Failure::Statement(Error::new(SqlState(*b"22013"), bad_offset(text)))
         }
-        (ErrorCode::Unknown, Some(text)) => Failure::Statement(Error::internal(format!(
-            "the engine stopped the query: {text}"
-        ))),
+        (ErrorCode::Unknown, Some(text)) => Failure::Statement(Error::of_engine(
+            SqlState::INTERNAL_ERROR,
+            "the query could not be completed",
+            text,
+        )),
         _ => Failure::Database(error.to_string()),
     }
 }
@@ -308,9 +310,17 @@ fn refused(error: rusqlite::Error) -> Failure {
         let message = "a query can have at most 32,766 values in this build";
         Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).hint(super::options::REMEDY)
     } else if TOO_MUCH.iter().any(|sign| text.contains(sign)) {
-        Error::new(SqlState::STATEMENT_TOO_COMPLEX, "statement too complex")
-            .detail(format!("The engine says: {text}."))
+        Error::of_engine(
+            SqlState::STATEMENT_TOO_COMPLEX,
+            "statement too complex",
+            text,
+        )
     } else {
-        Error::internal(format!("the engine refused the query: {text}"))
+        // The binder has accepted the query, so it is valid, but has no form that SQLite can run.
+        Error::of_engine(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "a query of this form is not supported",
+            text,
+        )
     })
 }

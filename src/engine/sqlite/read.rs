@@ -106,6 +106,11 @@ impl From<ReadFailure> for Error {
     fn from(failure: ReadFailure) -> Error {
         match failure {
             ReadFailure::Statement(error) => error,
+            ReadFailure::Database(cause) => Error::of_engine(
+                SqlState::CANNOT_CONNECT_NOW,
+                "the database of the replica failed",
+                cause,
+            ),
             other => Error::unavailable(other.to_string()),
         }
     }

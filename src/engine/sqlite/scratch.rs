@@ -22,7 +22,7 @@ use rusqlite::{Connection, params_from_iter};
 pub use layout::Layout;
 
 use super::file::beside;
-use super::{StorageError, collations, values};
+use super::{collations, values};
 use crate::catalog::schema::Table;
 use crate::error::{Error, Result, SqlState};
 use crate::types::id::TableId;
@@ -464,10 +464,10 @@ fn broken_ref(error: &rusqlite::Error) -> Error {
 }
 
 fn failed(message: &str) -> Error {
-    let error = StorageError::failed(message);
-    Error::new(
+    Error::of_engine(
         SqlState::IO_ERROR,
-        format!("the transaction's rows cannot be kept: {error}"),
+        "the transaction's rows cannot be kept",
+        message,
     )
 }
 

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use super::connections::Connections;
 use super::schema::{index_name, side_table_name};
 use crate::catalog::schema::{Schema, Table};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SqlState};
 use crate::limits;
 use crate::plan::monitor::Stored;
 
@@ -94,5 +94,9 @@ fn add_pages(connection: &Connection, sql: &str, name: &str, size: &mut Size) ->
 }
 
 fn failed(cause: impl std::fmt::Display) -> Error {
-    Error::unavailable(format!("a replica was not measured: {cause}"))
+    Error::of_engine(
+        SqlState::CANNOT_CONNECT_NOW,
+        "a replica was not measured",
+        cause,
+    )
 }

@@ -216,8 +216,9 @@ impl Replicas {
     /// Returns the error of a read or write that no replica can serve.
     pub fn unavailable(&self, message: &str) -> Error {
         let mut error = Error::unavailable(message);
-        if let Some(reason) = self.stall_reason() {
-            error = error.detail(format!("The last replica in sync fails: {reason}."));
+        if self.stall_reason().is_some() {
+            // The reason is the text of an engine.
+            error = error.detail("The last replica in sync fails. The leader's log says why.");
         }
         match self.advice.lock().clone() {
             Some(advice) => error.hint(advice),

@@ -52,5 +52,5 @@ pub(super) fn reported_or(error: &StorageError, other: SqlState) -> Error {
         1037 | 1038 | 1041 => SqlState::OUT_OF_MEMORY,
         _ => other,
     };
-    Error::new(state, error.to_string())
+    Error::of_database(state, error.to_string())
 }

@@ -38,7 +38,7 @@ pub(super) fn reported(error: &rusqlite::Error) -> Error {
     let (code, message) = match error {
         rusqlite::Error::SqliteFailure(code, message) => (code, message.as_deref()),
         rusqlite::Error::SqlInputError { error, msg, .. } => (error, Some(msg.as_str())),
-        other => return Error::internal(other.to_string()),
+        other => return Error::of_engine(SqlState::INTERNAL_ERROR, "the database failed", other),
     };
     let text = message.map_or_else(|| code.to_string(), str::to_owned);
     let state = match code.code {
@@ -69,5 +69,5 @@ pub(super) fn reported(error: &rusqlite::Error) -> Error {
             found.map_or(SqlState::INTERNAL_ERROR, |(_, state)| *state)
         }
     };
-    Error::new(state, text)
+    Error::of_database(state, text)
 }
