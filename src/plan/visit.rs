@@ -303,6 +303,13 @@ pub fn is_volatile_call(part: &Expression) -> bool {
     }
 }
 
+/// Whether the query, or one in its WITH or FROM, has a recursive common table.
+pub fn has_recursion(query: &Query) -> bool {
+    let mut found = query.with.iter().any(|common| common.recursive);
+    queries_beside(query, &mut |inner| found = found || has_recursion(inner));
+    found
+}
+
 /// Returns the relations that FROM items define.
 pub fn relations_of(from: &[From]) -> BTreeSet<RelationId> {
     let mut names = Names::default();

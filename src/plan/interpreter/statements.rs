@@ -292,12 +292,15 @@ fn targets_of(call: &RoutineCall, variables: &[Named]) -> Result<Vec<Target>> {
     targets.collect()
 }
 
-/// A query of which only the first rows are wanted must not write or lock for the others.
+/// A query of which only the first rows are wanted must not write, lock or recurse for the others.
 fn limited(plan: &Plan, kept: usize) -> Option<Arc<Plan>> {
     let Statement::Query(query) = &plan.statement else {
         return None;
     };
-    let acts = plan.calls_writer || plan.locking || plan.has_effects();
+    let acts = plan.calls_writer
+        || plan.locking
+        || plan.has_effects()
+        || crate::plan::visit::has_recursion(query);
     if !acts || !matches!(kept, 1 | 2) || query.limit.is_some() || query.without_clauses().is_some()
     {
         return None;

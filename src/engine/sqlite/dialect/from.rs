@@ -55,7 +55,13 @@ impl Renderer<'_> {
                 relation, common, ..
             } => {
                 self.relations.insert(*relation, Relation::Derived);
-                format!("w{} AS {}", common.0, alias(*relation))
+                // To build an index, SQLite would read all rows first.
+                let hint = if self.endless.is_item(item) {
+                    " NOT INDEXED"
+                } else {
+                    ""
+                };
+                format!("w{} AS {}{hint}", common.0, alias(*relation))
             }
             From::Subquery {
                 relation,
@@ -295,7 +301,7 @@ fn temporary_rows(table: &Table, number: usize) -> String {
 }
 
 /// The column names `c0, c1, …`.
-fn names(width: usize) -> String {
+pub(super) fn names(width: usize) -> String {
     let names: Vec<String> = (0..width).map(|place| format!("c{place}")).collect();
     names.join(", ")
 }

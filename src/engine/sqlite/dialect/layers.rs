@@ -9,6 +9,8 @@
 //!   BY. SQLite would evaluate it again wherever the query refers to it.
 //! - A volatile column is selected with ORDER BY. PostgreSQL evaluates it after
 //!   sorting, so that `nextval` numbers the rows in their order.
+//! - A set-returning function is selected with DISTINCT ON and ORDER BY, and none is among their
+//!   keys. PostgreSQL calls it for the rows that DISTINCT ON keeps.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -47,6 +49,9 @@ impl Renderer<'_> {
         let Body::Select(select) = &query.body else {
             return None;
         };
+        if expands_after_distinct(select, query) {
+            return Some(self.after_distinct(query, select));
+        }
         // Each case below needs one of these, and most queries have none.
         let may_split = |part: &Expression| {
             visit::is_volatile_call(part) || visit::subquery(part).is_some() || is_window(part)
@@ -197,6 +202,45 @@ impl Renderer<'_> {
         }
     }
 
+    /// Moves DISTINCT ON into a subquery, over whose rows the set-returning functions run.
+    fn after_distinct(&mut self, query: &Query, select: &Select) -> Query {
+        let mut lower = self.lower(select, Level::Windows, Vec::new());
+        let mut projection = select.projection.clone();
+        for column in &mut projection {
+            if has_set_call(column) {
+                lower.move_into_layer(column, None);
+            } else {
+                lower.push(column);
+            }
+        }
+        let mut inner_order = query.order_by.clone();
+        let mut outer_order = query.order_by.clone();
+        for (inner, outer) in inner_order.iter_mut().zip(&mut outer_order) {
+            let mut key = match &inner.by {
+                SortBy::Column(place) => select.projection[*place].clone(),
+                SortBy::Expression(by) => by.clone(),
+            };
+            let known = lower.pieces.iter().position(|piece| *piece == key);
+            let place = known.unwrap_or(lower.pieces.len());
+            if known.is_none() {
+                lower.push(&mut key);
+            }
+            inner.by = SortBy::Column(place);
+            outer.by = SortBy::Expression(lower.column(place, &key.ty));
+        }
+        let mut below = of_select(Select {
+            projection: lower.columns(),
+            ..select.clone()
+        });
+        below.order_by = inner_order;
+        let upper = plain(projection, vec![subquery(lower.relation, below)], None);
+        Query {
+            body: Body::Select(Box::new(upper)),
+            order_by: outer_order,
+            ..query.clone()
+        }
+    }
+
     fn lower(&mut self, select: &Select, level: Level, mut whole: Vec<Expression>) -> Lower {
         self.made += 1;
         if level > Level::Source {
@@ -305,6 +349,17 @@ fn sort_keys<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &
         SortBy::Column(place) => select.projection.get(*place),
     });
     sorted.chain(distinct_keys(select))
+}
+
+fn expands_after_distinct(select: &Select, query: &Query) -> bool {
+    matches!(select.distinct, Distinct::On(_))
+        && !query.order_by.is_empty()
+        && select.projection.iter().any(has_set_call)
+        && !sort_keys(select, query).any(has_set_call)
+}
+
+fn has_set_call(part: &Expression) -> bool {
+    walk::any(part, &Expression::is_set_call)
 }
 
 fn volatile<'a>(keys: impl Iterator<Item = &'a Expression>) -> Vec<Expression> {

@@ -20,6 +20,7 @@
 mod aggregate;
 mod arithmetic;
 mod compute;
+mod endless;
 mod exists;
 mod expression;
 pub(super) mod from;
@@ -27,6 +28,7 @@ mod hashed;
 mod joins;
 mod layers;
 mod parallel;
+mod recursion;
 pub(super) mod scans;
 mod select;
 mod set;
@@ -316,6 +318,7 @@ fn render_as(
         lazy: any_within(query, &mut changes_setting).into(),
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
+        endless: endless::Endless::default(),
         copied_before: copied_queries(),
     };
     let query = &*match form.hashes {
@@ -370,6 +373,7 @@ struct Renderer<'a> {
     common_uses: HashMap<CommonTableId, usize>,
     /// The columns of the common tables rendered so far.
     common_columns: HashMap<CommonTableId, Vec<ItemColumn>>,
+    endless: endless::Endless,
     /// The value of [`copied_queries`] when rendering began.
     copied_before: usize,
 }

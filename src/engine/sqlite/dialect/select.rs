@@ -1,6 +1,8 @@
 //! Renders queries with SELECT, VALUES, WITH, ORDER BY and LIMIT.
 
 use super::expression::UNPADDED;
+use super::from::names;
+use super::recursion::is_correlated;
 use super::{Place, Relation, Renderer, joins, scans, walk};
 use crate::engine::sqlite::values::collation;
 use crate::error::{Error, Result, SqlState};
@@ -38,8 +40,37 @@ impl Renderer<'_> {
             }
             Body::SetOperation { .. } => self.at(Place::Once, |it| it.set_query(query))?,
         };
+        if query.limit.iter().chain(&query.offset).any(is_correlated) {
+            return Ok(with + &self.counted_rows(query, &body)?);
+        }
         let limit = self.limit(query)?;
         Ok(format!("{with}{body}{limit}"))
+    }
+
+    /// Applies a LIMIT or OFFSET that uses columns of an outer query, which SQLite does not
+    /// allow, by numbering the rows of `body`.
+    fn counted_rows(&mut self, query: &Query, body: &str) -> Result<String> {
+        if self.endless.is_read_by(query) {
+            return Err(Error::unsupported(
+                "ending a recursive query by a LIMIT that depends on an outer query",
+            ));
+        }
+        let limit = match &query.limit {
+            Some(limit) => self.row_count(limit, "pyql_limit")?,
+            None => "-1".to_owned(),
+        };
+        let offset = match &query.offset {
+            Some(offset) => self.row_count(offset, "pyql_offset")?,
+            None => "0".to_owned(),
+        };
+        let columns = names(query.columns.len().max(1));
+        // OFFSET keeps SQLite from merging a subquery, which would evaluate the bounds for each
+        // row and lose the order.
+        Ok(format!(
+            "SELECT {columns} FROM (SELECT {limit} AS taken, {offset} AS skipped LIMIT 1 OFFSET 0) \
+             CROSS JOIN (SELECT {columns}, row_number() OVER () AS n FROM ({body} LIMIT -1 OFFSET 0)) \
+             WHERE n > skipped AND (taken < 0 OR n - skipped <= taken) ORDER BY n"
+        ))
     }
 
     fn with(&mut self, outer: &Query) -> Result<String> {
@@ -58,8 +89,9 @@ impl Renderer<'_> {
             });
             let volatile = visit::is_volatile_query(&common.query);
             let place = self.place_of(common, outer);
+            self.endless.note(common);
             let materialized = match common.materialized {
-                _ if volatile && self.is_single_scan(common, outer) => "",
+                _ if self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
                 // It must be evaluated only once, however often it is used.
                 _ if volatile => "MATERIALIZED ",
                 Some(true) => "MATERIALIZED ",
@@ -95,17 +127,6 @@ impl Renderer<'_> {
             sql.push(' ');
         }
         Ok(sql)
-    }
-
-    /// Whether a recursive common table is all that its query reads. It then need not be
-    /// stored, and LIMIT ends it early. Job queues take their advisory locks this way.
-    fn is_single_scan(&self, table: &CommonTable, outer: &Query) -> bool {
-        let Body::Select(select) = &outer.body else {
-            return false;
-        };
-        matches!(select.from[..], [From::Common { common, .. }] if common == table.id)
-            && self.common_uses.get(&table.id) == Some(&2)
-            && walk::names_common(&table.query, table.id)
     }
 
     /// Renders a recursive common table. SQLite requires that its two parts are
@@ -186,6 +207,9 @@ impl Renderer<'_> {
 
     pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
         let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
+        if let Some(rendered) = self.at(Place::Repeated, |it| it.endless_join(select))? {
+            return Ok(rendered);
+        }
         self.out.has_joins |= is_join;
         if is_join && let Some(rendered) = self.hashed_join(select)? {
             return Ok(rendered);
@@ -235,14 +259,20 @@ impl Renderer<'_> {
         select: &Select,
         keys: &[Expression],
     ) -> Result<String> {
+        let written = &select.projection;
         let select = &*self.without_set_calls(select)?;
+        // A key with a set-returning function stands for the rows of the equal column.
+        let keys = keys.iter().map(|key| {
+            let place = written.iter().position(|column| column == key);
+            place.map_or(key, |place| &select.projection[place])
+        });
         let (from, filter) = self.source_rows(select)?;
         let mut columns = Vec::new();
         for (place, column) in select.projection.iter().enumerate() {
             columns.push(format!("{} AS c{place}", self.expression(column)?));
         }
         let mut partition = Vec::new();
-        for key in keys.iter().filter(|key| !walk::is_fixed(key)) {
+        for key in keys.filter(|key| !walk::is_fixed(key)) {
             partition.push(self.collated(key)?);
         }
         let (mut inner, mut outer) = (Vec::new(), Vec::new());
@@ -261,8 +291,11 @@ impl Renderer<'_> {
             window = format!("{window} ORDER BY {}", inner.join(", "));
         }
         let groups = self.groups(select)?;
-        let shown: Vec<String> = (0..query.columns.len()).map(|n| format!("c{n}")).collect();
-        let (shown, columns) = (shown.join(", "), columns.join(", "));
+        if select.projection.is_empty() {
+            columns.push("NULL AS c0".to_owned());
+        }
+        let shown = names(query.columns.len().max(1));
+        let columns = columns.join(", ");
         let mut sql = format!(
             "SELECT {shown} FROM (SELECT {columns}, row_number() OVER ({window}) AS n\
              {from}{filter}{groups}) WHERE n = 1"

@@ -83,7 +83,9 @@ impl Renderer<'_> {
     /// Renders INTERSECT ALL and EXCEPT ALL, by numbering the repetitions of
     /// each row.
     fn counted(&mut self, word: &str, left: &Query, right: &Query) -> Result<String> {
-        let names: Vec<String> = (0..left.columns.len()).map(|n| format!("c{n}")).collect();
+        let names: Vec<String> = (0..left.columns.len().max(1))
+            .map(|n| format!("c{n}"))
+            .collect();
         let names = names.join(", ");
         let mut numbered = |query: &Query| -> Result<String> {
             let keys: Vec<String> = query
@@ -92,7 +94,12 @@ impl Renderer<'_> {
                 .enumerate()
                 .map(|(place, c)| with_collation(format!("c{place}"), &c.ty))
                 .collect();
-            let keys = keys.join(", ");
+            // Rows without columns are rendered with one that is NULL.
+            let keys = if keys.is_empty() {
+                "c0".to_owned()
+            } else {
+                keys.join(", ")
+            };
             let arm = self.operand(query)?;
             Ok(format!(
                 "SELECT {keys}, row_number() OVER (PARTITION BY {keys}) AS n FROM ({arm})"

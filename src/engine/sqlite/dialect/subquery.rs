@@ -51,7 +51,9 @@ impl Renderer<'_> {
     }
 
     fn exists(&mut self, query: &Query, negated: bool) -> Result<String> {
-        let Some(membership) = as_membership(query) else {
+        // IN would collect all rows first.
+        let membership = as_membership(query).filter(|_| !self.endless.is_read_by(query));
+        let Some(membership) = membership else {
             return self.search(query, negated);
         };
         let found = self.membership(&membership.operands, &membership.query, false)?;

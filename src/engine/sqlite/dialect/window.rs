@@ -162,6 +162,12 @@ impl Renderer<'_> {
     }
 
     fn offset(&mut self, offset: &Expression, is_scaled: bool) -> Result<String> {
+        // SQLite takes any offset that is no constant for NULL.
+        if !super::walk::is_fixed(offset) {
+            return Err(Error::unsupported(
+                "a frame offset with a subquery or an outer column",
+            ));
+        }
         match (&offset.ty, &offset.kind) {
             (_, ExpressionKind::Constant(value)) if is_scaled && !value.is_null() => {
                 Ok(millionths(value)?.to_string())
