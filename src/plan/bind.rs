@@ -22,6 +22,7 @@ mod comment;
 mod composite;
 mod compound;
 mod constraint;
+mod constructor;
 mod copy;
 mod current_of;
 mod define;

@@ -256,6 +256,8 @@ pub struct TypeName {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SortItem {
     pub by: Expr,
+    /// The operator of USING, unless it is `<` or `>`.
+    pub using: Option<String>,
     pub descending: bool,
     pub nulls_first: Option<bool>,
 }

@@ -337,11 +337,26 @@ impl Binder<'_> {
         for item in items {
             let by = self.expression(&item.by)?;
             let by = self.resolve_unknown(by, item.by.place)?;
-            self.sortable(&by, item.by.place)?;
+            self.sortable_by(&by, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             keys.push((by, item.descending, nulls_first));
         }
         Ok(keys)
+    }
+
+    /// Fails if a key cannot be sorted as the item asks. Text is always ordered by bytes, so the
+    /// pattern operators give the usual order.
+    pub(super) fn sortable_by(&self, key: &Expression, item: &SortItem) -> Result<()> {
+        let place = item.by.place;
+        if let Some(symbol) = &item.using {
+            resolve::operator(symbol, &[key.ty.clone(), key.ty.clone()])
+                .map_err(|error| error.with_position(self.position(place)))?;
+            if !matches!(symbol.as_str(), "~<~" | "~>~") {
+                let message = format!("operator {symbol} is not a valid ordering operator");
+                return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+            }
+        }
+        self.sortable(key, place)
     }
 
     /// Fails if the type of an expression has no order.

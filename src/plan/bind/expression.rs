@@ -87,35 +87,6 @@ impl Binder<'_> {
         }
     }
 
-    fn record(&mut self, items: &[Expr], place: Place) -> Result<Expression> {
-        let mut bound = Vec::with_capacity(items.len());
-        for item in items {
-            match &item.node {
-                Node::Star(path) => {
-                    let columns = self.star(path, item.place)?;
-                    bound.extend(columns.into_iter().map(|column| column.expression));
-                }
-                Node::Field {
-                    operand,
-                    field: None,
-                } if !self.as_written && self.notes.is_none() => {
-                    bound.extend(self.all_fields(operand)?.into_iter().map(|it| it.1));
-                }
-                _ => bound.push(self.expression(item)?),
-            }
-        }
-        let resolved = bound
-            .into_iter()
-            .map(|item| self.resolve_unknown(item, place));
-        let items: Vec<Expression> = resolved.collect::<Result<_>>()?;
-        let named = items.iter().zip(1..);
-        let fields = named.map(|(item, number)| (format!("f{number}"), item.ty.clone()));
-        Ok(Expression {
-            ty: self.row_type(fields.collect(), place)?,
-            kind: ExpressionKind::Record(items),
-        })
-    }
-
     fn test_or_choice(&mut self, expr: &Expr) -> Result<Expression> {
         let place = expr.place;
         match &expr.node {
@@ -288,6 +259,10 @@ impl Binder<'_> {
             let array = self.array(elements, Some(element.as_ref().clone()), place)?;
             return self.guarded(array, &declared);
         }
+        if let (Node::Array(elements), Some(array)) = (&operand.node, coerce::vector_as_array(&ty))
+        {
+            return self.vector(elements, array.element(), ty, place);
+        }
         let bound = match (&operand.node, &name.fields) {
             (Node::String(text), Some(fields)) => {
                 let text = self.interval_text(text, fields, operand.place)?;
@@ -448,7 +423,7 @@ impl Binder<'_> {
 
     /// Binds ARRAY[…]. `element` is the element type that a surrounding cast
     /// requires.
-    fn array(
+    pub(super) fn array(
         &mut self,
         elements: &[Expr],
         element: Option<Type>,

@@ -275,7 +275,7 @@ impl Binder<'_> {
             });
         }
         let mut item = Item::derived(&shown, relation, &columns);
-        item.scalar = columns.len() == 1;
+        item.scalar = columns.len() == 1 && !bound.iter().any(|(call, _)| call.is_spread());
         self.rename_columns(&mut item, alias)?;
         for (column, named) in columns.iter_mut().zip(&item.columns) {
             column.name.clone_from(&named.name);

@@ -59,6 +59,16 @@ impl Binder<'_> {
         for expression in select.projection.iter().chain(&select.having).chain(sorted) {
             self.check_grouped(expression, &groups, false)?;
         }
+        groups.keys = &common;
+        for argument in &scope.direct_arguments {
+            let in_all_sets = self.check_grouped(argument, &groups, false);
+            if in_all_sets.is_err() && grouping.sets.len() > 1 {
+                return Err(crate::error::Error::unsupported(
+                    "an argument before WITHIN GROUP that some grouping sets do not determine",
+                ));
+            }
+            in_all_sets?;
+        }
         Ok(())
     }
 

@@ -72,6 +72,16 @@ impl Binder<'_> {
             set.sort_unstable();
             set.dedup();
         }
+        // PostgreSQL takes equal columns for different keys, of which a set may have only one.
+        let is_repeated = |at: &usize| {
+            let mut earlier = targets.grouped.range(..*at);
+            earlier.any(|other| targets.expressions[*other] == targets.expressions[*at])
+        };
+        if sets.len() > 1 && targets.grouped.iter().any(is_repeated) {
+            return Err(Error::unsupported(
+                "grouping sets over two equal output columns",
+            ));
+        }
         if group_by.distinct {
             let mut seen = BTreeSet::new();
             sets.retain(|set| seen.insert(set.clone()));

@@ -28,8 +28,8 @@ impl Binder<'_> {
         };
         match (&left.node, &right.node) {
             (Node::Row(left), Node::Row(right)) => {
-                let left = self.expressions(left)?;
-                let right = self.expressions(right)?;
+                let left = self.row_fields(left)?;
+                let right = self.row_fields(right)?;
                 self.compare_rows(symbol, left, right, place)
             }
             (Node::Row(_), Node::Scalar(_)) => {
@@ -185,7 +185,17 @@ impl Binder<'_> {
 
     pub(super) fn is_null(&mut self, operand: &Expr, negated: bool) -> Result<Expression> {
         if let Node::Row(items) = &operand.node {
-            let each = items.iter().map(|item| self.is_null(item, negated));
+            // A field that is itself a row counts as null only if it is the null value.
+            let fields = self.row_fields(items)?.into_iter();
+            let each = fields.map(|field| {
+                let field = self.resolve_unknown(field, operand.place)?;
+                if field.ty.is_record() {
+                    let null = Expression::constant(Value::Null, field.ty.clone());
+                    return self.distinct_pair(vec![field, null], !negated, operand.place);
+                }
+                let operand = Box::new(field);
+                Ok(boolean(ExpressionKind::IsNull { operand, negated }))
+            });
             return Ok(boolean(ExpressionKind::And(each.collect::<Result<_>>()?)));
         }
         let bound = self.expression(operand)?;
@@ -204,6 +214,8 @@ impl Binder<'_> {
         place: Place,
     ) -> Result<Expression> {
         if let (Node::Row(left), Node::Row(right)) = (&left.node, &right.node) {
+            let left = self.row_fields(left)?;
+            let right = self.row_fields(right)?;
             if left.len() != right.len() {
                 return Err(self.error(
                     SqlState::SYNTAX_ERROR,
@@ -211,9 +223,9 @@ impl Binder<'_> {
                     "unequal number of entries in row expressions",
                 ));
             }
-            let pairs = left.iter().zip(right);
+            let pairs = left.into_iter().zip(right);
             let each = pairs
-                .map(|(left, right)| self.is_distinct(left, right, negated, place))
+                .map(|(left, right)| self.distinct_values(left, right, negated, place))
                 .collect::<Result<_>>()?;
             return Ok(boolean(if negated {
                 ExpressionKind::And(each)
@@ -223,6 +235,22 @@ impl Binder<'_> {
         }
         let left = self.expression(left)?;
         let right = self.expression(right)?;
+        self.distinct_values(left, right, negated, place)
+    }
+
+    fn distinct_values(
+        &mut self,
+        left: Expression,
+        right: Expression,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        if matches!(
+            (&left.kind, &right.kind),
+            (ExpressionKind::Record(_), ExpressionKind::Record(_))
+        ) {
+            return self.distinct_pair(vec![left, right], negated, place);
+        }
         let equal = self.apply("=", left, right, place)?;
         let ExpressionKind::Call { arguments, .. } = equal.kind else {
             return self.unsupported("IS DISTINCT FROM over rows", place);
@@ -356,7 +384,7 @@ impl Binder<'_> {
         negated: bool,
         place: Place,
     ) -> Result<Expression> {
-        let columns = self.expressions(columns)?;
+        let columns = self.row_fields(columns)?;
         let symbol = if negated { "<>" } else { "=" };
         let mut each = Vec::with_capacity(rows.len());
         for row in rows {
@@ -365,7 +393,7 @@ impl Binder<'_> {
             };
             let left = columns.iter().map(|column| self.copy_of(column));
             let left = left.collect::<Result<Vec<_>>>()?;
-            let right = self.expressions(values)?;
+            let right = self.row_fields(values)?;
             each.push(self.compare_rows(symbol, left, right, place)?);
         }
         Ok(boolean(match negated {

@@ -52,10 +52,23 @@ impl Binder<'_> {
         if let Some(asked) = Hypothetical::named(name) {
             return self.hypothetical(asked, name, call, place);
         }
-        let direct = self.expressions(&call.arguments)?;
+        let direct = self.direct_arguments(call, place)?;
         self.enter_aggregate(place)?;
         let bound = self.ordered_parts(name, call, direct, place);
         self.leave_aggregate(bound, place)
+    }
+
+    /// Binds the arguments before WITHIN GROUP, and keeps them for the check of the groups.
+    fn direct_arguments(&mut self, call: &Call, place: Place) -> Result<Vec<Expression>> {
+        let direct = self.expressions(&call.arguments)?;
+        if direct.iter().any(super::select::contains_aggregate) {
+            let message = "aggregate function calls cannot be nested";
+            return Err(self.error(SqlState::GROUPING_ERROR, place, message));
+        }
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.direct_arguments.extend(direct.iter().cloned());
+        }
+        Ok(direct)
     }
 
     fn ordered_parts(
@@ -84,7 +97,7 @@ impl Binder<'_> {
         }
         let mut order_by = Vec::with_capacity(call.within.len());
         for (item, key) in call.within.iter().zip(&settled[direct..]) {
-            self.sortable(key, item.by.place)?;
+            self.sortable_by(key, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             order_by.push((key.clone(), item.descending, nulls_first));
         }
@@ -120,7 +133,7 @@ impl Binder<'_> {
             let error = self.error(SqlState::UNDEFINED_FUNCTION, place, message);
             return Err(error.hint(hint));
         }
-        let direct = self.expressions(&call.arguments)?;
+        let direct = self.direct_arguments(call, place)?;
         self.enter_aggregate(place)?;
         let keys = call.within.iter().map(|item| self.expression(&item.by));
         let keys = keys.collect::<Result<Vec<_>>>();
@@ -143,7 +156,7 @@ impl Binder<'_> {
                 .map_err(|error| error.with_position(self.position(item.by.place)))?;
             let key = self.coerce(key, &ty, Strength::Implicit, item.by.place)?;
             let given = self.coerce(given, &ty, Strength::Implicit, place)?;
-            self.sortable(&key, item.by.place)?;
+            self.sortable_by(&key, item)?;
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             let symbol = if item.descending { ">" } else { "<" };
             let less = self.apply(symbol, key.clone(), given.clone(), place)?;

@@ -235,7 +235,8 @@ impl Binder<'_> {
             }
             let types = [first.ty.clone(), next.ty.clone()];
             let overall = coerce::common_type(&types, "UNION")?;
-            if !overall.same_base(&first.ty) {
+            let loses_modifier = first.ty.modifier() != -1 && first.ty != next.ty;
+            if !overall.same_base(&first.ty) || loses_modifier {
                 return Err(self
                     .error(
                         SqlState::DATATYPE_MISMATCH,
@@ -339,6 +340,7 @@ impl Binder<'_> {
                 .collect(),
             columns: columns.to_vec(),
             places: vec![Place(0); columns.len()],
+            ..Targets::default()
         };
         let mut keys = Vec::with_capacity(items.len());
         for item in items {
@@ -363,7 +365,7 @@ impl Binder<'_> {
                         "Add the expression/function to every SELECT, or move the UNION into a FROM clause.",
                     ));
             };
-            self.sortable(&targets.expressions[at], item.by.place)?;
+            self.sortable_by(&targets.expressions[at], item)?;
             keys.push(SortKey {
                 by: SortBy::Column(at),
                 descending: item.descending,

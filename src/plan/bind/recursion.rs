@@ -158,6 +158,7 @@ impl Binder<'_> {
         let values = [self.expression(closing)?, self.expression(other)?];
         let ty = coerce::common_type(&values.clone().map(|it| it.ty), "CYCLE")
             .map_err(|error| error.with_position(self.position(other.place)))?;
+        self.groupable(&ty, closing.place)?;
         let [first, second] = values;
         Ok([
             self.coerce(first, &ty, Strength::Implicit, closing.place)?,

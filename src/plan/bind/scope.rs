@@ -33,6 +33,8 @@ pub(super) struct Scope {
     /// Whether the arguments of an aggregate are being bound.
     pub(super) in_aggregate: bool,
     pub(super) in_window: bool,
+    /// The arguments before WITHIN GROUP, which must be the same for all rows of a group.
+    pub(super) direct_arguments: Vec<Expression>,
     /// Whether it is a VALUES list of one row in INSERT, which PostgreSQL treats
     /// as a select list.
     pub(super) single_row: bool,

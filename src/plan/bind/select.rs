@@ -23,6 +23,8 @@ pub(super) struct Targets {
     pub(super) expressions: Vec<Expression>,
     pub(super) columns: Vec<OutputColumn>,
     pub(super) places: Vec<Place>,
+    /// The positions that GROUP BY refers to.
+    pub(super) grouped: std::collections::BTreeSet<usize>,
 }
 
 impl Binder<'_> {
@@ -33,7 +35,10 @@ impl Binder<'_> {
         query: &Query,
         resolve_unknowns: bool,
     ) -> Result<Bound> {
-        self.scopes.push(Scope::default());
+        self.scopes.push(Scope {
+            markable: true,
+            ..Scope::default()
+        });
         let bound = self.select_here(select, query, resolve_unknowns);
         self.scopes.pop();
         bound
@@ -45,13 +50,7 @@ impl Binder<'_> {
         query: &Query,
         resolve_unknowns: bool,
     ) -> Result<Bound> {
-        if let Some(scope) = self.scopes.last_mut() {
-            scope.markable = true;
-            let named = select.windows.iter();
-            scope.windows = named
-                .map(|(name, spec)| (name.text.clone(), spec.clone()))
-                .collect();
-        }
+        self.declare_windows(select)?;
         let mut from = self.bind_from(&select.from)?;
         self.enter_clause(Clause::Targets);
         let mut targets = self.targets(&select.targets)?;
@@ -113,6 +112,25 @@ impl Binder<'_> {
             columns: targets.columns,
             locks,
         })
+    }
+
+    fn declare_windows(&mut self, select: &Select) -> Result<()> {
+        let mut defined = std::collections::BTreeSet::new();
+        if let Some((name, _)) = select
+            .windows
+            .iter()
+            .find(|(name, _)| !defined.insert(&name.text))
+        {
+            let message = format!("window \"{}\" is already defined", name.text);
+            return Err(self.error(SqlState::WINDOWING_ERROR, name.place, message));
+        }
+        if let Some(scope) = self.scopes.last_mut() {
+            let named = select.windows.iter();
+            scope.windows = named
+                .map(|(name, spec)| (name.text.clone(), spec.clone()))
+                .collect();
+        }
+        Ok(())
     }
 
     /// Rewrites the parts of a grouped query that engines do not support:
@@ -246,6 +264,7 @@ impl Binder<'_> {
         };
         let key = match output {
             Some(at) => {
+                targets.grouped.insert(at);
                 self.resolve_one(targets, at)?;
                 self.copy_of(&targets.expressions[at])?
             }
@@ -354,14 +373,14 @@ impl Binder<'_> {
             let by = match self.output_place(&item.by, targets)? {
                 Some(at) => {
                     self.resolve_one(targets, at)?;
-                    self.sortable(&targets.expressions[at], item.by.place)?;
+                    self.sortable_by(&targets.expressions[at], item)?;
                     SortBy::Column(at)
                 }
                 None => {
                     self.constant_place(&item.by, "ORDER BY")?;
                     let key = self.expression(&item.by)?;
                     let key = self.resolve_unknown(key, item.by.place)?;
-                    self.sortable(&key, item.by.place)?;
+                    self.sortable_by(&key, item)?;
                     match targets.expressions.iter().position(|target| *target == key) {
                         Some(at) => SortBy::Column(at),
                         None => SortBy::Expression(key),

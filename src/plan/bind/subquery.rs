@@ -81,7 +81,7 @@ impl Binder<'_> {
         place: Place,
     ) -> Result<Expression> {
         let operands = match &operand.node {
-            Node::Row(items) => self.expressions(items)?,
+            Node::Row(items) => self.row_fields(items)?,
             _ => vec![self.expression(operand)?],
         };
         self.check_row_comparison(operands.iter(), place)?;

@@ -9,6 +9,7 @@ use crate::catalog::schema::Table;
 use crate::catalog::trigger::Event;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::Plan;
+use crate::plan::evaluate::cast::prints_names;
 use crate::plan::expression::Expression;
 use crate::plan::parse;
 use crate::plan::query::{Body, Distinct, Select};
@@ -250,7 +251,7 @@ impl Binder<'_> {
         let mut columns = columns;
         if planned.format != crate::plan::statement::CopyFormat::Binary
             && let CopyDirection::Out { query } = &mut planned.direction
-            && columns.iter().any(|column| shows_a_name(&column.ty))
+            && columns.iter().any(|column| prints_names(&column.ty))
         {
             self.names_as_text(query);
             columns.clone_from(&query.columns);
@@ -266,7 +267,7 @@ impl Binder<'_> {
         let mut projection = Vec::with_capacity(columns.len());
         for (place, column) in columns.iter_mut().enumerate() {
             let value = Expression::column(relation, place, column.ty.clone());
-            if !shows_a_name(&column.ty) {
+            if !prints_names(&column.ty) {
                 projection.push(value);
                 continue;
             }
@@ -521,8 +522,4 @@ fn shown_name(name: &str) -> String {
         "intervalstyle" => "IntervalStyle".to_owned(),
         other => other.to_owned(),
     }
-}
-
-fn shows_a_name(ty: &Type) -> bool {
-    ty.element().is_reg()
 }

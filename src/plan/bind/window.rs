@@ -87,6 +87,11 @@ impl Binder<'_> {
                 ),
             ));
         }
+        if resolved.function.is_aggregate() && arguments.is_empty() && !call.star {
+            let message =
+                format!("{name}(*) must be used to call a parameterless aggregate function");
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, place, message));
+        }
         if call.filter.is_some() && !resolved.function.is_aggregate() {
             return Err(self.error(
                 SqlState::FEATURE_NOT_SUPPORTED,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce;
 use crate::plan::context::Context;
 use crate::plan::function::Volatility;
@@ -37,11 +37,32 @@ pub fn cast(
     {
         return cast_to_regs(value, from, element, explicit, context);
     }
-    if let (Some(names), true) = (with_names(&value, from, context), to.is_string()) {
-        let from = Type::Array(Box::new(Type::Text));
-        return crate::types::cast::cast(&names, &from, to, explicit, context.io());
+    if let (Type::Array(_), Value::Array(array), Type::Int2Vector | Type::OidVector) =
+        (from, &value, to)
+    {
+        return vector(array, to);
+    }
+    if to.is_string()
+        && let Some(names) = with_names(&value, from, context)
+    {
+        let text = Value::text(crate::types::text::to_text(&names, from, context.io()));
+        return crate::types::cast::cast(&text, &Type::Text, to, explicit, context.io());
     }
     crate::types::cast::cast(&value, from, to, explicit, context.io())
+}
+
+/// Converts the value of `ARRAY[…]` to an int2vector or oidvector.
+fn vector(array: &Array, to: &Type) -> Result<Value> {
+    if array.dimensions.len() > 1 || array.values.iter().any(Value::is_null) {
+        let message = format!("array is not a valid {to}");
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    let mut vector = array.clone();
+    // Vectors are compared as arrays, with their bounds. For oidvector, PostgreSQL ignores these.
+    if let (Type::OidVector, Some(dimension)) = (to, vector.dimensions.first_mut()) {
+        dimension.1 = 0;
+    }
+    Ok(Value::Array(Arc::new(vector)))
 }
 
 /// Casts an array, or the text of one, to an array of a reg type.
@@ -145,29 +166,42 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
     }
 }
 
-/// Whether the values of a type are printed as names, or are arrays of such
-/// values.
+/// Whether the values of a type are printed as names, or are arrays or rows with such values.
 pub fn prints_names(ty: &Type) -> bool {
-    match ty {
-        Type::Array(element) => is_reg(element),
-        ty => is_reg(ty),
+    match (ty, ty.fields()) {
+        (Type::Array(element), _) => prints_names(element),
+        (_, Some(fields)) => fields.iter().any(|(_, field)| prints_names(field)),
+        (_, None) => is_reg(ty),
     }
 }
 
-/// Replaces the oids in a value of a reg type by names. The result is text or
-/// an array of texts; `None` for other values.
+/// Replaces the oids of reg types in a value by names, as texts. `None` if it has none.
 pub fn with_names(value: &Value, ty: &Type, context: &Context) -> Option<Value> {
+    if !prints_names(ty) {
+        return None;
+    }
+    let named =
+        |value: &Value, ty: &Type| with_names(value, ty, context).unwrap_or_else(|| value.clone());
     match (value, ty) {
-        (Value::Int(oid), ty) if is_reg(ty) => Some(Value::text(print_reg(*oid, ty, context))),
-        (Value::Array(array), Type::Array(element)) if is_reg(element) => {
-            let named = |value: &Value| with_names(value, element, context);
-            let values = array.values.iter();
-            let values = values.map(|value| named(value).unwrap_or(Value::Null));
-            Some(Value::Array(Arc::new(Array {
-                element: Type::Text,
-                dimensions: array.dimensions.clone(),
-                values: values.collect(),
-            })))
+        (Value::Int(oid), ty) => Some(Value::text(print_reg(*oid, ty, context))),
+        (Value::Array(array), Type::Array(element)) => Some(Value::Array(Arc::new(Array {
+            element: if is_reg(element) {
+                Type::Text
+            } else {
+                array.element.clone()
+            },
+            dimensions: array.dimensions.clone(),
+            values: array
+                .values
+                .iter()
+                .map(|value| named(value, element))
+                .collect(),
+        }))),
+        (Value::Record(values), ty) => {
+            let fields = values.iter().zip(ty.fields()?.iter());
+            Some(Value::Record(
+                fields.map(|(value, (_, ty))| named(value, ty)).collect(),
+            ))
         }
         _ => None,
     }

@@ -9,7 +9,7 @@ use crate::error::{Error, Result, SqlState};
 use crate::limits::{append, check_allocation, spend};
 use crate::types::array::{check_dimensions, check_size, checked};
 use crate::types::compare::{compare, is_equal};
-use crate::types::{Array, Type, Value, text as text_io};
+use crate::types::{Array, Type, Value};
 
 pub(super) const TABLES: &[&[Definition]] = &[OPERATORS, SHAPE, SEARCH, TEXTS];
 
@@ -501,10 +501,10 @@ fn to_string(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
         match (element, null) {
             (Value::Null, Some(null)) => append(&mut out, null)?,
-            (value, _) => text_io::output(
+            (value, _) => super::string::print(
+                call,
                 value,
                 array.element_in(call.argument_type(0)),
-                call.io(),
                 &mut out,
             ),
         }

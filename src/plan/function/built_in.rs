@@ -35,6 +35,11 @@ impl Types {
         if let (Some(last), Some(ty)) = (arguments.last_mut(), variadic.and_then(Type::from_oid)) {
             *last = ty.element().array_oid();
         }
+        let variadic = variadic.or_else(|| {
+            let spread =
+                registry::named(function.name).find(|other| registry::spreads_operator(other))?;
+            spread.arguments.last().map(parameter)
+        });
         let result = match (&function.result, function.arguments.first()) {
             (Returns::Of(ty), _) => ty.oid(),
             (Returns::Columns(columns), _) => Returns::row_type(columns).oid(),

@@ -62,7 +62,9 @@ fn convert(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 pub(super) fn is_possible(function: &Function, arguments: &[Type]) -> bool {
     match (&function.result, arguments) {
         (Returns::Of(to), [from]) if function.is_conversion() => {
-            coerce::can_coerce(from, to, Strength::Explicit)
+            // For a row, `name(row)` would mean its field of that name.
+            !(from.is_record() && to.is_string())
+                && coerce::can_coerce(from, to, Strength::Explicit)
         }
         _ => true,
     }

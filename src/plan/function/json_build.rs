@@ -4,6 +4,7 @@
 //! The names of a row's fields come from its type, since its value does not
 //! contain them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::arguments::{array, boolean};
@@ -11,9 +12,11 @@ use super::definition::{Definition, aggregate, scalar};
 use super::string::check_length;
 use super::{Accumulator, Call};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::context::Context;
+use crate::plan::evaluate::cast::{prints_names, with_names};
 use crate::types::json::{self, build};
 use crate::types::settings::{Io, Settings};
-use crate::types::{Type, Value, text as text_io};
+use crate::types::{Type, Value};
 
 pub(super) const TABLES: &[&[Definition]] = &[FUNCTIONS, AGGREGATES];
 
@@ -67,7 +70,8 @@ fn is_jsonb(call: &Call<'_>) -> bool {
 
 fn value(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut out = String::new();
-    build::write_value(&arguments[0], call.argument_type(0), call.io(), &mut out);
+    let value = named(&arguments[0], call.argument_type(0), Some(call.context));
+    build::write_value(&value, call.argument_type(0), call.io(), &mut out);
     finish(is_jsonb(call), out)
 }
 
@@ -79,8 +83,9 @@ fn value_in_lines(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         false => ",",
     };
     let mut out = String::new();
-    let (value, ty) = (&arguments[0], call.argument_type(0));
-    build::write_parts(value, ty, separator, call.io(), &mut out);
+    let ty = call.argument_type(0);
+    let value = named(&arguments[0], ty, Some(call.context));
+    build::write_parts(&value, ty, separator, call.io(), &mut out);
     Ok(Value::Json(out.into()))
 }
 
@@ -90,7 +95,13 @@ fn build_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         if place > 0 {
             out.push_str(", ");
         }
-        build::write_value(value, call.argument_type(place), call.io(), &mut out);
+        let ty = call.argument_type(place);
+        build::write_value(
+            &named(value, ty, Some(call.context)),
+            ty,
+            call.io(),
+            &mut out,
+        );
     }
     out.push(']');
     finish(is_jsonb(call), out)
@@ -121,17 +132,30 @@ fn build_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, error)
                 .hint("Object keys should be text."));
         }
-        write_key(&pair[0], call.argument_type(place * 2), call.io(), &mut out)?;
-        out.push_str(" : ");
-        build::write_value(
-            &pair[1],
-            call.argument_type(place * 2 + 1),
-            call.io(),
-            &mut out,
-        );
+        let types = [0, 1].map(|side| call.argument_type(place * 2 + side));
+        write_pair(pair, types, Some(call.context), call.io(), &mut out)?;
     }
     out.push('}');
     finish(is_jsonb(call), out)
+}
+
+/// The value with names in place of the oids of reg types.
+fn named<'v>(value: &'v Value, ty: &Type, names: Option<&Context>) -> Cow<'v, Value> {
+    let named = names.and_then(|context| with_names(value, ty, context));
+    named.map_or(Cow::Borrowed(value), Cow::Owned)
+}
+
+fn write_pair(
+    pair: &[Value],
+    types: [&Type; 2],
+    names: Option<&Context>,
+    io: Io<'_>,
+    out: &mut String,
+) -> Result<()> {
+    write_key(&named(&pair[0], types[0], names), types[0], io, out)?;
+    out.push_str(" : ");
+    build::write_value(&named(&pair[1], types[1], names), types[1], io, out);
+    Ok(())
 }
 
 fn write_key(key: &Value, ty: &Type, io: Io<'_>, out: &mut String) -> Result<()> {
@@ -145,8 +169,12 @@ fn write_key(key: &Value, ty: &Type, io: Io<'_>, out: &mut String) -> Result<()>
         ));
     }
     let mut printed = String::new();
-    text_io::output(key, ty, io, &mut printed);
-    json::quote(&printed, out);
+    build::write_value(key, ty, io, &mut printed);
+    if printed.starts_with('"') {
+        out.push_str(&printed);
+    } else {
+        json::quote(&printed, out);
+    }
     Ok(())
 }
 
@@ -209,15 +237,19 @@ struct Printing {
     settings: Arc<Settings>,
     transaction_time: i64,
     types: [Type; 2],
+    /// Where names are looked up, if one of the types prints them.
+    names: Option<Context>,
     jsonb: bool,
 }
 
 impl Printing {
     fn new(call: &Call<'_>) -> Printing {
+        let has_names = (0..2).any(|place| prints_names(call.argument_type(place)));
         Printing {
             settings: Arc::clone(&call.context.settings),
             transaction_time: call.context.transaction_time,
             types: [call.argument_type(0).clone(), call.argument_type(1).clone()],
+            names: has_names.then(|| call.context.over(&call.context.schema)),
             jsonb: is_jsonb(call),
         }
     }
@@ -254,7 +286,7 @@ impl Accumulator for List {
         }
         let printing = &self.printing;
         build::write_value(
-            &arguments[0],
+            &named(&arguments[0], &printing.types[0], printing.names.as_ref()),
             &printing.types[0],
             printing.io(),
             &mut self.out,
@@ -296,19 +328,14 @@ impl Accumulator for Pairs {
         let printing = &self.printing;
         let start = if self.out.is_empty() { "{ " } else { ", " };
         self.out.push_str(start);
-        write_key(
-            &arguments[0],
-            &printing.types[0],
+        let names = printing.names.as_ref();
+        write_pair(
+            arguments,
+            printing.types.each_ref(),
+            names,
             printing.io(),
             &mut self.out,
         )?;
-        self.out.push_str(" : ");
-        build::write_value(
-            &arguments[1],
-            &printing.types[1],
-            printing.io(),
-            &mut self.out,
-        );
         check_length(self.out.len())
     }
 

@@ -114,7 +114,7 @@ impl Oids {
                 .unwrap_or_else(|| unreachable!("the list is constant: {line}"));
         }
         let mut own = FIRST_OWN;
-        for function in registry::all() {
+        for function in registry::all().filter(|function| !registry::spreads_operator(function)) {
             let signature = function.signature();
             if !oids.by_signature.contains_key(&signature) {
                 oids.by_signature.insert(signature.clone(), (own, 0));

@@ -109,6 +109,12 @@ pub fn operators(symbol: &str) -> impl Iterator<Item = FunctionRef> {
     pick(REGISTRY.by_operator.get(symbol))
 }
 
+/// Whether a function is the variadic form of an operator's function, which takes an array. The
+/// catalogs list only the latter, since to PostgreSQL both are one function.
+pub fn spreads_operator(function: &Function) -> bool {
+    function.variadic && named(function.name).any(|other| other.operator.is_some())
+}
+
 pub fn by_sql_id(sql_id: &str) -> Option<FunctionRef> {
     pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next()
 }

@@ -179,12 +179,8 @@ pub(super) fn as_text(call: &Call<'_>, arguments: &[Value], place: usize) -> Res
 
 /// Appends the text that PostgreSQL prints for a value.
 pub(super) fn print(call: &Call<'_>, value: &Value, ty: &Type, out: &mut String) {
-    match value {
-        Value::Int(oid) if cast::is_reg(ty) => {
-            out.push_str(&cast::print_reg(*oid, ty, call.context));
-        }
-        value => text_io::output(value, ty, call.io(), out),
-    }
+    let named = cast::with_names(value, ty, call.context);
+    text_io::output(named.as_ref().unwrap_or(value), ty, call.io(), out);
 }
 
 /// Returns a `char(n)` value with its trailing blanks, which are not stored.

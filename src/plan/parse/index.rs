@@ -58,6 +58,7 @@ impl Parser<'_> {
         Ok((
             SortItem {
                 by,
+                using: None,
                 descending,
                 nulls_first,
             },

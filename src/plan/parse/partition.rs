@@ -67,6 +67,7 @@ impl Parser<'_> {
         }
         Ok(SortItem {
             by,
+            using: None,
             descending: false,
             nulls_first: None,
         })

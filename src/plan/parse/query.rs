@@ -448,6 +448,7 @@ impl Parser<'_> {
         let nulls_first = self.nulls_order()?;
         Ok(SortItem {
             by,
+            using: None,
             descending,
             nulls_first,
         })
@@ -462,15 +463,15 @@ impl Parser<'_> {
 
     fn using_operator(&mut self, by: Expr) -> Result<SortItem> {
         self.advance();
-        let descending = match self.token(0) {
-            Token::Operator(symbol) if symbol == "<" => false,
-            Token::Operator(symbol) if symbol == ">" => true,
-            _ => return self.unsupported("ORDER BY USING"),
+        let Some(symbol) = self.operator_symbol()? else {
+            return self.unsupported("ORDER BY USING without an operator");
         };
-        self.advance();
+        let descending = matches!(symbol.as_str(), ">" | "~>~");
+        let using = Some(symbol).filter(|symbol| !matches!(symbol.as_str(), "<" | ">"));
         let nulls_first = self.nulls_order()?;
         Ok(SortItem {
             by,
+            using,
             descending,
             nulls_first,
         })

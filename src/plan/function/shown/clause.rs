@@ -238,6 +238,12 @@ impl Printer<'_> {
         self.push(if items.is_empty() { "" } else { opening });
         self.separated(items, ", ", |it, item| {
             it.key(&item.by);
+            if let Some(symbol) = &item.using {
+                let is_first = item.nulls_first.unwrap_or(item.descending);
+                let nulls = if is_first { "FIRST" } else { "LAST" };
+                it.push(&format!(" USING {symbol} NULLS {nulls}"));
+                return;
+            }
             it.push(match (item.descending, item.nulls_first) {
                 (false, Some(true)) => " NULLS FIRST",
                 (false, _) => "",
