@@ -11,6 +11,7 @@ mod doctor;
 mod encrypted;
 mod faults;
 mod files;
+mod guarded;
 mod joining;
 mod journey;
 mod large;
@@ -99,9 +100,15 @@ struct Place {
 
 impl Place {
     async fn start() -> Place {
+        Place::start_with(&[]).await
+    }
+
+    /// Starts the node with further flags.
+    async fn start_with(extra: &[&str]) -> Place {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let password = format!("--admin-password={PASSWORD}");
-        let flags = ["--peer", "127.0.0.1:0", "--init", &password].map(str::to_owned);
+        let flags = ["--peer", "127.0.0.1:0", "--init", &password];
+        let flags = Vec::from_iter(flags.iter().chain(extra).map(|flag| (*flag).to_owned()));
         let node = Sandbox::node(&directory.path().join("node"), &flags);
         Place {
             token: join_token(&node).await,
@@ -168,6 +175,15 @@ impl Place {
                 .mysql()
                 .rows(name, &format!("SET sql_mode = ANSI_QUOTES; {sql}")),
         }
+    }
+
+    /// Switches off the guard of a database that has joined.
+    async fn accept_direct_writes(&self, name: &str) {
+        let switch = match self.engine {
+            Engine::Postgres => "UPDATE pyql.guard SET refuses = false",
+            Engine::Mysql => "UPDATE _pyql_guard SET refuses = false",
+        };
+        self.directly(name, switch).await.expect("it has a guard");
     }
 
     fn port(&self) -> u16 {

@@ -63,6 +63,7 @@ pub(crate) async fn faults_of_the_original() -> Result<Vec<String>, String> {
     let all = "SELECT id, v, a FROM idle, young ORDER BY id";
     let rows = answer(&client, all).await;
     place.node.kill();
+    place.accept_direct_writes("old").await;
     run(&database, "UPDATE idle SET v = 'more recent'").await;
     place.node.restart();
     let client = place.client("old").await;

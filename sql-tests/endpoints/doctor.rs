@@ -121,7 +121,7 @@ const VIOLATIONS: [(&str, &str); 14] = [
 ];
 
 /// Runs the doctor, checks its exit code, and returns all that it has printed.
-fn doctor(url: &str, code: i32) -> String {
+pub(super) fn doctor(url: &str, code: i32) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_pyql"))
         .args(["doctor", "--db", url])
         .output()

@@ -339,6 +339,7 @@ changed(&place, "narrowed", "ALTER TABLE pyql.position DROP term"),
 
 pub(super) async fn changed(place: &Place, cluster: &str, change: &str) -> Vec<String> {
     let _program = found(place, cluster).await;
+    place.accept_direct_writes(cluster).await;
     let load = Load::start(place, cluster, 0).await;
     place
         .directly(cluster, change)
@@ -356,6 +357,7 @@ async fn older_of_two(place: &Place) -> Vec<String> {
     let (client, database) = (place.client("older").await, place.database("older").await);
     consists_of(&client, "postgres in_sync postgres in_sync").await;
     let id = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
+    place.accept_direct_writes("older").await;
     run(&database, "DELETE FROM idle WHERE id > 497").await;
     let (count, mut wrong) = ("SELECT count(*) FROM idle", Vec::new());
     check(&client, &[(count, "500")], &mut wrong).await;

@@ -302,9 +302,9 @@ pub(crate) async fn faults_of_files() -> Vec<String> {
             }
             "deleted" => std::fs::remove_file(&file).expect("it can be removed"),
             "edited" => {
-                let edit = "UPDATE idle SET v = 'changed' WHERE id = 2 RETURNING 1";
-                let edited = value(&file, edit);
-                assert_eq!(edited, "1");
+                let edit = "BEGIN IMMEDIATE; UPDATE _pyql_guard SET refuses = false;
+                    UPDATE idle SET v = 'changed' WHERE id = 2; COMMIT";
+                place.create_file("files", edit);
             }
             _ => std::fs::rename(&older, &file).expect("it can be replaced"),
         }

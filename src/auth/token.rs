@@ -20,6 +20,9 @@ use crate::types::id::UserId;
 
 /// The lifetime of a user token.
 pub const USER_TOKEN_SECONDS: f64 = 3600.0;
+/// The lifetime of a join token unless another one is asked for, and of one that the catalog
+/// does not list.
+pub const JOIN_TOKEN_SECONDS: u32 = 30 * 86_400;
 /// The length of a signing key in bytes.
 pub const KEY_BYTES: usize = 32;
 
@@ -66,6 +69,9 @@ struct Claims {
     /// The public key of the issuer; see [`crate::peer::keys`].
     #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<String>,
+    /// The id under which the catalog lists a join token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jti: Option<Uuid>,
 }
 
 /// The key for the tokens of a user with this password, and for those of the
@@ -77,6 +83,11 @@ pub fn key_of(cluster_key: &[u8], verifier: &ScramVerifier) -> [u8; KEY_BYTES] {
 /// Whose token this claims to be: says which key must have signed it.
 pub fn claimed_id(token: &str) -> Option<UserId> {
     Uuid::parse_str(&claims_of(token)?.id).ok().map(UserId)
+}
+
+/// The id under which the catalog must list a token. The token must have been checked.
+pub fn listed_id(token: &str) -> Option<Uuid> {
+    claims_of(token)?.jti
 }
 
 fn claims_of(token: &str) -> Option<Claims> {
@@ -108,6 +119,18 @@ pub fn join_token(key: &[u8], service: UserId, now: f64) -> Option<String> {
     sign(key, service, Value::from("join"), Some(now))
 }
 
+/// Creates a join token that is valid as long as the catalog lists it under `id`.
+pub fn listed_join_token(key: &[u8], service: UserId, now: f64, id: Uuid) -> Option<String> {
+    let claims = claims_of(&join_token(key, service, now)?)?;
+    encode(
+        key,
+        &Claims {
+            jti: Some(id),
+            ..claims
+        },
+    )
+}
+
 /// Creates a token that does not expire.
 pub fn service_token(key: &[u8], id: UserId) -> Option<String> {
     sign(key, id, Value::from("never"), None)
@@ -133,7 +156,13 @@ pub fn check(key: &[u8], token: &str, now: f64) -> Result<Checked, TokenError> {
                 return Err(TokenError::Expired);
             }
         }
-        Value::String(word) if word == "join" => Purpose::Join,
+        Value::String(word) if word == "join" => {
+            let end = data.claims.create_time.unwrap_or(0.0) + f64::from(JOIN_TOKEN_SECONDS);
+            if data.claims.jti.is_none() && end <= now {
+                return Err(TokenError::Expired);
+            }
+            Purpose::Join
+        }
         Value::String(word) if word == "never" => Purpose::Use,
         _ => return Err(TokenError::Invalid),
     };
@@ -149,6 +178,7 @@ fn sign(key: &[u8], id: UserId, expiration: Value, create_time: Option<f64>) -> 
         expiration,
         create_time,
         tls: None,
+        jti: None,
     };
     encode(key, &claims)
 }
@@ -185,9 +215,10 @@ mod tests {
         assert_eq!(check(b"other", &token, NOW), Err(TokenError::Invalid));
         let join = join_token(KEY, user(), NOW).unwrap();
         assert_eq!(
-            check(KEY, &join, NOW + 1e9).map(|token| token.purpose),
+            check(KEY, &join, NOW + 1e6).map(|token| token.purpose),
             Ok(Purpose::Join)
         );
+        assert_eq!(check(KEY, &join, NOW + 1e7), Err(TokenError::Expired));
         let never = service_token(KEY, user()).unwrap();
         assert_eq!(check(KEY, &never, NOW + 1e9), Ok(good));
     }

@@ -43,6 +43,9 @@ pub const FORMAT_JSONPATH: u32 = 7;
 /// The format from which on predefined roles give privileges.
 pub const FORMAT_PREDEFINED_ROLES: u32 = 7;
 
+/// The format from which on the log keeps join tokens and the rules for joins.
+pub const FORMAT_JOINS: u32 = 8;
+
 /// The format from which on there are roles, privileges and policies.
 pub const FORMAT_RIGHTS: u32 = 5;
 

@@ -19,6 +19,7 @@ pub mod extension;
 pub mod group;
 pub mod index_method;
 pub mod indexed;
+pub mod joins;
 mod namespace;
 mod naming;
 mod orphans;
@@ -82,6 +83,8 @@ pub struct Catalog {
     pub epoch: Option<group::Epoch>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Arc<Vec<defaults::Defaults>>,
+    #[serde(default)]
+    pub joins: Arc<joins::Joins>,
     /// What the plain names of data clusters mean to users, the oldest first.
     #[serde(default)]
     pub names: Arc<Vec<NameBinding>>,

@@ -15,6 +15,7 @@ use super::original::variable;
 use super::secret::Login;
 use super::tls::ClientFlags;
 use crate::catalog::schema::Schema;
+use crate::endpoint::user_database::room_needed;
 use crate::engine::existing::{Existing, Table};
 use crate::engine::sqlite::StorageError;
 use crate::error::{Error, Result, SqlState};
@@ -52,7 +53,13 @@ impl Doctor {
         // Beside `pyql rest`, the variable is set for that program.
         let is_inherited = self.db == variable("PYQL_DB") && !self.url.is_empty();
         if let Some(url) = self.db.filter(|_| !is_inherited) {
-            return examine_database(&url, &runtime).await;
+            let mut free = None;
+            if !self.url.is_empty()
+                && let Some(login) = self.login.read()?
+            {
+                free = group::free_disk(&Nodes::new(&self.url, &runtime)?, &login).await?;
+            }
+            return examine_database(&url, free, &runtime).await;
         }
         if self.url.is_empty() {
             self.url.push(URL.to_owned());
@@ -63,7 +70,8 @@ impl Doctor {
     }
 }
 
-async fn examine_database(url: &str, runtime: &Runtime) -> Result<()> {
+/// `free` is the disk space of the nodes in bytes, if it is known.
+async fn examine_database(url: &str, free: Option<u64>, runtime: &Runtime) -> Result<()> {
     let database = Place::parse(url)?.user_database()?;
     let unread = |error: StorageError| {
         Error::new(
@@ -81,11 +89,36 @@ async fn examine_database(url: &str, runtime: &Runtime) -> Result<()> {
     let mut found = database.examine(&own, runtime).await.map_err(unread)?;
     found.leave_out_sequences_of(&known);
     found.leave_out_types_of(&known);
+    let names: Vec<String> = found
+        .tables
+        .iter()
+        .map(|table| table.name.clone())
+        .collect();
+    let needed = room_needed(
+        database
+            .sizes(&names, runtime)
+            .await
+            .map_err(unread)?
+            .values(),
+    );
+    if free.is_none() && needed >> 20 > 0 {
+        found.notes.push(format!(
+            "the join is refused unless the nodes have {} MiB of disk space free",
+            needed >> 20
+        ));
+    }
     let mut refused: Vec<String> = found
         .refusals_beside(&known)
         .iter()
         .map(ToString::to_string)
         .collect();
+    if let Some(free) = free.filter(|free| *free < needed) {
+        refused.push(format!(
+            "the tables: they need about {} MiB on each node, and one has {} MiB free. Add disk space.",
+            needed >> 20,
+            free >> 20
+        ));
+    }
     if let Err(unmet) = database.describe(runtime).await {
         refused.extend(
             unmet

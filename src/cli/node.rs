@@ -77,6 +77,9 @@ pub(super) struct Node {
         hide_env_values = true
     )]
     join_token: Option<String>,
+    /// A file with the join token
+    #[arg(long, env = "PYQL_CLUSTER_JOIN_TOKEN_FILE", value_name = "FILE")]
+    join_token_file: Option<PathBuf>,
     /// The password of the administrator "admin" in a new group; without it one is
     /// generated and printed once
     #[arg(
@@ -97,7 +100,7 @@ impl Node {
         let mut config = self.listen.config(self.data)?;
         config.replicas = u32::from(!self.no_embedded);
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
-        let login = self.join_token.map(Login::Token);
+        let login = secret(self.join_token, self.join_token_file.as_deref())?.map(Login::Token);
         let login = login.or_else(|| {
             let (user, password) = (ADMIN.to_owned(), password.clone()?);
             Some(Login::Password { user, password })

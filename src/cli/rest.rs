@@ -56,6 +56,10 @@ pub(super) struct Rest {
     /// replica was removed from its data cluster
     #[arg(long, conflicts_with = "cluster_svc")]
     release: bool,
+    /// Lets a MariaDB or MySQL database join whose user may not create triggers. Writes of
+    /// other programs are then not refused, and a repair erases them
+    #[arg(long, env = "PYQL_ALLOW_UNGUARDED")]
+    allow_unguarded: bool,
     #[command(flatten)]
     tls: ServerFlags,
     #[command(flatten)]
@@ -90,6 +94,14 @@ struct Cluster {
         hide_env_values = true
     )]
     join_token: Option<String>,
+    /// A file with the join token
+    #[arg(
+        long,
+        env = "PYQL_CLUSTER_JOIN_TOKEN_FILE",
+        value_name = "FILE",
+        requires = "cluster_svc"
+    )]
+    join_token_file: Option<PathBuf>,
     /// Whether the database brings its tables to the data cluster (init), or only
     /// receives those of the data cluster (join). With test it is served, but joins nothing
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join)]
@@ -127,7 +139,8 @@ impl Cluster {
             return Ok(None);
         };
         let user = user.map(|(user, password)| Login::Password { user, password });
-        let login = self.join_token.map(Login::Token).or(user);
+        let token = secret(self.join_token, self.join_token_file.as_deref())?;
+        let login = token.map(Login::Token).or(user);
         let login = login.ok_or_else(|| {
             let message = "--cluster needs --join-token, or --user and --password";
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -170,6 +183,7 @@ impl Rest {
             tls: self.tls.config(),
             data: self.data,
             user: user.clone(),
+            allow_unguarded: self.allow_unguarded,
         };
         let mut joining = self.cluster.joining(user)?;
         let program = Program::start(config, &runtime).await?;

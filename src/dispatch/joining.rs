@@ -7,6 +7,8 @@ use dashmap::Entry;
 
 use super::Dispatch;
 use super::seed::{Seed, cannot_join};
+use crate::catalog::group::FORMAT_JOINS;
+use crate::catalog::joins::JoinChange;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::line::{Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
 use crate::endpoint::message::Description;
@@ -26,6 +28,8 @@ pub struct Applicant {
     pub database: Option<uuid::Uuid>,
     /// Whether tables in its database may be moved out of the way.
     pub replace: bool,
+    /// Whether an admin asks, who may learn why nothing answers at the address.
+    pub by_admin: bool,
 }
 
 impl Applicant {
@@ -64,6 +68,7 @@ impl Dispatch {
         if known_replica(cluster, found.database).is_none() && !applicant.replace {
             refuse_clash(cluster, found)?;
         }
+        self.tell_where_to_write(cluster, &program).await?;
         self.agree(Command::AddReplica {
             cluster: cluster.id,
             endpoint: found.database,
@@ -71,6 +76,30 @@ impl Dispatch {
         })
         .await?;
         self.open_clusters().await
+    }
+
+    /// Gives a program the text with which its database refuses the writes of other programs.
+    async fn tell_where_to_write(&self, cluster: &Cluster, program: &Program) -> Result<()> {
+        let catalog = self.catalog();
+        let address = catalog
+            .nodes
+            .get(&self.node)
+            .map_or("", |node| &node.address);
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let place = format!("database {} of pyql at {host}", cluster.name);
+        let remote = self.to_program(program.clone(), None, (cluster.id, NO_REPLICA))?;
+        // Programs of earlier versions do not know this request.
+        if let Err(fault) = remote.set_write_to(place).await {
+            tracing::warn!(%fault, "a database was not told where other programs must write");
+        }
+        Ok(())
+    }
+
+    /// Changes the rules or the tokens for joins.
+    pub async fn change_joins(&self, change: JoinChange) -> Result<()> {
+        self.catalog()
+            .expect_format(FORMAT_JOINS, "rules and limited tokens for joins")?;
+        self.agree(Command::Joins(change)).await
     }
 
     /// Asks what the database of a program is and has. Fails if it cannot join the
@@ -81,7 +110,16 @@ impl Dispatch {
             let message = "the address of the endpoint is not like host:8081";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        let found = self.describe(cluster.id, program.clone()).await?;
+        let described = self.ask_program(cluster.id, program.clone()).await;
+        let found = described.map_err(|fault| undescribed(&program, &fault, applicant.by_admin))?;
+        if found.is_unguarded && known_replica(cluster, found.database).is_none() {
+            let message = "the database's user may not create triggers, so writes of other programs would be \
+                           accepted and then erased: grant TRIGGER, or start pyql rest with --allow-unguarded";
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
         if let Some(expected) = applicant.database.filter(|it| *it != found.database) {
             let message = format!(
                 "{} serves database {}, not {expected}",
@@ -113,7 +151,7 @@ impl Dispatch {
         earlier: &Program,
         found: &Description,
     ) -> Result<()> {
-        let described = self.describe(cluster, earlier.clone());
+        let described = self.ask_program(cluster, earlier.clone());
         match self.runtime.timeout(SECOND_MAX, described).await {
             Ok(Ok(other)) if other.database == found.database && other.process != found.process => {
                 let message = format!(
@@ -144,20 +182,6 @@ impl Dispatch {
             .map_err(|error| Fault::Failed(error.to_string()))?
             .describe()
             .await
-    }
-
-    /// The same for one that wants to join.
-    async fn describe(&self, cluster: ClusterId, program: Program) -> Result<Description> {
-        let described = self.ask_program(cluster, program.clone()).await;
-        described.map_err(|fault| match &fault {
-            Fault::Unreachable(reason) if reason.ends_with(PAIRED_ELSEWHERE) => {
-                let message = format!("endpoint {} cannot join: {PAIRED_ELSEWHERE}", program.address);
-                Error::new(SqlState::OBJECT_IN_USE, message).hint(
-                    "Remove it there, or stop the program and remove the file pairing_key from its data directory.",
-                )
-            }
-            _ => cannot_join(&program, &fault),
-        })
     }
 
     /// Leaves the tables that a database has of an unknown data cluster to its owner.
@@ -238,7 +262,11 @@ impl Dispatch {
             })
         });
         let secret = self.catalog().token_key.clone();
-        let line = ProgramLine::new(program, database, self.limits(), secret, all_know);
+        let log = self.log.clone();
+        let admits = Arc::new(move |address| {
+            log.with_state(|state| state.catalog.joins.admits_address(address))
+        });
+        let line = ProgramLine::new(program, database, self.limits(), secret, all_know, admits);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         let line = Line::Program(line, Detour::new(self.peers.clone(), id));
         Ok(self.remote(line, engine, id))
@@ -276,6 +304,28 @@ impl Dispatch {
     ) -> Result<()> {
         self.agree(Command::RemoveReplica { cluster, replica })
             .await
+    }
+}
+
+/// The error for a program that has not described its database. Only admins learn why nothing
+/// answers, since others could explore the nodes' network that way.
+fn undescribed(program: &Program, fault: &Fault, by_admin: bool) -> Error {
+    match fault {
+        Fault::Unreachable(reason) if reason.ends_with(PAIRED_ELSEWHERE) => {
+            let message = format!(
+                "endpoint {} cannot join: {PAIRED_ELSEWHERE}",
+                program.address
+            );
+            Error::new(SqlState::OBJECT_IN_USE, message).hint(
+                "Remove it there, or stop the program and remove the file pairing_key from its data directory.",
+            )
+        }
+        Fault::Unreachable(reason) if !by_admin => {
+            tracing::warn!(address = program.address, reason, "an endpoint cannot join");
+            let reason = "no pyql rest with this token is at a permitted address; the leader's log has details";
+            cannot_join(program, &Fault::Unreachable(reason.to_owned()))
+        }
+        _ => cannot_join(program, fault),
     }
 }
 

@@ -73,7 +73,7 @@ impl Calls {
             .await
             .ok()?
             .ok()?;
-        message::decode::<Outcome>(&answer).ok()?.ok()
+        self.line.decode(&answer).ok()
     }
 
     /// Completes when a call or its answer must have been lost. Their bytes may need the
@@ -110,7 +110,7 @@ impl Calls {
     }
 
     async fn send(&self, call: Vec<u8>) -> Outcome {
-        message::decode::<Outcome>(&self.line.call(call).await?)?
+        self.line.decode(&self.line.call(call).await?)
     }
 }
 

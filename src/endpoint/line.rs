@@ -1,7 +1,9 @@
 //! The connection to the process that serves a replica.
 
+mod bounds;
 mod detour;
 mod program;
+mod resolver;
 
 use std::sync::Arc;
 
@@ -71,6 +73,14 @@ impl Line {
         match self {
             Line::Program(line, detour) if !detour.is_taken() => line.exchange(bytes).await,
             _ => Box::pin(self.call(bytes)).await,
+        }
+    }
+
+    /// Decodes an answer. That of a program is not trusted.
+    pub(super) fn decode(&self, answer: &[u8]) -> Outcome {
+        match self {
+            Line::Program(line, _) => line.decode(answer),
+            Line::Node { .. } | Line::Own(_) => message::decode::<Outcome>(answer)?,
         }
     }
 

@@ -6,6 +6,7 @@
 //! answers are encoded in MessagePack with named fields, so that fields can be
 //! added.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
@@ -77,6 +78,8 @@ pub enum Request {
     Release(Counters),
     /// Describes the database, also if it is no replica yet.
     Describe,
+    /// Names the place to which other programs are sent when the database refuses their writes.
+    WriteTo(String),
     /// Concerns the tables that the database brings, as opened under this id.
     Seed(SeedId, SeedRequest),
     Renew(Option<Grant>),
@@ -278,6 +281,12 @@ pub struct Description {
     /// `None` from programs of earlier versions.
     #[serde(default)]
     pub machine: Option<Machine>,
+    /// The bytes that the database needs for each of these tables, with its indexes.
+    #[serde(default)]
+    pub sizes: BTreeMap<String, u64>,
+    /// Whether it cannot refuse the writes of other programs, and its owner has not accepted that.
+    #[serde(default)]
+    pub is_unguarded: bool,
 }
 
 /// What a program tells about itself, for `pyql doctor`.

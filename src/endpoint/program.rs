@@ -66,6 +66,8 @@ pub struct Program {
     /// Whether it was released since [`Program::take_release`] was last called.
     was_released: AtomicBool,
     bringing: Bringing,
+    /// Whether the database may join although it cannot refuse the writes of other programs.
+    allows_unguarded: bool,
 }
 
 impl Program {
@@ -76,6 +78,7 @@ impl Program {
         database: Box<dyn UserDatabase>,
         uuid: uuid::Uuid,
         directory: PathBuf,
+        allows_unguarded: bool,
     ) -> ErrorResult<Arc<Program>> {
         let (disk, pieces) = (runtime.disk(), pieces(&directory));
         let removed = disk.remove_directory(&pieces);
@@ -100,6 +103,7 @@ impl Program {
             serves: AtomicBool::new(is_replica),
             was_released: AtomicBool::new(false),
             bringing: Bringing::new(runtime),
+            allows_unguarded,
         }))
     }
 
@@ -173,6 +177,12 @@ impl Program {
         }
         if let Request::Describe = call.request {
             return self.describe().await;
+        }
+        if let Request::WriteTo(place) = &call.request {
+            let stored = self.database.set_write_to(place, &self.runtime).await;
+            return stored
+                .map(|()| Answer::Done)
+                .map_err(|error| Fault::Failed(error.to_string()));
         }
         let Opened { replica, reads } = self.replica(call.cluster).await?;
         if let Some(term) = call.term {
@@ -250,8 +260,18 @@ impl Program {
 
     async fn describe(&self) -> Outcome {
         let described = self.database.describe(&self.runtime).await;
-        let (cluster, tables) = described.map_err(|error| Fault::Failed(error.to_string()))?;
+        let failed = |error: StorageError| Fault::Failed(error.to_string());
+        let (cluster, tables) = described.map_err(failed)?;
+        let sizes = self.database.sizes(&tables, &self.runtime).await;
+        let is_unguarded = !self.allows_unguarded
+            && !self
+                .database
+                .can_guard(&self.runtime)
+                .await
+                .map_err(failed)?;
         Ok(Answer::Described(Description {
+            sizes: sizes.map_err(failed)?,
+            is_unguarded,
             engine: self.database.engine(),
             database: self.uuid,
             process: self.process,
@@ -414,7 +434,7 @@ mod tests {
         let start = async || {
             let database = Box::new(SqliteFile::new(&path).unwrap());
             let runtime = Runtime::real();
-            let started = Program::start(&runtime, database, uuid::Uuid::nil(), own.clone());
+            let started = Program::start(&runtime, database, uuid::Uuid::nil(), own.clone(), false);
             started.await.unwrap()
         };
         let program = start().await;

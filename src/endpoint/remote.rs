@@ -52,6 +52,9 @@ const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
 /// The time limit for hashing a part of a table.
 const HASH_MAX: Duration = Duration::from_secs(60);
 
+/// The disk space that a fetched copy must leave free, above all for the log.
+const COPY_LEAVES: u64 = 48 << 20;
+
 /// A replica in another process.
 pub struct Remote {
     calls: Arc<Calls>,
@@ -119,6 +122,13 @@ impl Remote {
             Answer::Described(description) => Ok(description),
             _ => unexpected(),
         }
+    }
+
+    /// Tells the database where to send other programs whose writes it refuses.
+    pub async fn set_write_to(&self, place: String) -> Result<(), Fault> {
+        self.ask_within(DESCRIBE_MAX, Request::WriteTo(place))
+            .await
+            .map(drop)
     }
 
     /// Sends a request about the tables that the database brings.
@@ -216,6 +226,10 @@ impl Remote {
 
     /// Fetches a copy from the node.
     async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
+        let free = self.runtime.disk().available(&self.directory);
+        if free.is_some_and(|free| head.length > free.saturating_sub(COPY_LEAVES)) {
+            return Err(Fault::Failed("the disk has no room for a copy".to_owned()));
+        }
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;

@@ -1,6 +1,7 @@
 //! The databases of users that programs serve as replicas: what differs between
 //! the engines.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -40,6 +41,19 @@ pub trait UserDatabase: Send + Sync {
     /// programs. Changes nothing.
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError>;
 
+    /// Estimates the bytes of the tables with these names, without reading them.
+    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError>;
+
+    /// Whether triggers can be created that refuse the writes of other programs.
+    async fn can_guard(&self, _: &Runtime) -> Result<bool, StorageError> {
+        Ok(true)
+    }
+
+    /// Stores the place that these triggers name in their error, if the engine permits that.
+    async fn set_write_to(&self, _place: &str, _: &Runtime) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// The schema of the replica and its data cluster; `None` if it is no replica.
     async fn replica_schema(
         &self,
@@ -57,6 +71,14 @@ pub trait UserDatabase: Send + Sync {
         names: &[String],
         runtime: &Runtime,
     ) -> Result<(Box<dyn Seed>, Existing), StorageError>;
+}
+
+/// The bytes of tables, by their names.
+pub type Sizes = BTreeMap<String, u64>;
+
+/// The disk space that a node needs for tables of these sizes: in its log and in its replica.
+pub fn room_needed<'a>(sizes: impl Iterator<Item = &'a u64>) -> u64 {
+    sizes.fold(0, |sum, size| size.saturating_mul(2).saturating_add(sum))
 }
 
 /// An open replica.
@@ -136,6 +158,14 @@ impl UserDatabase for Config {
         postgres::describe(self, runtime).await
     }
 
+    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
+        postgres::room::sizes(&mut Session::connect(self, runtime).await?, names).await
+    }
+
+    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
+        postgres::set_write_to(&mut Session::connect(self, runtime).await?, place).await
+    }
+
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
         let mut found =
             postgres::existing::read(&mut Session::connect(self, runtime).await?).await?;
@@ -205,6 +235,26 @@ impl UserDatabase for mysql::Config {
 
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
         mysql::room::describe(self, runtime).await
+    }
+
+    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
+        mysql::room::sizes(
+            &mut mysql::session::Session::connect(self, runtime).await?,
+            names,
+        )
+        .await
+    }
+
+    async fn can_guard(&self, runtime: &Runtime) -> Result<bool, StorageError> {
+        mysql::can_guard(&mut mysql::session::Session::connect(self, runtime).await?).await
+    }
+
+    async fn set_write_to(&self, place: &str, runtime: &Runtime) -> Result<(), StorageError> {
+        mysql::set_write_to(
+            &mut mysql::session::Session::connect(self, runtime).await?,
+            place,
+        )
+        .await
     }
 
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
@@ -314,6 +364,14 @@ impl UserDatabase for SqliteFile {
     async fn describe(&self, runtime: &Runtime) -> Result<Description, StorageError> {
         let path = self.path.clone();
         runtime.blocking(move || user_file::describe(&path)).await
+    }
+
+    async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
+        let path = self.path.clone();
+        let names = names.to_vec();
+        runtime
+            .blocking(move || user_file::sizes(&path, names))
+            .await
     }
 
     async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {

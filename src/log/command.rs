@@ -9,6 +9,7 @@ use crate::catalog::budget::Limit;
 use crate::catalog::change::{SchemaChange, SchemaStep};
 use crate::catalog::defaults::{DefaultChange, Sessions};
 use crate::catalog::group::Version;
+use crate::catalog::joins::JoinChange;
 use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
 use crate::catalog::{
     Counter, PeerAddress, Place, ReplicaState, ScramVerifier, Settled, TokenKey, UserKind,
@@ -125,6 +126,7 @@ pub enum Command {
         attributes: Attributes,
     },
     Roles(RoleChange),
+    Joins(JoinChange),
     Defaults(Sessions, DefaultChange),
     DropUser {
         id: UserId,

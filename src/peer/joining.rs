@@ -14,6 +14,15 @@ use crate::tls::client::{Roots, Verification};
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// The longest pause, which follows an attempt that has taken as long.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The errors of a server that another attempt would get, too.
+const FINAL: [reqwest::StatusCode; 2] = [
+    reqwest::StatusCode::INTERNAL_SERVER_ERROR,
+    reqwest::StatusCode::NOT_IMPLEMENTED,
+];
+
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// An error of HTTP or of TLS.
@@ -67,6 +76,8 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
     }
     let deadline = runtime.now() + request.attempts_max;
     loop {
+        let began = runtime.now();
+        let mut pause = PAUSE;
         let reason = match send(request, &route).await {
             Ok(answer) if answer.status().is_success() => {
                 let bytes = answer.bytes().await.map_err(|error| unavailable(&error))?;
@@ -79,7 +90,9 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
                 if status == reqwest::StatusCode::UNAUTHORIZED {
                     return Err(failed(SqlState::INVALID_PASSWORD, &reason));
                 }
-                if status.is_client_error() || status == reqwest::StatusCode::NOT_IMPLEMENTED {
+                // The attempt may have locked a database's tables. Their users get as much time.
+                pause = runtime.now().since(began).clamp(PAUSE, PAUSE_MAX);
+                if status.is_client_error() || FINAL.contains(&status) {
                     return Err(failed(SqlState::INVALID_PARAMETER_VALUE, &reason));
                 }
                 reason
@@ -100,7 +113,7 @@ pub async fn ask<T: Serialize>(request: &Request<'_, T>, runtime: &Runtime) -> R
             return Err(unavailable(&reason));
         }
         tracing::warn!(url, reason, "not admitted yet");
-        runtime.sleep(PAUSE).await;
+        runtime.sleep(pause).await;
     }
 }
 
@@ -200,7 +213,8 @@ pub fn tls_client(
         .build()?)
 }
 
-fn builder(connect_max: Duration) -> reqwest::ClientBuilder {
+/// The settings of all clients: no redirects and no proxies.
+pub fn builder(connect_max: Duration) -> reqwest::ClientBuilder {
     // This fails if another part of the process has chosen a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()

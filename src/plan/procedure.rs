@@ -16,6 +16,11 @@ pub enum Procedure {
     RemoveNode,
     /// Sets a limit on what users can make the nodes keep.
     SetLimit,
+    /// Sets the users who may join databases.
+    SetJoinUsers,
+    /// Sets the networks in which nodes may call endpoints.
+    SetJoinNetworks,
+    RevokeJoinToken,
 }
 
 /// A parameter of a procedure.
@@ -30,12 +35,15 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 5] = [
+    pub const ALL: [Procedure; 8] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
         Procedure::RemoveNode,
         Procedure::SetLimit,
+        Procedure::SetJoinUsers,
+        Procedure::SetJoinNetworks,
+        Procedure::RevokeJoinToken,
     ];
 
     pub fn name(self) -> &'static str {
@@ -45,6 +53,9 @@ impl Procedure {
             Procedure::SetEmbedded => "set_embedded",
             Procedure::RemoveNode => "remove_node",
             Procedure::SetLimit => "set_limit",
+            Procedure::SetJoinUsers => "set_join_users",
+            Procedure::SetJoinNetworks => "set_join_networks",
+            Procedure::RevokeJoinToken => "revoke_join_token",
         }
     }
 
@@ -59,9 +70,12 @@ impl Procedure {
 
     pub fn parameters(self) -> Vec<Parameter> {
         let parameter = |name, ty, default| Parameter { name, ty, default };
+        let texts = Type::Array(Box::new(Type::Text));
         match self {
+            Procedure::SetJoinUsers => vec![parameter("users", texts, None)],
+            Procedure::SetJoinNetworks => vec![parameter("networks", texts, None)],
+            Procedure::RevokeJoinToken => vec![parameter("id", Type::Uuid, None)],
             Procedure::Join => {
-                let texts = Type::Array(Box::new(Type::Text));
                 vec![
                     parameter("address", Type::Text, None),
                     parameter("token", Type::Text, None),

@@ -31,6 +31,8 @@ pub struct Config {
     /// The name and password of the local user. Without them, those of an earlier
     /// start are valid.
     pub user: Option<(String, String)>,
+    /// Whether the database may join although it cannot refuse the writes of other programs.
+    pub allow_unguarded: bool,
 }
 
 /// The place of a database. It may contain a password.
@@ -45,7 +47,14 @@ impl Config {
     /// Returns the database as a replica, which it may become.
     pub(super) async fn replica(&self, uuid: Uuid, runtime: &Runtime) -> Result<Arc<Replica>> {
         let database = self.place.user_database()?;
-        Replica::start(runtime, database, uuid, self.data.join("replica")).await
+        Replica::start(
+            runtime,
+            database,
+            uuid,
+            self.data.join("replica"),
+            self.allow_unguarded,
+        )
+        .await
     }
 
     /// Returns the uuid for a database that has stored none.

@@ -16,6 +16,7 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::joining::{Applicant, has_table, known_replica, refuse_clash};
 use crate::dispatch::seed::Seed;
 use crate::endpoint::message::Description;
+use crate::endpoint::user_database::room_needed;
 use crate::error::{Error, Kind, Result, SqlState};
 use crate::leader::refused::{cancelled, dropped};
 use crate::types::digest::Digest;
@@ -41,6 +42,10 @@ pub async fn join(
     cluster: &Cluster,
     mut joining: Joining,
 ) -> Result<Vec<String>> {
+    if !joining.applicant.by_admin && !dispatch.catalog().joins.admits_user(user.id) {
+        let message = "permission denied to join databases: see pyql.join_rules";
+        return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+    }
     let open = || open(dispatch, user, cluster);
     let arrivals = &cluster.schema.arrivals;
     let resumes = joining
@@ -81,6 +86,9 @@ pub async fn join(
         if !joining.applicant.replace && !is_known {
             refuse_clash(cluster, &found)?;
         }
+        if !arrivals.contains_key(&found.database) {
+            check_room(dispatch, cluster, &found, brought)?;
+        }
         let seed = dispatch.seed(cluster, &joining.applicant, &found)?;
         notes.extend(bring_or_discard(open, &seed, &joining).await?);
         // Copying them may have taken hours.
@@ -88,6 +96,30 @@ pub async fn join(
     }
     notes.extend(finish(dispatch, user, cluster.id, &joining, found).await?);
     Ok(notes)
+}
+
+/// Fails with 54000 if the leader's disk cannot take the tables. Nothing is locked yet.
+fn check_room(
+    dispatch: &Dispatch,
+    cluster: &Cluster,
+    found: &Description,
+    brought: &[String],
+) -> Result<()> {
+    let new = brought
+        .iter()
+        .filter(|name| !has_table(cluster, name, found.engine));
+    let needed = room_needed(new.filter_map(|name| found.sizes.get(name)));
+    match dispatch.log.disk_bytes() {
+        Some([free, _]) if free < needed => {
+            let message = format!(
+                "the tables need about {} MiB on each node, and the leader has {} MiB free: add disk space, or bring fewer tables",
+                needed >> 20,
+                free >> 20
+            );
+            Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Makes the database a replica, once the data cluster has the tables that it brings.
@@ -216,8 +248,10 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
     let mut tables = open(joining.tables.clone().unwrap_or_default()).await?;
     let mut new = tables.names.clone();
     new.retain(|name| !has_table(&cluster, name, seed.program.engine));
-    if new.is_empty() {
-        return seed.close(false).await.map(|()| Vec::new());
+    // If there is no table, the refusals say why, and `take_over` reports them.
+    let is_refused = tables.names.is_empty() && !tables.refusals.is_empty();
+    if new.is_empty() && !is_refused {
+        return seed.close(false).await.map(|()| tables.notes);
     }
     if new != tables.names {
         tables = open(new).await?;
@@ -245,6 +279,11 @@ async fn bring(mut session: Session, seed: &Seed, joining: &Joining) -> Result<V
         .map_err(|error| match error.kind() {
             // A deadlock or a new leader: the program should ask again.
             Kind::Conflict => Error::unavailable(error.message()),
+            // Another attempt would lock the tables again, and end in the same way.
+            _ if [SqlState::DISK_FULL, SqlState::OUT_OF_MEMORY].contains(&error.state()) => {
+                let message = format!("the tables do not fit on the nodes: {}", error.message());
+                Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+            }
             _ => error,
         })
 }

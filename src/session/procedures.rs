@@ -9,7 +9,8 @@ use super::ownership::not_owner;
 use super::reply::{Reply, done};
 use crate::auth::rights;
 use crate::catalog::budget::Limit;
-use crate::catalog::{Cluster, SYSTEM_CLUSTER};
+use crate::catalog::joins::{JoinChange, Network};
+use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
 use crate::dispatch::joining::Applicant;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::evaluate::evaluate;
@@ -37,6 +38,23 @@ impl Session {
             let values = self.arguments(call, parameters)?;
             return self.remove_node(&values).await;
         }
+        if let Procedure::SetJoinUsers | Procedure::SetJoinNetworks | Procedure::RevokeJoinToken =
+            call.procedure
+        {
+            let values = self.arguments(call, parameters)?;
+            let change = join_change(
+                &self.dispatch.catalog(),
+                self.current_user()?,
+                call.procedure,
+                &values,
+            )?;
+            self.dispatch.note_request(self.relayed).await?;
+            return self
+                .dispatch
+                .change_joins(change)
+                .await
+                .map(|()| done("CALL"));
+        }
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
         self.dispatch.note_request(self.relayed).await?;
@@ -47,6 +65,7 @@ impl Session {
                         address: text(address)?,
                         token: text(token)?,
                         database: None,
+                        by_admin: rights::is_admin(self.current_user()?),
                         replace: *replace == Value::Bool(true),
                     },
                     tables: names(tables)?,
@@ -145,6 +164,46 @@ impl Session {
             true => Ok(cluster),
             false => Err(not_owner(&cluster.name)),
         }
+    }
+}
+
+/// The change that a procedure makes to the rules or tokens for joins, if the user may make it.
+fn join_change(
+    catalog: &Catalog,
+    user: &User,
+    procedure: Procedure,
+    values: &[Value],
+) -> Result<JoinChange> {
+    let undefined =
+        |what: String| Error::new(SqlState::UNDEFINED_OBJECT, format!("{what} does not exist"));
+    match (procedure, values) {
+        (Procedure::RevokeJoinToken, [Value::Uuid(id)]) => {
+            let id = uuid::Uuid::from_bytes(*id);
+            match catalog.joins.tokens.get(&id) {
+                Some(token) if token.user == user.id || rights::is_admin(user) => {
+                    Ok(JoinChange::RevokeToken(id))
+                }
+                _ => Err(undefined(format!("join token {id}"))),
+            }
+        }
+        (Procedure::SetJoinUsers | Procedure::SetJoinNetworks, _) if !rights::is_admin(user) => {
+            let message = "only an admin can change the rules for joins";
+            Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+        }
+        (Procedure::SetJoinUsers, [users]) => {
+            let id = |name: &String| match catalog.user_named(name) {
+                Some(user) => Ok(user.id),
+                None => Err(undefined(format!("role \"{name}\""))),
+            };
+            let ids = names(users)?.map(|all| all.iter().map(id).collect::<Result<_>>());
+            ids.transpose().map(JoinChange::SetUsers)
+        }
+        (Procedure::SetJoinNetworks, [networks]) => {
+            let parse = |text: &String| Network::parse(text);
+            let parsed = names(networks)?.map(|all| all.iter().map(parse).collect::<Result<_>>());
+            parsed.transpose().map(JoinChange::SetNetworks)
+        }
+        _ => Err(null_argument()),
     }
 }
 

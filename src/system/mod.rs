@@ -16,6 +16,7 @@ mod partitioned;
 mod pg_catalog;
 mod pg_type;
 mod pyql;
+mod pyql_joins;
 mod pyql_limits;
 mod pyql_work;
 mod relation;

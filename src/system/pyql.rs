@@ -38,6 +38,7 @@ const REPLICAS: [(&str, Type); 18] = [
 pub(crate) fn relations() -> Vec<Relation> {
     let mut all = of_catalog();
     all.push(super::pyql_limits::relation());
+    all.extend(super::pyql_joins::relations());
     all.extend(super::pyql_work::relations());
     all.push(super::pg_catalog::statistics::statements_relation());
     all

@@ -67,6 +67,16 @@ pub(super) async fn examine(
     ))
 }
 
+/// The least free disk space of the nodes that tell theirs, in bytes.
+pub(super) async fn free_disk(nodes: &Nodes, login: &(String, String)) -> Result<Option<u64>> {
+    let checkup: Checkup = ask(nodes, checkup::GROUP, login).await?;
+    let disks = checkup
+        .nodes
+        .iter()
+        .filter_map(|node| node.vitals.as_ref()?.disk);
+    Ok(disks.map(|[free, _]| free).min())
+}
+
 async fn ask<T: DeserializeOwned>(
     nodes: &Nodes,
     path: &str,

@@ -62,8 +62,16 @@ pub(super) struct Endpoints {
     #[arg(long)]
     dbport: u16,
     /// A join token of the user who owns the data cluster
-    #[arg(long, env = "PYQL_CLUSTER_JOIN_TOKEN", hide_env_values = true)]
-    token: String,
+    #[arg(
+        long,
+        env = "PYQL_CLUSTER_JOIN_TOKEN",
+        hide_env_values = true,
+        required_unless_present = "token_file"
+    )]
+    token: Option<String>,
+    /// A file with the join token
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<std::path::PathBuf>,
     /// The port on which the endpoints listen
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
@@ -114,6 +122,11 @@ impl Endpoints {
         Ok(all)
     }
 
+    fn token(&self) -> Result<String> {
+        let token = crate::cli::secret::secret(self.token.clone(), self.token_file.as_deref());
+        token.map(Option::unwrap_or_default)
+    }
+
     fn seed(&self) -> Result<Vec<Manifest>> {
         let named = |what: &str| format!("pyql-rest-{what}-{}-{}", self.clusterid, self.tag);
         let [config, secrets, disk, class] =
@@ -136,7 +149,7 @@ impl Endpoints {
                     ("DB_PORT", &self.dbport.to_string()),
                     ("DB_USER", &self.dbuser),
                     ("DB_PASSWORD", &self.dbpassword),
-                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token),
+                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token()?),
                 ],
             ),
             volume(ENDPOINTS, &disk, &class).written_to(&disk),
@@ -208,7 +221,7 @@ impl Endpoints {
                 &secrets,
                 &[
                     ("DB_PASSWORD", password),
-                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token),
+                    ("PYQL_CLUSTER_JOIN_TOKEN", &self.token()?),
                 ],
             ),
             self.stateful_set(&named("ss"), &values)?,

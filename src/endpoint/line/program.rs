@@ -13,11 +13,13 @@ use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;
 
+use super::bounds;
+use super::resolver::{Admits, FORBIDDEN, Resolver, literal};
 use crate::catalog::group::{FORMAT_PAIRING, FORMAT_TLS};
 use crate::catalog::{Program, TokenKey};
 use crate::endpoint::Fault;
 use crate::endpoint::channel::{Channel, PROTOCOL};
-use crate::endpoint::message::{PAIRING_KEY, PATH, TLS_ONLY};
+use crate::endpoint::message::{Outcome, PAIRING_KEY, PATH, TLS_ONLY};
 use crate::limits::NodeLimits;
 use crate::peer::joining::{self, AnyError};
 use crate::peer::keys::{Caller, Expected, tls_error, with_tls};
@@ -26,11 +28,7 @@ use crate::peer::keys::{Caller, Expected, tls_error, with_tls};
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// Longer answers are read only while the node has memory for decoding them, too.
-const LARGE_ANSWER_BYTES: usize = 16 << 20;
-
-/// The maximum size of an answer. Rows come in parts of about 8 MiB, unless they are
-/// much larger than those before them.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const LARGE_ANSWER_BYTES: usize = 2 << 20;
 
 /// The number of times that a call is sent again because the program has changed the key that
 /// it accepts: it may be released and then paired.
@@ -47,6 +45,7 @@ pub struct ProgramLine {
     /// The secret of the group.
     secret: Option<TokenKey>,
     all_know: AllKnow,
+    admits: Admits,
     pub(super) database: Option<Uuid>,
     limits: Arc<NodeLimits>,
     /// The idle channels: at most as many as were in use at once.
@@ -63,18 +62,27 @@ struct Target {
 }
 
 impl Target {
-    fn new(program: Program, secret: Option<&TokenKey>) -> Result<Target, AnyError> {
+    fn new(
+        program: Program,
+        secret: Option<&TokenKey>,
+        admits: &Admits,
+    ) -> Result<Target, AnyError> {
         let url = reqwest::Url::parse(&format!("http://{}{PATH}", program.address))?;
+        let builder = joining::builder(CONNECT_MAX).dns_resolver(Resolver(admits.clone()));
         let (client, url, keys) = match Expected::issuer_of(&program.token) {
             Some(server) => {
                 let keys = Caller::new(&program.token, secret.map(|it| &*it.0))?;
+                let tls = server.client(Some(keys.clone()))?;
                 (
-                    joining::tls_client(CONNECT_MAX, server, Some(keys.clone()))?,
+                    builder
+                        .https_only(true)
+                        .tls_backend_preconfigured(tls)
+                        .build()?,
                     with_tls(url).ok_or("the address has no host")?,
                     Some(keys),
                 )
             }
-            None => (joining::plain_client(CONNECT_MAX)?, url, None),
+            None => (builder.tls_certs_only([]).build()?, url, None),
         };
         Ok(Target {
             program,
@@ -93,13 +101,15 @@ impl ProgramLine {
         limits: &Arc<NodeLimits>,
         secret: Option<TokenKey>,
         all_know: AllKnow,
+        admits: Admits,
     ) -> Result<ProgramLine, Fault> {
-        let target = Target::new(program, secret.as_ref());
+        let target = Target::new(program, secret.as_ref(), &admits);
         let target = target.map_err(|error| Fault::Failed(error.to_string()))?;
         Ok(ProgramLine {
             target: ArcSwap::from_pointee(target),
             secret,
             all_know,
+            admits,
             database,
             limits: limits.clone(),
             channels: Mutex::default(),
@@ -113,7 +123,7 @@ impl ProgramLine {
     /// Uses another address or token from now on.
     pub fn move_to(&self, to: &Program) {
         if self.target.load().program != *to {
-            match Target::new(to.clone(), self.secret.as_ref()) {
+            match Target::new(to.clone(), self.secret.as_ref(), &self.admits) {
                 Ok(target) => self.target.store(Arc::new(target)),
                 Err(error) => tracing::warn!(%error, ?to, "the program cannot be called"),
             }
@@ -125,16 +135,19 @@ impl ProgramLine {
     pub(super) async fn post(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
         let failed = |reason: String| Fault::Unreachable(format!("{}: {reason}", self.address()));
         let broken = |error: reqwest::Error| failed(reason(&error));
-        let mut answer = self.send(call.into()).await.map_err(failed)?;
+        let call = Bytes::from(call);
+        let mut answer = self.send(call.clone()).await.map_err(failed)?;
         if !answer.status().is_success() {
             return Err(failed(format!("it answers {}", answer.status())));
         }
         let mut bytes = Vec::new();
+        // Only a long answer makes it worth looking at what was asked.
+        let answer_max = std::sync::LazyLock::new(|| bounds::answer_max(&call, &self.limits));
         while let Some(part) = answer.chunk().await.map_err(broken)? {
             let length = bytes.len() + part.len();
             let has_room =
                 length <= LARGE_ANSWER_BYTES || self.limits.check_available(length).is_ok();
-            if !has_room || length > ANSWER_BYTES_MAX {
+            if !has_room || length > bounds::SHORT_BYTES && length > *answer_max {
                 return Err(failed("its answer is too long".to_owned()));
             }
             bytes.extend_from_slice(&part);
@@ -142,11 +155,29 @@ impl ProgramLine {
         Ok(bytes)
     }
 
+    pub(super) fn decode(&self, answer: &[u8]) -> Outcome {
+        bounds::decode(answer, &self.limits).map_err(|error| {
+            let reason = bounds::shortened(&error.to_string());
+            Fault::Unreachable(format!(
+                "{}: its answer cannot be read: {reason}",
+                self.address()
+            ))
+        })?
+    }
+
+    /// Whether the rules permit the address, unless it is a name, which [`Resolver`] checks.
+    fn may_call(&self, target: &Target) -> bool {
+        literal(&target.url).is_none_or(|address| (self.admits)(address))
+    }
+
     /// Sends a call, and again over a new connection if the program has not carried it out
     /// because it now accepts another key. The error is a reason.
     async fn send(&self, call: Bytes) -> Result<Response, String> {
         for _ in 0..=RESENDS_MAX {
             let target = self.target.load_full();
+            if !self.may_call(&target) {
+                return Err(FORBIDDEN.to_owned());
+            }
             let sent = self
                 .request(&target, Method::POST)
                 .body(call.clone())
@@ -159,7 +190,7 @@ impl ProgramLine {
                 return Ok(answer);
             }
             // The other connections of the client are as useless as this one.
-            let new = Target::new(target.program.clone(), self.secret.as_ref());
+            let new = Target::new(target.program.clone(), self.secret.as_ref(), &self.admits);
             let new = new.map_err(|error| error.to_string())?;
             self.target.compare_and_swap(&target, Arc::new(new));
         }
@@ -170,7 +201,7 @@ impl ProgramLine {
     /// no channels, it is posted.
     pub(super) async fn exchange(&self, call: Vec<u8>) -> Result<Vec<u8>, Fault> {
         let mut channel = self.channels.lock().pop();
-        if channel.is_none() {
+        if channel.is_none() && self.may_call(&self.target.load()) {
             channel = Box::pin(self.open_channel()).await.ok();
         }
         if let Some(mut channel) = channel

@@ -41,6 +41,8 @@ mod tests;
 mod writing;
 
 pub use config::Config;
+pub use edits::set_write_to;
+pub use requirements::can_guard;
 
 use crate::catalog::EngineKind;
 use crate::engine::server::connection::{Reading, Result, Server, Writing};

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::edits;
 use super::native::Literal;
 use super::rows::Inserts;
 use super::session::{Record, Session};
@@ -16,7 +17,8 @@ use crate::types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 const LAYOUT: u32 = 1;
 
 /// The names and definitions of pyql's own tables.
-pub(super) const TABLES: [(&str, &str); 5] = [
+pub(super) const TABLES: [(&str, &str); 6] = [
+    edits::GUARD,
     (
         "_pyql_outcomes",
         "log_index BIGINT PRIMARY KEY, outcomes LONGBLOB NOT NULL",

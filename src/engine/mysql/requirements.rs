@@ -71,14 +71,19 @@ pub(super) async fn check(session: &mut Session) -> Result<()> {
     )))
 }
 
+/// Whether the user may create the triggers that refuse the writes of other programs.
+pub async fn can_guard(session: &mut Session) -> Result<bool> {
+    Ok(!is_denied(session, TRIGGER).await?)
+}
+
 /// A note if the user may not create triggers.
 pub(super) async fn warning(session: &mut Session) -> Result<Option<String>> {
-    if !is_denied(session, TRIGGER).await? {
+    if can_guard(session).await? {
         return Ok(None);
     }
     Ok(Some(format!(
-        "the user may not create triggers: those of the tables may go unnoticed, and only the hashes \
-         find rows that other programs change. It needs {}, and with a binary log \
+        "the user may not create triggers: the join needs --allow-unguarded, those of the tables may go \
+         unnoticed, and writes of other programs are not refused but erased. It needs {}, and with a binary log \
          log_bin_trust_function_creators = ON",
         grant(session, "TRIGGER").await?
     )))

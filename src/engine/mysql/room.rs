@@ -3,6 +3,7 @@
 //! One that has the name of a table of the data cluster gets [`KEPT`] before its name, so that
 //! nothing is lost and no schema change fails.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::config::Config;
@@ -25,6 +26,22 @@ pub(super) async fn tables(session: &mut Session) -> Result<Vec<String>> {
         .iter()
         .map(|row| row.parsed(0))
         .collect()
+}
+
+/// The bytes of the tables with these names, with their indexes, by the server's statistics.
+pub async fn sizes(session: &mut Session, names: &[String]) -> Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    if names.is_empty() {
+        return Ok(sizes);
+    }
+    let sql = "SELECT table_name, data_length + index_length FROM information_schema.tables \
+               WHERE table_schema = database()";
+    for record in session.fetch(sql).await? {
+        // Views have no size.
+        sizes.insert(record.parsed(0)?, record.parsed(1).unwrap_or(0));
+    }
+    sizes.retain(|name, _| names.contains(name));
+    Ok(sizes)
 }
 
 /// The name for a table that is in the way for the first, second or a later time.

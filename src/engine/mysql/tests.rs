@@ -113,6 +113,9 @@ async fn edits_and_other_writers_are_noticed() {
     let mut pair =
         Pair::new("CREATE TABLE t (id int PRIMARY KEY, n int); ALTER TABLE t ALTER n TYPE int8")
             .await;
+    pair.server
+        .run(&pair.config, "UPDATE _pyql_guard SET refuses = false")
+        .await;
     for edit in [
         "INSERT INTO t VALUES (1, 1)",
         "UPDATE t SET n = 2",

@@ -78,6 +78,7 @@ impl Writer {
         }
         *config.shared.writer.lock() = Some(session.name);
         position::prepare(&mut session, born).await?;
+        edits::guard(&mut session).await?;
         Ok(Writer {
             session,
             layouts: Layouts::default(),

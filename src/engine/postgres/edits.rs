@@ -1,6 +1,7 @@
-//! Notices that another program has written to a replica's tables.
+//! Refuses the writes of other programs to a replica's tables, or notices them.
 //!
-//! A trigger on each table leaves a mark, which becomes visible with the edit. No entry
+//! A trigger on each table raises an error. If the owner has switched that off in `pyql.guard`, it
+//! leaves a mark instead, which becomes visible with the edit. No entry
 //! is applied and no row is returned while there is one. Hashes would find the edit,
 //! too, but later, and of two replicas they cannot tell which is right.
 //!
@@ -10,7 +11,14 @@ use super::session::Session;
 use super::values::Parameter;
 use crate::catalog::schema::Table;
 use crate::engine::sqlite::StorageError;
+use crate::plan::parse::literal;
 use crate::types::id::Index;
+
+/// Creates the table with the owner's switch, and the place that the error names.
+pub(super) const CREATE_GUARD: &str = "
+CREATE SCHEMA IF NOT EXISTS pyql;
+CREATE TABLE IF NOT EXISTS pyql.guard (id int PRIMARY KEY CHECK (id = 0), refuses bool NOT NULL, write_to text);
+INSERT INTO pyql.guard VALUES (0, true, NULL) ON CONFLICT DO NOTHING";
 
 /// The key is random, so that editors never wait for each other. Without one, marks could
 /// not be deleted in a database that publishes all tables.
@@ -19,6 +27,11 @@ CREATE TABLE IF NOT EXISTS pyql.edits (name text NOT NULL, id uuid PRIMARY KEY D
 CREATE OR REPLACE FUNCTION pyql.note_edit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF TG_TABLE_SCHEMA NOT IN ('pyql', 'pyql_kept') AND NOT EXISTS (SELECT FROM pyql.guard WHERE NOT refuses) THEN
+        RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME,
+            coalesce((SELECT write_to FROM pyql.guard), 'the nodes of its pyql data cluster')
+            USING ERRCODE = '25006';
+    END IF;
     IF TG_TABLE_SCHEMA <> 'pyql_kept' AND NOT EXISTS (SELECT FROM pyql.edits) THEN
         INSERT INTO pyql.edits VALUES (TG_TABLE_NAME);
     END IF;
@@ -42,8 +55,7 @@ DO $$ BEGIN
 END $$;"#;
 
 /// Removes all of that, with the triggers.
-pub(super) const DROP: &str =
-    "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE pyql.edits";
+pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE IF EXISTS pyql.edits, pyql.guard";
 
 /// Removes the marks.
 pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
@@ -70,4 +82,10 @@ pub(super) async fn expect_none(session: &mut Session, applied: Index) -> Result
             vec![Parameter::integer(applied.0)],
         )
         .await
+}
+
+/// Stores the place that the triggers name in their error.
+pub async fn set_write_to(session: &mut Session, place: &str) -> Result<(), StorageError> {
+    let update = format!("UPDATE pyql.guard SET write_to = {}", literal(place));
+    session.run(&format!("{CREATE_GUARD}; {update}")).await
 }

@@ -40,6 +40,7 @@ mod write;
 mod writing;
 
 pub use config::Config;
+pub use edits::set_write_to;
 pub use room::describe;
 
 use crate::catalog::EngineKind;

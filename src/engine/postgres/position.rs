@@ -88,6 +88,7 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
         tracing::warn!(statement, "another program has changed the schema pyql");
         session.run(&format!("{statement}; {CREATE}")).await?;
     }
+    session.run(edits::CREATE_GUARD).await?;
     session.run(edits::CREATE).await?;
     session.run(privileges::CREATE).await?;
     session.run(&super::stored::CREATE_FOLD_CASE).await?;

@@ -4,6 +4,7 @@
 //! programs may create some later. They are moved to the schema `pyql_kept`, so
 //! that nothing is lost and no schema change fails.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::config::Config;
@@ -77,6 +78,26 @@ pub(super) async fn make_room(
     session
         .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT}"))
         .await
+}
+
+/// The bytes of the tables in `public` with these names, with their indexes.
+pub async fn sizes(
+    session: &mut Session,
+    names: &[String],
+) -> Result<BTreeMap<String, u64>, StorageError> {
+    let mut sizes = BTreeMap::new();
+    if names.is_empty() {
+        return Ok(sizes);
+    }
+    // Measuring a table would wait for an exclusive lock on it, so statistics are used then.
+    let sql = "SELECT relname::text, coalesce(CASE WHEN oid IN (SELECT relation FROM pg_locks \
+               WHERE mode = 'AccessExclusiveLock') THEN relpages * 8192::int8 ELSE pg_total_relation_size(oid) END, 0) \
+               FROM pg_class WHERE relnamespace = to_regnamespace('public') AND relkind = 'r'";
+    for row in session.fetch(sql, Vec::new()).await? {
+        sizes.insert(row.try_get(0)?, row.try_get::<_, i64>(1)?.unsigned_abs());
+    }
+    sizes.retain(|name, _| names.contains(name));
+    Ok(sizes)
 }
 
 /// Whether views, foreign keys or functions of other programs use a table.

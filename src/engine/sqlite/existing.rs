@@ -348,6 +348,7 @@ impl Reader<'_> {
     fn find_triggers(&self, found: &mut Existing) -> Result<(), StorageError> {
         let sql = format!(
             "SELECT name, tbl_name FROM {}.sqlite_schema WHERE type = 'trigger' \
+             AND instr(name, '{RESERVED_PREFIX}') <> 1 \
              AND substr(tbl_name, 1, {}) <> '{RESERVED_PREFIX}' ORDER BY name",
             quote(self.schema),
             RESERVED_PREFIX.len()

@@ -129,6 +129,7 @@ impl Writer {
         user_file::check_encoding(&connection)?;
         // See `check_foreign_keys`.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
         Writer::start(path, connection, born, true)
     }
 
@@ -141,6 +142,10 @@ impl Writer {
         position::prepare(&connection, born, is_users)?;
         let standing = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
+        // A file of an earlier version has no triggers. One that lacks a table must open, to be repaired.
+        if is_users && let Err(error) = user_file::guard::install(&connection, &schema) {
+            tracing::warn!(%error, "writes of other programs are not refused until the next repair");
+        }
         let watch = Arc::new(Watch::start(path, &connection)?);
         let told = Arc::clone(&watch);
         connection.wal_hook(Some(move |_: &mut Wal, pages| {
@@ -452,6 +457,10 @@ impl Writer {
                 }
                 let applied = work.apply(&self.database, schema);
                 let (after, applied) = applied.map_err(failed)?;
+                if self.database.is_users() {
+                    user_file::guard::install(self.database.connection(), &after)
+                        .map_err(failed)?;
+                }
                 let steps: Vec<_> = work.steps().iter().map(|it| it.changes).collect();
                 stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
                 *schema = after;

@@ -200,6 +200,7 @@ async fn join(
             address,
             token,
             database: Some(uuid::Uuid::parse_str(&uuid).map_err(wrong)?),
+            by_admin: rights::is_admin(&caller.user),
             replace: matches!(body.get("replace"), Some(Json::Bool(true))),
         },
         tables: match body.get("tables") {

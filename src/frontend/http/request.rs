@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Path};
 use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
@@ -134,7 +134,15 @@ impl FromRequestParts<Arc<Http>> for Joiner {
     async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
         let confirmed = http.dispatch.confirm_lead().await;
         confirmed.map_err(|error| Failure::read(&error))?;
-        let (caller, _) = authenticate(http, parts).await?;
+        let (caller, purpose) = authenticate(http, parts).await?;
+        if purpose == Purpose::Join
+            && let Ok(Credentials::Token(text)) = credentials(&parts.headers)
+            && let Some(id) = token::listed_id(&text)
+        {
+            let path = Path::<String>::from_request_parts(parts, http).await;
+            let Path(cluster) = path.map_err(|_| Failure::unauthorized())?;
+            check_listed(&http.dispatch.catalog(), id, &cluster)?;
+        }
         Ok(Joiner(caller))
     }
 }
@@ -176,6 +184,19 @@ impl FromRequestParts<Arc<Http>> for Creation {
             request: 0,
             is_first: true,
         })))
+    }
+}
+
+/// Fails unless the catalog lists a join token, and it is valid now for this data cluster.
+fn check_listed(catalog: &Catalog, id: Uuid, cluster: &str) -> Result<(), Failure> {
+    let refused = |text: &str| Err(Failure::error(StatusCode::UNAUTHORIZED, text));
+    match catalog.joins.tokens.get(&id) {
+        None => refused("token is revoked or expired"),
+        Some(token) if token.expires as f64 <= now() * 1e6 => refused("token is expired"),
+        Some(token) if token.cluster.as_ref().is_some_and(|own| own != cluster) => {
+            refused("the token is for another cluster")
+        }
+        Some(_) => Ok(()),
     }
 }
 

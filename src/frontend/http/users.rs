@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::body::Body;
@@ -16,7 +17,8 @@ use super::{Http, now};
 use crate::auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS};
 use crate::auth::{rights, token};
 use crate::catalog::UserKind;
-use crate::catalog::group::FORMAT_TLS;
+use crate::catalog::group::{FORMAT_JOINS, FORMAT_TLS};
+use crate::catalog::joins::{JoinChange, JoinToken};
 use crate::error::{Error, SqlState};
 use crate::peer::keys::Key;
 use crate::plan::pyql::Json;
@@ -24,6 +26,8 @@ use crate::types::id::UserId;
 
 /// The maximum length of a user name, which is PostgreSQL's limit for names.
 const MAX_USER_NAME_BYTES: usize = 63;
+/// The maximum lifetime of a join token.
+const JOIN_TOKEN_SECONDS_MAX: u32 = 366 * 86_400;
 /// The fields of a registration. All are required, and no others are allowed.
 const FIELDS: [&str; 3] = ["username", "email", "password"];
 
@@ -31,7 +35,7 @@ pub(super) fn routes() -> Router<Arc<Http>> {
     Router::new()
         .route("/auth/{kind}/register", post(register))
         .route("/auth/token/user", get(user_token))
-        .route("/auth/token/join", get(join_token))
+        .route("/auth/token/join", get(join_token).post(limited_join_token))
         .route("/auth/token/local", get(local_token))
 }
 
@@ -133,17 +137,89 @@ async fn user_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Res
     signed("token", token::user_token(&key, caller.id, now()))
 }
 
-/// Returns a join token with the id of the user's service account.
+/// The limits of a join token.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TokenScope {
+    cluster: Option<String>,
+    seconds: Option<u32>,
+}
+
+/// Lists a new join token in the catalog, and returns its id. `None` if it has no limits and
+/// some nodes are too old to keep such a list.
+async fn list_token(
+    http: &Http,
+    caller: &Caller,
+    scope: TokenScope,
+) -> Result<Option<uuid::Uuid>, Failure> {
+    let is_limited = scope.cluster.is_some() || scope.seconds.is_some();
+    if !is_limited && !http.dispatch.catalog().all_nodes_know(FORMAT_JOINS) {
+        return Ok(None);
+    }
+    let seconds = scope.seconds.unwrap_or(token::JOIN_TOKEN_SECONDS);
+    if !(1..=JOIN_TOKEN_SECONDS_MAX).contains(&seconds) {
+        let text = format!("seconds must be between 1 and {JOIN_TOKEN_SECONDS_MAX}");
+        return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+    }
+    // The name may have that of the owner and a slash before it.
+    let lengths = 1..=2 * MAX_USER_NAME_BYTES + 1;
+    if scope
+        .cluster
+        .as_ref()
+        .is_some_and(|name| !lengths.contains(&name.len()))
+    {
+        return Err(Failure::error(
+            StatusCode::BAD_REQUEST,
+            "cluster is not the name of a cluster",
+        ));
+    }
+    let id = http.dispatch.runtime().random_uuid();
+    let created = http.dispatch.runtime().unix_micros();
+    let token = JoinToken {
+        user: caller.user.id,
+        cluster: scope.cluster,
+        created,
+        expires: created + i64::from(seconds) * 1_000_000,
+    };
+    let listed = http
+        .dispatch
+        .change_joins(JoinChange::AddToken(id, token))
+        .await;
+    listed.map_err(|error| Failure::request(&error))?;
+    Ok(Some(id))
+}
+
 async fn join_token(State(http): State<Arc<Http>>, caller: Caller) -> Result<Response, Failure> {
+    issue_join_token(http, caller, TokenScope::default()).await
+}
+
+async fn limited_join_token(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    body: Body,
+) -> Result<Response, Failure> {
+    let scope = serde_json::from_slice(&body.0);
+    let scope =
+        scope.map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    issue_join_token(http, caller, scope).await
+}
+
+/// Returns a join token with the id of the user's service account.
+async fn issue_join_token(
+    http: Arc<Http>,
+    caller: Caller,
+    scope: TokenScope,
+) -> Result<Response, Failure> {
     let service: UserId = rights::service_account(&http.dispatch.catalog(), caller.user.id)
         .ok_or_else(|| {
             Failure::error(StatusCode::BAD_REQUEST, "the user has no service account")
         })?;
     let key = signing_key(&http, &caller)?;
-    let (mut token, catalog) = (
-        token::join_token(&key, service, now()),
-        http.dispatch.catalog(),
-    );
+    let mut token = match list_token(&http, &caller, scope).await? {
+        Some(id) => token::listed_join_token(&key, service, now(), id),
+        None => token::join_token(&key, service, now()),
+    };
+    let catalog = http.dispatch.catalog();
     // Its holder then insists on TLS, at whichever node.
     if let Some(secret) = catalog
         .token_key

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::super::command::{Answer, Command};
 use super::{Machine, no_cluster};
+use crate::catalog::joins::Joins;
 use crate::catalog::schema::Schema;
 use crate::catalog::{Cluster, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
 use crate::error::{Error, Result, SqlState};
@@ -42,6 +43,7 @@ impl Machine {
             }
             Command::CreateUser { .. } => self.create_user(command)?,
             Command::AlterUser { .. } => self.alter_user(command)?,
+            Command::Joins(change) => self.joins_mut().change(change)?,
             Command::Roles(change) => self.change_roles(change)?,
             Command::Defaults(of, change) => {
                 Arc::make_mut(&mut self.catalog).change_defaults(*of, change)?;
@@ -77,6 +79,10 @@ impl Machine {
             catalog.bind_names();
         }
         Ok(Answer::default())
+    }
+
+    fn joins_mut(&mut self) -> &mut Joins {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.catalog).joins)
     }
 
     fn replica(&mut self, index: Index, command: &Command) -> Result<()> {
@@ -254,6 +260,9 @@ impl Machine {
             user.kind = kind.unwrap_or(user.kind);
             user.options = user.options.clone().with(*attributes);
         }
+        if verifier.is_some() || *without_password {
+            self.joins_mut().forget_tokens(*id);
+        }
         Ok(())
     }
 
@@ -330,6 +339,7 @@ impl Machine {
         self.expect_unnamed(user)?;
         self.forget_role(id);
         Arc::make_mut(&mut self.catalog).forget_limits(id);
+        self.joins_mut().forget_tokens(id);
         let shared: Vec<ClusterId> = self
             .catalog
             .clusters

@@ -6,6 +6,17 @@ use crate::engine::sqlite::StorageError;
 
 /// Each row is an object, a reason and an advice.
 const REFUSED: &str = "
+SELECT 'the database', 'only tables in the schema public are brought, and it has none there, but '
+        || string_agg(n.nspname || '.' || c.relname, ', ' ORDER BY n.nspname, c.relname),
+    'Move them. Run: ' || string_agg(format('ALTER TABLE %s SET SCHEMA public;', c.oid::regclass), ' ')
+FROM pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('r', 'p')
+WHERE n.nspname !~ '^(pg_.*|information_schema|pyql|pyql_kept)$'
+    AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass
+        AND e.objid = c.oid AND e.deptype = 'e')
+    AND NOT EXISTS (SELECT FROM pg_class p JOIN pg_namespace s ON s.oid = p.relnamespace
+        WHERE s.nspname = 'pyql' AND p.relname = 'position')
+HAVING NOT bool_or(n.nspname = 'public')
+UNION ALL
 SELECT 'table ' || c.relname, 'it is partitioned',
     'Copy its rows into an ordinary table of this name.'
 FROM pg_class c

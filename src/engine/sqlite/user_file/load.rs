@@ -6,7 +6,7 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use super::room::make_room;
-use super::{OWN, names, open, set_aside, stays, store_cluster};
+use super::{OWN, guard, names, open, set_aside, stays, store_cluster};
 use crate::engine::sqlite::writer::Writer;
 use crate::engine::sqlite::{StorageError, collations, copy, position, stored_schema};
 use crate::types::id::{ClusterId, Index};
@@ -44,8 +44,10 @@ fn replace_tables(
     writer.change_all(|connection| {
         connection.execute(&format!("ATTACH ?1 AS {COPY}"), [copy])?;
         connection.execute_batch("BEGIN IMMEDIATE")?;
+        guard::remove(connection)?;
         drop_tables(connection)?;
         copy_tables(connection, tell)?;
+        guard::install(connection, &*stored_schema::load(connection)?)?;
         store_cluster(connection, cluster)?;
         Ok(connection.execute_batch("COMMIT")?)
     })

@@ -10,11 +10,13 @@
 //! Not handled: files whose texts are UTF-16, since their order differs. Any write
 //! of another program leads to a repair, also one to its own tables.
 
+pub(super) mod guard;
 mod load;
 mod release;
 mod room;
 mod seed;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -73,6 +75,19 @@ pub fn schema(path: &Path) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageEr
     let connection = open(path)?;
     connection.execute_batch("BEGIN")?;
     load_replica(&connection)
+}
+
+/// Estimates the bytes of the tables with these names.
+pub fn sizes(path: &Path, names: Vec<String>) -> Result<BTreeMap<String, u64>, StorageError> {
+    if names.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let connection = open(path)?;
+    let size = |name: String| {
+        let bytes = super::sizes::estimate_named(&connection, &name)?.bytes;
+        Some((name, bytes))
+    };
+    Ok(names.into_iter().filter_map(size).collect())
 }
 
 fn load_replica(connection: &Connection) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
@@ -147,7 +162,7 @@ fn names(connection: &Connection, types: &[&str]) -> Result<Vec<String>, Storage
 
 /// Whether a table belongs to pyql and not to the replica.
 fn stays(name: &str) -> bool {
-    name == IDENTITY || name.starts_with(KEPT)
+    name == IDENTITY || name == guard::GUARD || name.starts_with(KEPT)
 }
 
 /// Renames a file that cannot be read, with its write-ahead log. An earlier one is

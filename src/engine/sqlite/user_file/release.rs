@@ -10,7 +10,7 @@ use std::sync::Arc;
 use rusqlite::{Connection, params_from_iter};
 
 use super::room::free_name;
-use super::{OWN, names, stays};
+use super::{OWN, guard, names, stays};
 use crate::catalog::schema::{Column, Identity, Index, IndexKey, Schema, Table};
 use crate::engine::sqlite::database::{create_table, exact_number, ordinary};
 use crate::engine::sqlite::schema::{all_names, key_columns, names as column_names};
@@ -30,6 +30,8 @@ impl Writer {
         self.change_all(|connection| {
             // Only the tables themselves are renamed, not what refers to them.
             connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
+            guard::remove(connection)?;
+            connection.execute_batch(&format!("DROP TABLE IF EXISTS {}", guard::GUARD))?;
             let schema = stored_schema::load(connection)?;
             let ordinary = ordinary_schema(connection, &schema)?;
             for table in schema.visible_tables() {

@@ -1,4 +1,4 @@
-// The page that issues tokens. Nodes keep no list of them.
+// The page that issues tokens.
 
 import { token } from "../lib/api.js";
 import { ask, ownPasswordField } from "../lib/dialog.js";
@@ -17,7 +17,7 @@ const KINDS = [
   {
     kind: "join",
     title: "Join token",
-    note: "Valid until your password changes",
+    note: "Valid for 30 days",
     text: "Lets “pyql rest” add a database to your data clusters. That of an admin also lets nodes join.",
     usage: `pyql rest --db URL --data DIR --cluster NAME --cluster-svc ${location.host} --join-token $TOKEN`,
   },
@@ -28,8 +28,8 @@ export function tokensPage() {
     const actions = button("Issue", () => issue(it), { icon: "tokens", "aria-label": `Issue a ${it.kind} token` });
     return card({ ...it, actions }, h("div.padded", h("p", it.text), copyable(it.usage)));
   };
-  const ending = callout("plain", "To end your tokens, set a new password", [
-    "Nodes keep no list of tokens, so a single one cannot be revoked.",
+  const ending = callout("plain", "To end all your tokens, set a new password", [
+    "pyql.join_tokens lists your join tokens, and CALL pyql.revoke_join_token('ID') ends one.",
   ]);
   return [heading("Tokens", "For programs that act on your behalf."), h("div.stack", KINDS.map(offer), ending)];
 }

@@ -1,0 +1,243 @@
+//! What joins may not do, and what other programs may not do to a database that has joined.
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::files::{ask, value};
+use super::{Engine, Place, answer, becomes, run};
+use crate::cluster::http;
+use crate::nodes::PASSWORD;
+
+const ANN: (&str, &str) = ("ann", "ann12345");
+
+/// A node with the user ann, who is connected to her data cluster `shop`.
+async fn with_ann() -> (Place, tokio_postgres::Client) {
+    let place = Place::start_with(&["--memory=268435456"]).await;
+    let admin = place.client("pyql").await;
+    run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
+    run(&admin, "CREATE DATABASE shop OWNER ann").await;
+    let ann = place.node.client_as(ANN.0, ANN.1, "shop").await;
+    let ann = ann.expect("ann can log in");
+    run(&ann, "GRANT SHARE ON DATABASE shop TO admin").await;
+    (place, ann)
+}
+
+/// The address of a server that answers every request with these bytes.
+async fn answering(body: Vec<u8>) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", body.len());
+    let response = [head.into_bytes(), body].concat();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.read(&mut [0; 8192]).await;
+            let _ = stream.write_all(&response).await;
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    address
+}
+
+/// The error of a join, without its address.
+async fn refusal(client: &tokio_postgres::Client, address: &str) -> String {
+    let call = format!("CALL pyql.join('{address}', 'x')");
+    let error = client.batch_execute(&call).await.expect_err(&call);
+    let error = error.as_db_error().expect("the node answers");
+    error.message().replace(address, "")
+}
+
+#[tokio::test]
+async fn answers_of_endpoints_are_bounded() {
+    let (place, ann) = with_ann().await;
+    let admin = place.client("ann/shop").await;
+    // Each byte becomes an empty text.
+    let count = 5_000_000_u32;
+    let mut expanding = b"\x81\xa2Ok\x81\xa9Described\x81\xa6tables\xdd".to_vec();
+    expanding.extend(count.to_be_bytes());
+    expanding.resize(expanding.len() + count as usize, 0xa0);
+    let closed = refusal(&ann, "127.0.0.1:1").await;
+    for (body, reason) in [
+        (vec![0; 9 << 20], "too long"),
+        (expanding, "too much memory"),
+        (vec![0x91; 100_000], "depth limit"),
+        (b"<html>".to_vec(), "cannot be read"),
+    ] {
+        let address = answering(body).await;
+        let told = refusal(&admin, &address).await;
+        assert!(told.contains(reason), "{told}");
+        assert_eq!(refusal(&ann, &address).await, closed);
+    }
+    let long = rmp_serde::to_vec_named(&json!({"Err": {"Failed": "x".repeat(50_000)}}));
+    let told = refusal(&ann, &answering(long.expect("it is encoded")).await).await;
+    assert!(told.contains("xxx") && told.len() < 3000, "{told}");
+}
+
+#[tokio::test]
+async fn admins_say_who_joins_and_where() {
+    let (place, ann) = with_ann().await;
+    let admin = place.client("ann/shop").await;
+    let is_forbidden = async |address| refusal(&admin, address).await.contains("not permitted");
+    for address in [
+        "169.254.169.254:80",
+        "2852039166:80",
+        "[::ffff:169.254.0.1]:80",
+        "[fe80::1]:80",
+    ] {
+        assert!(is_forbidden(address).await, "{address}");
+    }
+    assert!(!is_forbidden("localhost:1").await);
+    let networks = "CALL pyql.set_join_networks('{10.0.0.0/8}')";
+    assert_eq!(answer(&ann, networks).await, "42501");
+    assert_eq!(
+        answer(&admin, "CALL pyql.set_join_networks('{10.0.0.0/33}')").await,
+        "22023"
+    );
+    run(&admin, networks).await;
+    assert!(is_forbidden("localhost:1").await && is_forbidden("127.0.0.1:1").await);
+    run(&admin, "CALL pyql.set_join_networks('{127.0.0.0/8}')").await;
+    assert!(!is_forbidden("127.0.0.1:1").await);
+
+    let join = "CALL pyql.join('127.0.0.1:1', 'x')";
+    run(&admin, "CALL pyql.set_join_users('{}')").await;
+    assert_eq!(answer(&ann, join).await, "42501");
+    let url = format!("{}/cluster/shop/join", place.node.url());
+    let body = json!({"name": "a", "path": "127.0.0.1:1", "token": "x",
+        "database": {"name": "a", "uuid": uuid::Uuid::nil()}});
+    assert_eq!(ask("POST", &url, ANN, Some(body)).await.0, 403);
+    run(&admin, "CALL pyql.set_join_users('{ann}')").await;
+    assert_eq!(answer(&ann, join).await, "08006");
+    assert_eq!(
+        answer(&ann, "SELECT * FROM pyql.join_rules").await,
+        "{ann} {127.0.0.0/8}"
+    );
+}
+
+#[tokio::test]
+async fn join_tokens_are_limited_and_end() {
+    let (place, ann) = with_ann().await;
+    let issue = async |login, limits: Option<serde_json::Value>| {
+        let url = format!("{}/auth/token/join", place.node.url());
+        let method = if limits.is_some() { "POST" } else { "GET" };
+        let (_, body) = ask(method, &url, login, limits).await;
+        body["join"].as_str().expect("a token").to_owned()
+    };
+    let status = async |token: &str, path: &str| {
+        let request = http().get(format!("{}{path}", place.node.url()));
+        let request = request.header("Authentication", format!("Token {token}"));
+        request.send().await.expect("an answer").status().as_u16()
+    };
+    let admins = issue(("admin", PASSWORD), Some(json!({"cluster": "shop"}))).await;
+    let own = issue(ANN, Some(json!({"cluster": "shop"}))).await;
+    let general = issue(ANN, None).await;
+    for path in [
+        "/cluster/other/join",
+        "/cluster/pyql/join",
+        "/cluster/shop/tables",
+        "/auth/token/join",
+    ] {
+        assert_eq!(status(&admins, path).await, 401, "{path}");
+    }
+    let listed = "SELECT cluster, expires - created FROM pyql.join_tokens ORDER BY 1";
+    assert_eq!(answer(&ann, listed).await, "shop 30 days NULL 30 days");
+    for token in [&own, &general] {
+        assert_eq!(status(token, "/cluster/shop/join").await, 200);
+        let id = answer(
+            &ann,
+            "SELECT id FROM pyql.join_tokens ORDER BY cluster LIMIT 1",
+        )
+        .await;
+        run(&ann, &format!("CALL pyql.revoke_join_token('{id}')")).await;
+        assert_eq!(status(token, "/cluster/shop/join").await, 401);
+    }
+    let brief = issue(ANN, Some(json!({"seconds": 1}))).await;
+    becomes(&ann, "SELECT expires < now() FROM pyql.join_tokens", "t").await;
+    assert_eq!(status(&brief, "/cluster/shop/join").await, 401);
+}
+
+const WRITES: [&str; 4] = [
+    "INSERT INTO t VALUES (2)",
+    "UPDATE t SET id = 3",
+    "DELETE FROM t",
+    "DELETE FROM later",
+];
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+const LATER: &str = "CREATE TABLE later AS SELECT 1 AS a; ALTER TABLE later ALTER a TYPE text";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn direct_writes_to_servers_are_refused() {
+    for engine in [Engine::Postgres, Engine::Mysql] {
+        let place = Place::with(engine).await;
+        match engine {
+            Engine::Postgres => drop(place.create("shop", TABLE).await),
+            Engine::Mysql => place.mysql().create("shop", TABLE),
+        }
+        let _program = place
+            .join("shop", &["--action=init"])
+            .await
+            .expect("it joins");
+        run(&place.client("shop").await, LATER).await;
+        place.is_in_sync("shop").await.expect("it is filled");
+        let special = match engine {
+            Engine::Postgres => "TRUNCATE t",
+            Engine::Mysql => "UPDATE IGNORE t SET id = 4",
+        };
+        for write in WRITES.into_iter().chain([special]) {
+            let error = place.directly("shop", write).await.expect_err(write);
+            assert!(
+                error.contains("write to database shop of pyql at"),
+                "{error}"
+            );
+        }
+        assert_eq!(place.differences("shop", &["t", "later"]).await, [""; 0]);
+        place.accept_direct_writes("shop").await;
+        place
+            .directly("shop", WRITES[0])
+            .await
+            .expect("the guard is off");
+        if engine == Engine::Mysql {
+            let user = "CREATE USER weak@localhost; GRANT ALL ON plain.* TO weak@localhost;
+                REVOKE TRIGGER ON plain.* FROM weak@localhost";
+            place.mysql().create("plain", user);
+            let url = place.mysql().url("plain").replace("root", "weak");
+            let report = place.join_at(&url, "plain", "plain", &[]).await.err();
+            assert!(report.expect("it is refused").contains("--allow-unguarded"));
+            let joined = place
+                .join_at(&url, "plain", "plain", &["--allow-unguarded"])
+                .await;
+            joined.expect("it joins with the flag");
+        }
+    }
+}
+
+#[tokio::test]
+async fn direct_writes_to_files_are_refused() {
+    let place = Place::start().await;
+    place.create_file("shop", TABLE);
+    let url = format!("sqlite:{}", place.file("shop").display());
+    let joined = place
+        .join_at(&url, "shop", "shop", &["--action=init"])
+        .await;
+    let _program = joined.expect("it joins");
+    run(&place.client("shop").await, LATER).await;
+    place.is_in_sync("shop").await.expect("it is filled");
+    for write in WRITES {
+        let error = value(&place.file("shop"), write);
+        assert!(error.contains("write to the nodes"), "{write}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_join_without_tables_in_public_is_refused() {
+    let place = Place::start().await;
+    place
+        .create("away", "CREATE SCHEMA app; CREATE TABLE app.t (a int)")
+        .await;
+    let report = place.join("away", &["--action=init"]).await.err();
+    let report = report.expect("it is refused");
+    assert!(
+        report.contains("ALTER TABLE app.t SET SCHEMA public"),
+        "{report}"
+    );
+    super::doctor::doctor(&Engine::Postgres.url(place.port(), "away"), 1);
+}

@@ -1,0 +1,155 @@
+//! Who may join databases to data clusters, at which addresses, and with which tokens.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::error::{Error, Result, SqlState};
+use crate::types::id::UserId;
+
+/// The maximum number of join tokens of one user that have not expired.
+const TOKENS_MAX: usize = 100;
+
+/// The maximum number of networks in the rules.
+const NETWORKS_MAX: usize = 256;
+
+/// Addresses of clouds' metadata services that are not link-local.
+const METADATA: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// The replicated rules and tokens for joins.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Joins {
+    /// The users who may join databases, beside admins. `None` stands for all.
+    pub users: Option<BTreeSet<UserId>>,
+    /// The networks in which nodes may call endpoints. `None` stands for all.
+    pub networks: Option<Vec<Network>>,
+    pub tokens: BTreeMap<Uuid, JoinToken>,
+}
+
+/// A join token that was issued. Its text is not stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct JoinToken {
+    pub user: UserId,
+    /// The name of the only data cluster that it can join; `None` for all of the user.
+    pub cluster: Option<String>,
+    /// In microseconds since 1970, as is `expires`.
+    pub created: i64,
+    pub expires: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum JoinChange {
+    SetUsers(Option<BTreeSet<UserId>>),
+    SetNetworks(Option<Vec<Network>>),
+    /// Also forgets the tokens that have expired by the time of this one.
+    AddToken(Uuid, JoinToken),
+    RevokeToken(Uuid),
+}
+
+/// The addresses whose first `prefix` bits are those of `address`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Network {
+    address: IpAddr,
+    prefix: u32,
+}
+
+impl Joins {
+    pub fn change(&mut self, change: &JoinChange) -> Result<()> {
+        let limit = |message| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
+        match change {
+            JoinChange::SetUsers(users) => self.users.clone_from(users),
+            JoinChange::SetNetworks(Some(networks)) if networks.len() > NETWORKS_MAX => {
+                return Err(limit(format!(
+                    "at most {NETWORKS_MAX} networks can be named"
+                )));
+            }
+            JoinChange::SetNetworks(networks) => self.networks.clone_from(networks),
+            JoinChange::AddToken(id, new) => {
+                let counts =
+                    |token: &&JoinToken| token.user == new.user && token.expires > new.created;
+                if self.tokens.values().filter(counts).count() >= TOKENS_MAX {
+                    return Err(limit(format!(
+                        "a user has at most {TOKENS_MAX} join tokens: revoke some with pyql.revoke_join_token"
+                    )));
+                }
+                self.tokens.retain(|_, token| token.expires > new.created);
+                self.tokens.insert(*id, new.clone());
+            }
+            JoinChange::RevokeToken(id) => drop(self.tokens.remove(id)),
+        }
+        Ok(())
+    }
+
+    /// Removes the tokens of a user whose password no longer signs them.
+    pub fn forget_tokens(&mut self, user: UserId) {
+        self.tokens.retain(|_, token| token.user != user);
+    }
+
+    /// Whether a user who is no admin may join databases.
+    pub fn admits_user(&self, user: UserId) -> bool {
+        self.users
+            .as_ref()
+            .is_none_or(|users| users.contains(&user))
+    }
+
+    /// Whether nodes may call an endpoint at this address. No rule permits link-local,
+    /// multicast or metadata addresses.
+    pub fn admits_address(&self, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        let is_special = match address {
+            IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
+            IpAddr::V6(address) => address.is_unicast_link_local(),
+        };
+        if is_special || address.is_multicast() || METADATA.contains(&address) {
+            return false;
+        }
+        let networks = self.networks.as_ref();
+        networks.is_none_or(|all| all.iter().any(|network| network.contains(address)))
+    }
+}
+
+impl Network {
+    /// Parses `10.0.0.0/8`, `fd00::/8` or a single address. Fails with 22023.
+    pub fn parse(text: &str) -> Result<Network> {
+        let parsed = || {
+            let mut parts = text.splitn(2, '/');
+            let address: IpAddr = parts.next()?.parse().ok()?;
+            let (_, width) = bits(address);
+            let prefix = parts
+                .next()
+                .map_or(Some(width), |prefix| prefix.parse().ok())?;
+            (prefix <= width).then_some(Network { address, prefix })
+        };
+        parsed().ok_or_else(|| {
+            let message = format!("\"{text}\" is not a network like 10.0.0.0/8");
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })
+    }
+
+    fn contains(self, address: IpAddr) -> bool {
+        let (own, width) = bits(self.address);
+        let (other, other_width) = bits(address);
+        width == other_width && (own ^ other).checked_shr(width - self.prefix).unwrap_or(0) == 0
+    }
+}
+
+impl fmt::Display for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.address, self.prefix)
+    }
+}
+
+/// An address as a number, and the number of its bits.
+fn bits(address: IpAddr) -> (u128, u32) {
+    match address {
+        IpAddr::V4(address) => (address.to_bits().into(), Ipv4Addr::BITS),
+        IpAddr::V6(address) => (address.to_bits(), Ipv6Addr::BITS),
+    }
+}

@@ -1,0 +1,36 @@
+//! Keeps the connections to programs within the networks that admins permit.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
+use crate::peer::joining::AnyError;
+
+/// The reason why an address is not called.
+pub(super) const FORBIDDEN: &str = "its address is not permitted; see pyql.join_rules";
+
+/// Says whether nodes may call a program at an address now.
+pub(super) type Admits = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+
+/// Resolves a name for each new connection, and returns only the permitted addresses.
+pub(super) struct Resolver(pub(super) Admits);
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let admits = self.0.clone();
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
+            let permitted: Vec<_> = found.filter(|address| admits(address.ip())).collect();
+            if permitted.is_empty() {
+                return Err(AnyError::from(FORBIDDEN));
+            }
+            Ok(Box::new(permitted.into_iter()) as Addrs)
+        })
+    }
+}
+
+/// The address in a URL that has no name. Clients connect to it without asking their resolver.
+pub(super) fn literal(url: &reqwest::Url) -> Option<IpAddr> {
+    url.host_str()?.trim_matches(['[', ']']).parse().ok()
+}
