@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dashmap::Entry;
 
-use super::Dispatch;
+use super::{Dispatch, NO_REPLICA};
 use super::seed::{Seed, cannot_join};
 use crate::catalog::group::FORMAT_JOINS;
 use crate::catalog::joins::JoinChange;
@@ -47,9 +47,6 @@ impl Applicant {
 /// The time limit for a program that served the database before to answer. It has
 /// usually ended.
 const SECOND_MAX: Duration = Duration::from_secs(2);
-
-/// The number of the replica that a description is asked for. It does not exist.
-pub(super) const NO_REPLICA: ReplicaId = ReplicaId(0);
 
 impl Dispatch {
     /// Adds the database of a program to a data cluster, as a replica that is then

@@ -70,6 +70,9 @@ use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::{ClusterId, Index, NodeId, ReplicaId};
 pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 
+/// The number of the replica that a description is asked for. It does not exist.
+const NO_REPLICA: ReplicaId = ReplicaId(0);
+
 /// The maximum time for ending tasks at the end of a term.
 const END_MAX: Duration = Duration::from_secs(5);
 
@@ -432,7 +435,7 @@ impl Dispatch {
     fn remote(&self, line: Line, engine: EngineKind, id: (ClusterId, ReplicaId)) -> Remote {
         let space = (self.space.directory.clone(), &self.space.limits);
         // A database that is no replica yet may know the terms of another group.
-        let term = (id.1 != joining::NO_REPLICA).then(|| self.log.own_term());
+        let term = (id.1 != NO_REPLICA).then(|| self.log.own_term());
         Remote::new(line, engine, &self.runtime, id, term, space)
     }
 
