@@ -57,7 +57,8 @@ impl Doctor {
             if !self.url.is_empty()
                 && let Some(login) = self.login.read()?
             {
-                free = group::free_disk(&Nodes::new(&self.url, &runtime)?, &login).await?;
+                let nodes = Nodes::new(&self.url, self.trust.roots()?, &runtime)?;
+                free = group::free_disk(&nodes, &login).await?;
             }
             return examine_database(&url, free, &runtime).await;
         }
