@@ -42,18 +42,7 @@ impl Session {
             call.procedure
         {
             let values = self.arguments(call, parameters)?;
-            let change = join_change(
-                &self.dispatch.catalog(),
-                self.current_user()?,
-                call.procedure,
-                &values,
-            )?;
-            self.dispatch.note_request(self.relayed).await?;
-            return self
-                .dispatch
-                .change_joins(change)
-                .await
-                .map(|()| done("CALL"));
+            return self.change_joins(call.procedure, &values).await;
         }
         let cluster = self.own_cluster()?;
         let values = self.arguments(call, parameters)?;
@@ -65,7 +54,7 @@ impl Session {
                         address: text(address)?,
                         token: text(token)?,
                         database: None,
-                        by_admin: rights::is_admin(self.current_user()?),
+                        by_admin: self.need_admin().is_ok(),
                         replace: *replace == Value::Bool(true),
                     },
                     tables: names(tables)?,
@@ -87,6 +76,15 @@ impl Session {
             }
             _ => return Err(null_argument()),
         }
+        Ok(done("CALL"))
+    }
+
+    async fn change_joins(&mut self, procedure: Procedure, values: &[Value]) -> Result<Reply> {
+        let user = self.current_user()?;
+        let change = join_change(&self.dispatch.catalog(), user, procedure, values)?;
+        self.check_authors(|author| author.id == user.id || rights::is_admin(author))?;
+        self.dispatch.note_request(self.relayed).await?;
+        self.dispatch.change_joins(change).await?;
         Ok(done("CALL"))
     }
 
