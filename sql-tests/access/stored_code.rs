@@ -4,7 +4,8 @@
 use super::Checks;
 
 /// The acts, each with the SQLSTATE that refuses it. `{pid}` is a session of the admin.
-const ACTS: [(&str, &str); 22] = [
+const ACTS: [(&str, &str); 23] = [
+    ("SET log_statement = none", "42501"),
     ("ALTER USER admin PASSWORD 'x1234567'", "42501"),
     ("ALTER USER eve SUPERUSER", "42501"),
     ("ALTER USER admin SET work_mem = '1MB'", "42501"),

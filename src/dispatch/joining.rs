@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dashmap::Entry;
 
-use super::{Dispatch, NO_REPLICA};
 use super::seed::{Seed, cannot_join};
+use super::{Dispatch, NO_REPLICA};
 use crate::catalog::group::FORMAT_JOINS;
 use crate::catalog::joins::JoinChange;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};

@@ -80,6 +80,7 @@ impl Session {
             (Some(name), NewDefault::Reset) => DefaultChange::Reset(name),
             (Some(name), value) => {
                 refuse_without_default(&name)?;
+                self.check_role(&name, None)?;
                 let value = match value {
                     NewDefault::Values(values) => SessionVariables::joined(&name, values)?,
                     _ => self.variables.get(&name)?,

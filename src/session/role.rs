@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::variables::{AUTHORIZATION, REPLICATION_ROLE, ROLE};
+use super::variables::{AUTHORIZATION, OF_ADMINS, REPLICATION_ROLE, ROLE};
+use crate::auth::rights::is_admin;
 use crate::catalog::User;
 use crate::catalog::actor::{Actor, Roles};
 use crate::catalog::authors::Authors;
@@ -50,7 +51,8 @@ impl Session {
         }
     }
 
-    /// Fails if a setting is about to get a role that the session may not have.
+    /// Fails if a setting is about to get a role that the session may not have, or is one for
+    /// admins that other users' stored code sets.
     pub(super) fn check_role(&self, setting: &str, value: Option<&str>) -> Result<()> {
         let roles = &self.actor.roles;
         match (setting, value) {
@@ -64,6 +66,7 @@ impl Session {
                 let own = self.authorized(roles, self.variables.other_authorization())?;
                 taking(own, name).map(drop)
             }
+            _ if OF_ADMINS.contains(&setting) => self.check_authors(is_admin),
             (AUTHORIZATION, _) => self.authorized(roles, value).map(drop),
             (REPLICATION_ROLE, Some(_)) if !self.actor.is_database_owner() => Err(refused(
                 format!("permission denied to set parameter \"{setting}\""),

@@ -35,7 +35,7 @@ pub(super) const SLOW_STATEMENT: &str = "log_min_duration_statement";
 pub(super) const LOG_STATEMENT: &str = "log_statement";
 
 /// The settings that only admins may change.
-const OF_ADMINS: [&str; 3] = ["temp_file_limit", SLOW_STATEMENT, LOG_STATEMENT];
+pub(super) const OF_ADMINS: [&str; 3] = ["temp_file_limit", SLOW_STATEMENT, LOG_STATEMENT];
 
 /// Shared until they change, since most sessions would have four equal copies.
 type Values = Arc<BTreeMap<String, String>>;

@@ -3,7 +3,7 @@
 use super::CatalogView;
 use super::relation::{Relation, Rows};
 use super::value::{list, optional};
-use crate::catalog::UserKind;
+use crate::auth::rights::is_admin;
 use crate::catalog::schema::Namespace;
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::{Row, Type, Value};
@@ -37,8 +37,7 @@ fn rules(view: &CatalogView) -> Row {
     let joins = &view.catalog.joins;
     let users = joins.users.as_ref().map(|ids| {
         let users = ids.iter().filter_map(|id| view.catalog.users.get(id));
-        let seen =
-            users.filter(|user| view.user.kind == UserKind::Admin || user.id == view.user.id);
+        let seen = users.filter(|user| view.may(|viewer| is_admin(viewer) || user.id == viewer.id));
         list(Type::Text, seen.map(|user| Value::text(&*user.name)))
     });
     let networks = joins.networks.as_ref().map(|all| {
@@ -56,7 +55,7 @@ fn rules(view: &CatalogView) -> Row {
 /// The user's own tokens, or all for an admin.
 fn tokens(view: &CatalogView) -> Vec<Row> {
     let all = view.catalog.joins.tokens.iter();
-    all.filter(|(_, token)| view.user.kind == UserKind::Admin || token.user == view.user.id)
+    all.filter(|(_, token)| view.may(|viewer| is_admin(viewer) || token.user == viewer.id))
         .map(|(id, token)| {
             let owner = view.catalog.users.get(&token.user);
             vec![
