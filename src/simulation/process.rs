@@ -73,8 +73,14 @@ impl Process {
             std::fs::write(&path, []).unwrap();
         }
         let file = Box::new(SqliteFile::new(&path).unwrap());
-        let program =
-            Program::start(&Runtime::current(), file, DATABASE, self.directory.clone()).await;
+        let program = Program::start(
+            &Runtime::current(),
+            file,
+            DATABASE,
+            self.directory.clone(),
+            false,
+        )
+        .await;
         self.program
             .get_or_init(|| program.expect("the program starts"));
     }
