@@ -193,6 +193,11 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
             .chain(properties)
             .map(|(on, remark)| SchemaChange::Comment { on, remark }),
     );
+    changes.extend(rights(schema).map(SchemaChange::Rights));
+    changes
+}
+
+fn rights(schema: &Schema) -> impl Iterator<Item = RightsChange> {
     let rights = schema
         .rights
         .iter()
@@ -201,13 +206,7 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
     let defaults = defaults.map(|(id, it)| RightsChange::Defaults(*id, Some(it.clone())));
     let authors = schema.authors.iter();
     let authors = authors.map(|(oid, authors)| RightsChange::Authors(*oid, authors.clone()));
-    changes.extend(
-        rights
-            .chain(defaults)
-            .chain(authors)
-            .map(SchemaChange::Rights),
-    );
-    changes
+    rights.chain(defaults).chain(authors)
 }
 
 pub(super) fn owned<T: Clone>(shared: &Arc<T>) -> T {
