@@ -17,7 +17,7 @@ pub(super) async fn are_hidden(place: &Place) -> Vec<String> {
     let server = place.mysql();
     server.create("tight", SETUP);
     let url = server.url("tight").replace("root", "plain");
-    let flags = ["--no-embedded"];
+    let flags = ["--no-embedded", "--allow-unguarded"];
     let joined = place.join_at(&url, "tight", "tight", &flags).await;
     let (mut program, client) = (joined.expect("it can join"), place.client("tight").await);
     consists_of(&client, "mysql in_sync").await;
