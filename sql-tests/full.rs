@@ -136,6 +136,11 @@ pub(crate) async fn a_full_disk_stops_only_writes(directory: &Path) {
     };
     let data = mounted.0.join("data");
     let mut sandbox = Sandbox::on(&data);
+    // Otherwise the user's limit would be reached before the disk is full.
+    let admin = sandbox.client_as("admin", "abcd1234", "pyql").await;
+    let unlimited = format!("CALL pyql.set_limit('storage_bytes_per_user', {})", i64::MAX);
+    let raised = admin.expect("the admin gets in").batch_execute(&unlimited).await;
+    raised.expect("admins may");
     let client = sandbox.client().await;
     client
         .batch_execute("CREATE TABLE full_t (id int PRIMARY KEY, filling text)")

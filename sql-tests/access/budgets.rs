@@ -62,8 +62,10 @@ impl Checks<'_> {
         self.expect(&eve, raise, "42501").await;
         self.admin(raise).await;
         self.expect(&eve, "CREATE DATABASE d7", "").await;
-        let setting = format!("ALTER USER eve SET my.text = '{}'", "x".repeat(100_000));
-        self.expect(&eve, &setting, "54000").await;
+        for (name, state) in [("my.a", ""), ("my.b", ""), ("my.c", "54000")] {
+            let setting = format!("ALTER USER eve SET {name} = '{}'", "x".repeat(8000));
+            self.expect(&eve, &setting, state).await;
+        }
     }
 
     async fn definitions(&mut self) {

@@ -26,7 +26,7 @@ impl Binder<'_> {
         if !self.checked.policies.is_empty() || matches!(statement, Statement::Schema(_)) {
             objects.extend(self.tables.iter().map(|table| table.0));
         }
-        if !schema.routines.is_empty() {
+        if !schema.routines.is_empty() || !schema.triggers.is_empty() {
             objects.extend(written_tables(statement, schema).iter().map(|id| id.0));
         }
         let roles = &self.binding.context.actor.roles;
@@ -45,8 +45,7 @@ impl Binder<'_> {
             clause,
             Some(Clause::Check | Clause::Default | Clause::Generated | Clause::Predicate)
         );
-        let is_stored_expression = self.stored && self.views.is_empty();
-        if function.is_outward && (is_definition || is_stored_expression) {
+        if function.is_outward && is_definition {
             let what = format!("the function {} in this definition", function.name);
             return Err(Error::unsupported(what));
         }
