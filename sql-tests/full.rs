@@ -138,8 +138,14 @@ pub(crate) async fn a_full_disk_stops_only_writes(directory: &Path) {
     let mut sandbox = Sandbox::on(&data);
     // Otherwise the user's limit would be reached before the disk is full.
     let admin = sandbox.client_as("admin", "abcd1234", "pyql").await;
-    let unlimited = format!("CALL pyql.set_limit('storage_bytes_per_user', {})", i64::MAX);
-    let raised = admin.expect("the admin gets in").batch_execute(&unlimited).await;
+    let unlimited = format!(
+        "CALL pyql.set_limit('storage_bytes_per_user', {})",
+        i64::MAX
+    );
+    let raised = admin
+        .expect("the admin gets in")
+        .batch_execute(&unlimited)
+        .await;
     raised.expect("admins may");
     let client = sandbox.client().await;
     client

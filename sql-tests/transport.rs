@@ -69,13 +69,19 @@ fn with_certificate(directory: &Path) -> Vec<String> {
 /// The command that asks a node for its status, under a host name and with flags for trust.
 fn status(node: &Sandbox, host: &str, root: &str) -> String {
     let login = format!("--user admin --password {PASSWORD}");
-    format!("$pyql status --json {login} --url {host}:{} {root}", node.http)
+    format!(
+        "$pyql status --json {login} --url {host}:{} {root}",
+        node.http
+    )
 }
 
 /// The command that prints 42000 if it can log in with these settings for TLS.
 fn psql(node: &Sandbox, tls: &str) -> String {
     let login = format!("user=admin password={PASSWORD} dbname=pyql");
-    format!("psql -XAt 'host=localhost port={} {login} {tls}' -c 'SELECT 6 * 7000'", node.pg)
+    format!(
+        "psql -XAt 'host=localhost port={} {login} {tls}' -c 'SELECT 6 * 7000'",
+        node.pg
+    )
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -48,10 +48,12 @@ impl Endless {
     }
 }
 
-/// Whether each row of a recursive table leads to another one.
+/// Whether each row of a recursive table leads to another one. With UNION it may lead to one that
+/// is there already.
 fn recurses_unconditionally(common: &CommonTable) -> bool {
     let Body::SetOperation {
         operator: SetOperator::Union,
+        all: true,
         right,
         ..
     } = &common.query.body
