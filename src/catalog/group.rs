@@ -72,6 +72,9 @@ pub const FORMAT_AUTHORS: u32 = 8;
 /// The format from which on admins can set limits and bind names.
 pub const FORMAT_BUDGETS: u32 = 8;
 
+/// The format from which on replicas fold the case of all letters in citext.
+pub const FORMAT_UNICODE: u32 = 8;
+
 /// The format of this program. It grows with each new kind of log entry or key.
 const FORMAT: u32 = 8;
 

@@ -1,11 +1,15 @@
 //! The data directory of a node.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use crate::catalog::group::Version;
+use crate::catalog::Catalog;
+use crate::catalog::group::{FORMAT_UNICODE, Version};
+use crate::catalog::schema::Table;
 use crate::endpoint::directory::{failed, keep, open};
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{DirectoryLock, Runtime};
+use crate::types::id::NodeId;
 
 /// The file with the latest format that the data may use.
 const FORMAT_FILE: &str = "format";
@@ -54,6 +58,28 @@ fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
     );
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     Err(error.hint("Start the later version again. Once all nodes are upgraded, none can go back."))
+}
+
+/// Fails if an earlier version has written replicas with citext columns. Their keys and indexes
+/// fold only ASCII, so they would admit duplicates and miss rows.
+pub(super) fn check_citext(catalog: &Catalog, node: NodeId) -> Result<()> {
+    let own = catalog.nodes.get(&node);
+    if own.is_none_or(|own| Version::knows(own.version.as_ref(), FORMAT_UNICODE)) {
+        return Ok(());
+    }
+    let has_citext = |table: &Arc<Table>| table.columns.iter().any(|column| column.ty.is_citext());
+    let mut clusters = catalog.clusters.values();
+    let Some(cluster) = clusters.find(|cluster| cluster.schema.tables.values().any(has_citext))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "the data cluster \"{}\" has citext columns of an earlier version, which are sorted differently",
+        cluster.name
+    );
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(
+        "Start the earlier version again, back that data cluster up and drop it. Then upgrade, and restore it.",
+    ))
 }
 
 fn kept_format(data: &Path, runtime: &Runtime) -> Result<u32> {

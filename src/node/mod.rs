@@ -41,7 +41,7 @@ use crate::tls::{ListenerTls, TlsError};
 use crate::types::id::{ClusterId, NodeId};
 use config::refused_certificate;
 pub use config::{GroupConfig, Joining, NodeConfig};
-use directory::{open_directory, raise_format};
+use directory::{check_citext, open_directory, raise_format};
 use group::Membership;
 use places::Places;
 
@@ -94,6 +94,10 @@ impl Node {
             Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
         let log = open_log(config, runtime, &membership).await;
         let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
+        if let Err(error) = check_citext(&log.state().catalog, log.node()) {
+            log.shutdown().await;
+            return Err(error);
+        }
         membership.learn(&log.state().catalog);
         let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
         let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
