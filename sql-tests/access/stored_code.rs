@@ -120,8 +120,14 @@ impl Checks<'_> {
                 .await;
             self.expect(&admin, way, state).await;
         }
-        let outward = "CREATE TABLE d8 (a bool DEFAULT pg_terminate_backend(1))";
-        self.expect(&eve, outward, "0A000").await;
+        for call in [
+            "pg_terminate_backend(1)",
+            "pg_database_size('company')",
+            "set_config('log_statement', 'none', false)",
+        ] {
+            let outward = format!("CREATE TABLE d8 (a text DEFAULT {call})");
+            self.expect(&eve, &outward, "0A000").await;
+        }
         // What the admin writes anew is the admin's.
         self.expect(&admin, &function("act()", "ALTER USER ann NOBYPASSRLS"), "")
             .await;

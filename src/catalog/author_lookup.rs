@@ -3,29 +3,36 @@
 use super::actor::Roles;
 use super::authors::Authors;
 use super::privilege::Role;
-use super::routine::has_calls;
+use super::routine::called_in;
 use super::schema::Schema;
 use super::{Catalog, User};
 use crate::error::{Error, Result, SqlState};
 use crate::types::id::{ObjectId, TableId};
 
 impl Schema {
-    /// Whether an object is a routine or a view, or a table with a trigger, a policy, or an
-    /// expression that calls a routine.
+    /// Whether an object is a routine or a view, a table with a trigger or a policy, or a table or
+    /// domain with an expression that calls a routine.
     pub fn has_code(&self, oid: u32) -> bool {
         let id = TableId(oid);
-        if self.routines.contains_key(&ObjectId(oid)) || self.views.contains_key(&id) {
-            return true;
-        }
-        let Some(table) = self.table(id) else {
-            return false;
-        };
-        let columns = table.columns.iter();
-        let of_columns = columns.flat_map(|column| column.default.iter().chain(&column.generated));
-        let of_checks = table.checks.iter().map(|check| &check.expression);
-        !self.triggers_of(id).is_empty()
+        self.routines.contains_key(&ObjectId(oid))
+            || self.views.contains_key(&id)
+            || !self.triggers_of(id).is_empty()
             || !self.rights_of(oid).policies.is_empty()
-            || of_columns.chain(of_checks).any(|text| has_calls(text))
+            || self.called_by(oid).next().is_some()
+    }
+
+    /// The routines that the defaults, generated columns and checks of a table call, or the default
+    /// of a domain.
+    pub fn called_by(&self, oid: u32) -> impl Iterator<Item = ObjectId> {
+        let of_table = self.table(TableId(oid)).into_iter().flat_map(|table| {
+            let columns = table.columns.iter();
+            let of_columns =
+                columns.flat_map(|column| column.default.iter().chain(&column.generated));
+            of_columns.chain(table.checks.iter().map(|check| &check.expression))
+        });
+        let domain = self.types.get(&ObjectId(oid));
+        let of_domain = domain.and_then(|domain| domain.default.as_ref());
+        of_table.chain(of_domain).flat_map(|text| called_in(text))
     }
 
     /// The users who have created or changed an object; none if it has no code.

@@ -27,7 +27,13 @@ impl Binder<'_> {
             objects.extend(self.tables.iter().map(|table| table.0));
         }
         if !schema.routines.is_empty() || !schema.triggers.is_empty() {
-            objects.extend(written_tables(statement, schema).iter().map(|id| id.0));
+            let written = written_tables(statement, schema);
+            objects.extend(written.iter().map(|id| id.0));
+            // Any domain may supply a default.
+            if !written.is_empty() || matches!(statement, Statement::Copy(_) | Statement::Schema(_))
+            {
+                objects.extend(schema.types.keys().map(|id| id.0));
+            }
         }
         let roles = &self.binding.context.actor.roles;
         let mut authors = Authors::default();
@@ -68,7 +74,7 @@ impl Definer<'_> {
         ];
         let mut writers = context.calling.authors.clone();
         writers.extend(users.map(|user| user.map_or(Authors::UNKNOWN, |user| user.id)));
-        let mut changed: BTreeSet<u32> = self.changes.iter().filter_map(changed_object).collect();
+        let mut changed: BTreeSet<u32> = self.changes.iter().flat_map(changed_objects).collect();
         changed.extend(self.replaced_routine.map(|id| id.0));
         for oid in changed {
             if !self.schema.has_code(oid) {
@@ -88,26 +94,38 @@ impl Definer<'_> {
         Ok(())
     }
 
-    /// The objects whose code is part of an object's: the parent from which a partition has its
-    /// triggers and checks, and the routines in the defaults of a routine's parameters.
+    /// The objects whose code may be part of an object's: the parent from which a partition has
+    /// its triggers and checks, the routines in the defaults of a routine's parameters, and the
+    /// tables and domains from which a new one may have copied a call, as by LIKE.
     fn sources_of(&self, oid: u32) -> Vec<u32> {
+        let before = self.binding.schema;
         let parent = self.schema.partition_parent(TableId(oid));
         let routine = self.schema.routines.get(&ObjectId(oid));
         let parameters = routine.into_iter().flat_map(|routine| &routine.parameters);
         let defaults = parameters.flat_map(|parameter| &parameter.default);
-        let called = defaults.flat_map(|text| called_in(text)).map(|id| id.0);
-        called.chain(parent.map(|parent| parent.0.0)).collect()
+        let in_defaults = defaults.flat_map(|text| called_in(text)).map(|id| id.0);
+        let mut sources: Vec<u32> = in_defaults.chain(parent.map(|parent| parent.0.0)).collect();
+        let called: BTreeSet<ObjectId> = self.schema.called_by(oid).collect();
+        if !called.is_empty() && !before.has_object(oid) {
+            let tables = before.tables.keys().map(|id| id.0);
+            let others = tables.chain(before.types.keys().map(|id| id.0));
+            sources.extend(
+                others.filter(|other| before.called_by(*other).any(|id| called.contains(&id))),
+            );
+        }
+        sources
     }
 }
 
-/// The oid of the object whose code a change may alter.
-fn changed_object(change: &SchemaChange) -> Option<u32> {
+/// The oids of the objects whose code a change may alter.
+fn changed_objects(change: &SchemaChange) -> Vec<u32> {
     match change {
-        SchemaChange::PutRoutine(routine) => Some(routine.id.0),
-        SchemaChange::PutView(view) => Some(view.id.0),
+        SchemaChange::PutRoutine(routine) => vec![routine.id.0],
+        SchemaChange::PutView(view) => vec![view.id.0],
+        SchemaChange::PutTypes(types) => types.iter().map(|ty| ty.id().0).collect(),
         SchemaChange::Rights(RightsChange::Put(oid, rights)) if !rights.policies.is_empty() => {
-            Some(*oid)
+            vec![*oid]
         }
-        other => other.table().map(|table| table.0),
+        other => Vec::from_iter(other.table().map(|table| table.0)),
     }
 }

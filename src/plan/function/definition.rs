@@ -98,7 +98,7 @@ impl Definition {
         self
     }
 
-    /// Marks a function that acts on other sessions or on the data cluster as a whole.
+    /// Marks a function that can use rights outside the data cluster, or those of an admin.
     pub(super) const fn outward(mut self) -> Definition {
         self.is_outward = true;
         self

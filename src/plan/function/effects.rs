@@ -40,7 +40,8 @@ const OTHERS: &[Definition] = &[
     .volatile(),
     scalar("set_config", "text text bool -> text", set_config)
         .lenient()
-        .with_effects(),
+        .with_effects()
+        .outward(),
     scalar("txid_current", "-> int8", number::<true>).with_effects(),
     scalar("txid_current_if_assigned", "-> int8", number::<false>).with_effects(),
     scalar("pg_current_xact_id", "-> int8", number::<true>).with_effects(),

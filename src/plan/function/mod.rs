@@ -115,7 +115,7 @@ pub struct Function {
     pub strict: bool,
     /// Whether it acts on its session or transaction.
     pub has_effects: bool,
-    /// Whether it acts on other sessions or on the data cluster as a whole.
+    /// Whether it can use rights outside the data cluster, or those of an admin.
     pub is_outward: bool,
     pub body: FunctionBody,
     /// The extension that must be created before a statement can call it.

@@ -105,10 +105,17 @@ const SIZES: &[Definition] = &[
     scalar("pg_database_size", "oid -> int8", |call, a| {
         sum(call, [Stored::Database(int(&a[0])? as u32)])
     })
-    .volatile(),
-    scalar("pg_database_size", "name -> int8", database_size).volatile(),
-    scalar("pg_tablespace_size", "oid -> int8", tablespace_size).volatile(),
-    scalar("pg_tablespace_size", "name -> int8", tablespace_size).volatile(),
+    .volatile()
+    .outward(),
+    scalar("pg_database_size", "name -> int8", database_size)
+        .volatile()
+        .outward(),
+    scalar("pg_tablespace_size", "oid -> int8", tablespace_size)
+        .volatile()
+        .outward(),
+    scalar("pg_tablespace_size", "name -> int8", tablespace_size)
+        .volatile()
+        .outward(),
     scalar("pg_column_size", "any -> int4", column_size).stable(),
 ];
 
