@@ -39,6 +39,24 @@ impl Checks<'_> {
         self.admin("GRANT CONNECT ON DATABASE \"eve/orders\" TO app")
             .await;
         self.expect_owner("app", "orders", "eve").await;
+        // Neither an older database nor an earlier name gets what is meant for Ann's.
+        for name in ["older", "crm"] {
+            self.expect(&eve, &format!("CREATE DATABASE {name}"), "")
+                .await;
+        }
+        self.admin("CREATE DATABASE crm OWNER ann").await;
+        self.admin("CREATE ROLE apps").await;
+        self.admin("GRANT CONNECT ON DATABASE crm TO apps").await;
+        for sql in [
+            "DROP DATABASE crm",
+            "ALTER DATABASE older RENAME TO crm",
+            "GRANT CONNECT ON DATABASE crm TO apps",
+        ] {
+            self.expect(&eve, sql, "").await;
+        }
+        self.admin("CREATE USER later PASSWORD 'later-one' IN ROLE apps")
+            .await;
+        self.expect_owner("later", "crm", "ann").await;
     }
 
     async fn expect_owner(&mut self, user: &str, database: &str, owner: &str) {

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::actor::memberships;
 use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
 use crate::types::id::{ClusterId, UserId};
 
@@ -52,6 +53,7 @@ impl Catalog {
         let admins: Vec<UserId> = admins.map(|user| user.id).collect();
         // The names of the system's database work for everybody, so only an admin may take them.
         clusters.retain(|it| !SYSTEM_NAMES.contains(&&*it.name) || admins.contains(&it.owner));
+        self.inherit_bindings();
         for cluster in &clusters {
             let admitted = cluster.access.iter().chain(&cluster.guests).copied();
             self.bind(cluster, admitted.chain([cluster.owner]));
@@ -60,6 +62,25 @@ impl Catalog {
             self.bind(cluster, admins.iter().copied());
         }
         self.forget_retired_names();
+    }
+
+    /// Gives users the bindings of their roles for the names for which they have none.
+    fn inherit_bindings(&mut self) {
+        let users = self.users.clone();
+        for user in users
+            .values()
+            .filter(|user| !user.options.member_of.is_empty())
+        {
+            let roles = memberships(&users, user.id, true);
+            for at in 0..self.names.len() {
+                let binding = &self.names[at];
+                if roles[1..].iter().any(|role| binding.users.contains(role))
+                    && self.bound_owner(&binding.name, user.id).is_none()
+                {
+                    Arc::make_mut(&mut self.names)[at].users.insert(user.id);
+                }
+            }
+        }
     }
 
     /// Binds the name of a data cluster for those of these users who have no binding for it.

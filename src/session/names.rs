@@ -40,8 +40,8 @@ impl Session {
         self.bind_name(id, users).await
     }
 
-    /// Called when a data cluster was created. If an admin has created it, its name is taken from
-    /// one that no longer exists.
+    /// Called when a data cluster was created. If an admin has created it, the name means it for
+    /// that admin, and for the other admins unless it means an existing one to them.
     pub(super) async fn reuse_name(&mut self, id: ClusterId) -> Result<()> {
         let catalog = self.catalog();
         let may_rebind = self.need_admin().is_ok() && catalog.all_nodes_know(FORMAT_BUDGETS);
@@ -49,7 +49,10 @@ impl Session {
             return Ok(());
         };
         let admins = catalog.users.values().filter(|user| is_admin(user));
-        let without = admins.filter(|user| catalog.clusters_named(&cluster.name, user).is_empty());
+        let without = admins.filter(|user| {
+            let named = catalog.clusters_named(&cluster.name, user);
+            named.is_empty() || user.id == self.user.id && named.iter().all(|other| other.id != id)
+        });
         self.bind_name(id, without.map(|user| user.id).collect())
             .await
     }
