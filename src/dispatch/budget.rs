@@ -90,12 +90,13 @@ impl Dispatch {
         if definition.last_write.0 > measured_at.max(definition.created_at.0) {
             let stable = cluster.replicas.stable();
             let own = cluster.clone();
-            let size = move || {
-                own.statistics
-                    .size(&own.replicas, Stored::Database(own.id.oid()))
+            let sizes = move || {
+                let all = [Stored::Database(own.id.oid()), Stored::FreePages];
+                all.map(|stored| own.statistics.size(&own.replicas, stored))
             };
-            if let Ok(Some(size)) = self.runtime.blocking(size).await {
-                storage.used.store(size.bytes, Ordering::Relaxed);
+            if let [Ok(Some(file)), Ok(Some(free))] = self.runtime.blocking(sizes).await {
+                storage.used.store(file.bytes, Ordering::Relaxed);
+                storage.free.store(free.bytes, Ordering::Relaxed);
                 storage.measured_at.store(stable.0, Ordering::Relaxed);
             }
         }

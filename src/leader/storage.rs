@@ -14,8 +14,9 @@ use crate::log::command::PieceList;
 use crate::types::write::Write;
 
 pub struct Storage {
-    /// The bytes of the replica's pages that are in use.
+    /// The bytes of the replica's file, and of the free pages in it.
     pub used: AtomicU64,
+    pub free: AtomicU64,
     /// The index up to which `used` includes the writes.
     pub measured_at: AtomicU64,
     /// The limit of the owner in bytes, and what all of the owner's data clusters leave of it.
@@ -27,6 +28,7 @@ impl Default for Storage {
     fn default() -> Storage {
         Storage {
             used: AtomicU64::new(0),
+            free: AtomicU64::new(0),
             measured_at: AtomicU64::new(0),
             limit: AtomicU64::new(u64::MAX),
             left: AtomicI64::new(i64::MAX),
@@ -38,7 +40,10 @@ impl Storage {
     /// Sets the limit of the owner, whose data clusters together take `used` bytes.
     pub fn allow(&self, limit: Option<u64>, used: u64) {
         let limit = limit.unwrap_or(u64::MAX);
-        let left = i64::try_from(limit.saturating_sub(used)).unwrap_or(i64::MAX);
+        // Files never shrink, so deleted rows make room only in their own data cluster.
+        let free = self.free.load(Ordering::Relaxed);
+        let left =
+            i64::try_from(limit.saturating_add(free).saturating_sub(used)).unwrap_or(i64::MAX);
         self.limit.store(limit, Ordering::Relaxed);
         self.left.store(left, Ordering::Relaxed);
     }

@@ -26,6 +26,8 @@ pub enum Stored {
     Index(ObjectId),
     /// The data cluster with this oid.
     Database(u32),
+    /// The part of a replica's file that new rows fill before it grows.
+    FreePages,
 }
 
 #[derive(Clone, Copy, Debug)]

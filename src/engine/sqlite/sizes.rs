@@ -19,9 +19,11 @@ const PAGES: &str =
     "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
     FROM dbstat('main') WHERE name = ?";
 
-/// Free pages do not count: new rows use them before the file grows.
-const FILE: &str = "SELECT (page_count - freelist_count) * page_size, 0
-    FROM pragma_page_count, pragma_freelist_count, pragma_page_size WHERE ? IS NOT NULL";
+const FILE: &str =
+    "SELECT page_count * page_size, 0 FROM pragma_page_count, pragma_page_size WHERE ? IS NOT NULL";
+
+const FREE: &str = "SELECT freelist_count * page_size, 0
+    FROM pragma_freelist_count, pragma_page_size WHERE ? IS NOT NULL";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {
@@ -33,6 +35,7 @@ pub struct Size {
 pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) -> Result<Size> {
     let (sql, names) = match stored {
         Stored::Database(_) => (FILE, vec![String::new()]),
+        Stored::FreePages => (FREE, vec![String::new()]),
         Stored::Index(id) => (PAGES, vec![index_name(id), side_table_name(id)]),
         Stored::Table(id) => {
             let name = schema.table(id).map(|it| String::from(&*it.flat_name()));
