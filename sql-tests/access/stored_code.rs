@@ -58,8 +58,18 @@ const WAYS: [(&str, &str); 9] = [
 ];
 
 /// Eve's objects that use the admin's own function or a built-in one, and what the admin runs.
-const DEPUTIES: [(&str, &str, &str); 9] = [
-("CREATE VIEW d0 AS SELECT pg_database_size('company')", "TABLE d0", "42501"),
+const DEPUTIES: [(&str, &str, &str); 11] = [
+    (
+        "CREATE TABLE model (a int DEFAULT promote('eve'))",
+        "CREATE TABLE copied (LIKE model INCLUDING ALL); INSERT INTO copied DEFAULT VALUES",
+        "42501",
+    ),
+    (
+        "CREATE DOMAIN d AS int DEFAULT promote('eve'); CREATE TABLE of_domain (a d)",
+        "INSERT INTO of_domain DEFAULT VALUES",
+        "42501",
+    ),
+    ("CREATE VIEW d0 AS SELECT pg_database_size('company')", "TABLE d0", "42501"),
     ("CREATE VIEW d1 AS SELECT promote('eve')", "TABLE d1", "42501"),
     ("CREATE VIEW d2 AS SELECT pg_terminate_backend({pid})", "TABLE d2", "42501"),
     ("CREATE TABLE d3 (a int DEFAULT promote('eve'))", "INSERT INTO d3 DEFAULT VALUES", "42501"),
