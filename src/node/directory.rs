@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::catalog::Catalog;
 use crate::catalog::group::{FORMAT_UNICODE, Version};
 use crate::catalog::schema::Table;
@@ -34,6 +36,9 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
 
 /// Notes that the data may use a format from now on.
 pub(super) fn raise_format(data: &Path, runtime: &Runtime, format: u32) -> Result<()> {
+    // Two tasks of a starting node raise it, and would write the same temporary file.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _alone = WRITING.lock();
     match format > kept_format(data, runtime)? {
         true => keep(
             runtime,
