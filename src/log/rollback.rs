@@ -44,7 +44,7 @@ impl Log {
     /// Waits until a majority accepts this node as the leader. One that restarts continues its term
     /// without an election; if it was rolled back, it would give new entries the ids of old ones.
     pub async fn confirm_election(&self) -> Result<()> {
-        while self.voters().len() > 1 && self.prove_leadership().await.is_err() {
+        while self.voters().len() > 1 && self.ask_majority().await.is_err() {
             self.check_tenure()?;
             if !self.is_leader() {
                 return Err(Error::unavailable("this node no longer leads"));

@@ -111,13 +111,19 @@ impl Log {
         self.check_tenure()?;
         let asked = self.runtime.now();
         self.hearing.note_support(Duration::ZERO);
+        self.ask_majority().await.map(|()| asked)
+    }
+
+    /// Fails unless a majority accepts this node as the leader. No lease may rest on the result,
+    /// since [`Log::earlier_proofs_end`] does not cover it.
+    pub(super) async fn ask_majority(&self) -> Result<()> {
         let answer = tokio::select! {
             biased;
             answer = self.runtime.timeout(PROOF_LIMIT, self.raft.ensure_linearizable()) => answer,
             error = self.cut_off() => return Err(error),
         };
         match answer {
-            Ok(Ok(_)) => Ok(asked),
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "leadership was not confirmed");
                 Err(Error::unavailable(
