@@ -32,9 +32,9 @@ const MIXED_KEYS: [(&str, &str); 5] = [
     ("INSERT INTO orders (account) VALUES (1) RETURNING account", "1"),
     ("DELETE FROM orders WHERE code IS NULL RETURNING account", "1"),
     ("DELETE FROM accounts", "23503"),
-    ("CREATE TABLE notes (n numeric REFERENCES orders); INSERT INTO notes VALUES (1.5)", "23503"),
-    ("CREATE TABLE notes (n numeric REFERENCES orders ON DELETE CASCADE); INSERT INTO orders (id) VALUES (9);
-        INSERT INTO notes VALUES (9.0); DELETE FROM orders WHERE id = 9; SELECT count(*) FROM notes", "0"),
+    ("CREATE TABLE notes (n numeric REFERENCES orders)", "42804"),
+    ("CREATE TABLE notes (n int REFERENCES accounts ON DELETE CASCADE); INSERT INTO accounts (id) VALUES (9.0);
+        INSERT INTO notes VALUES (9); DELETE FROM accounts WHERE id = 9; SELECT count(*) FROM notes", "0"),
 ];
 
 /// The native columns alone would give other answers.
