@@ -71,8 +71,10 @@ select distinct on (count(*)) count(*), generate_series(1, 2) from few group by 
 select b::varchar from few where b ~>~ 'A' order by 1 using ~<~;
 select b from few union select 'a' order by b using ~>~ nulls last;
 select array_agg(b order by b using operator(pg_catalog.~>~)) from few;
+\set VERBOSITY sqlstate
 select a from few order by a using ~<~;
 select a from few order by a using <=;
+\set VERBOSITY terse
 
 -- What Active Record asks before it compares without regard to case.
 select exists (select from pg_proc where proname = 'lower' and proargtypes = array['text'::regtype]::oidvector);
@@ -84,7 +86,8 @@ select proname, pronamespace, proargtypes from pg_proc group by 1, 2, 3 having c
 select oid from pg_proc group by 1 having count(*) > 1;
 select 'json_extract_path'::regproc, 'jsonb_extract_path_text'::regproc::oid, provariadic from pg_proc where proname = 'json_extract_path';
 
--- Statements that are refused.
+-- Statements that are refused. Some errors point at another part of the statement.
+\set VERBOSITY sqlstate
 select count(*) over w from few window w as (), w as ();
 with recursive t(n) as (select 1::numeric(3) union all select n + 1 from t where n < 3) select * from t;
 select count() over () from few;
