@@ -102,6 +102,12 @@ impl Catalog {
         }
     }
 
+    /// Whether a user can connect to any data cluster by a name.
+    pub fn connects_by(&self, name: &str, user: &User) -> bool {
+        let mut named = self.clusters_named(name, user).into_iter();
+        named.any(|cluster| cluster.admits(user.id))
+    }
+
     /// Lets the name of a data cluster mean it for these users, whatever it has meant so far.
     pub fn rebind_name(&mut self, cluster: ClusterId, users: &[UserId]) {
         let Some(cluster) = self.cluster(cluster).cloned() else {

@@ -31,7 +31,7 @@ impl Session {
             if named.iter().any(|other| other.id == id) {
                 continue;
             }
-            if may_rebind && !named.iter().any(|other| other.admits(user.id)) {
+            if may_rebind && !catalog.connects_by(&cluster.name, user) {
                 users.push(user.id);
             } else {
                 self.warning(SqlState::WARNING, &other_name(&catalog, cluster, user));

@@ -6,11 +6,13 @@ use axum::response::Response;
 use super::rows::cluster_row;
 use super::{View, read_only};
 use crate::catalog::Catalog;
+use crate::catalog::group::FORMAT_BUDGETS;
 use crate::error::{Error, Result, SqlState};
 use crate::frontend::http::body::{Body, with_io};
 use crate::frontend::http::error::{Failure, ok};
 use crate::frontend::http::write::acknowledged;
 use crate::frontend::http::{Http, audit};
+use crate::log::command::Command;
 use crate::plan::pyql::{self, Change, Json, Scope};
 use crate::types::id::{ClusterId, UserId};
 
@@ -37,9 +39,28 @@ pub(in crate::frontend::http) async fn write(
             .set_access(cluster, access, None)
             .await
             .map_err(|error| Failure::request(&error))?;
+        let offered = offer_name(http, cluster).await;
+        offered.map_err(|error| Failure::request(&error))?;
     }
     let nodes: Vec<String> = catalog.nodes.values().map(|it| it.name.clone()).collect();
     Ok(ok(&acknowledged(&nodes, "OK")))
+}
+
+/// Gives a data cluster its name for those who share it and cannot connect by that name, as an
+/// admin's GRANT does. Only admins can write here.
+async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
+    let catalog = http.dispatch.catalog();
+    let Some(shared) = catalog.cluster(cluster) else {
+        return Ok(());
+    };
+    let sharers = shared.access.iter().filter_map(|id| catalog.users.get(id));
+    let without = sharers.filter(|user| !catalog.connects_by(&shared.name, user));
+    let users: Vec<UserId> = without.map(|user| user.id).collect();
+    if users.is_empty() || !catalog.all_nodes_know(FORMAT_BUDGETS) {
+        return Ok(());
+    }
+    let command = Command::BindName { cluster, users };
+    http.dispatch.agree_everywhere(command, None).await
 }
 
 /// Returns the data clusters that an update of `access` selects, and the users
