@@ -315,13 +315,17 @@ pub fn setting_name(name: &str) -> Option<String> {
     }
 }
 
-/// The name by which [`Zone::of`] finds the zone of a setting: some zones with
-/// summer time are called as an abbreviation that has none.
+/// The name by which [`Zone::of`] finds the zone of a setting. Some zones are named like an
+/// abbreviation, which is only an offset: it has no summer time and no name to print.
 pub fn without_abbreviation(setting: &str) -> &str {
     match setting {
         "CET" | "MET" => "Europe/Brussels",
         "EET" => "Europe/Athens",
         "WET" => "Europe/Lisbon",
+        "GMT" => "Etc/GMT",
+        "EST" => "EST5",
+        "MST" => "MST7",
+        "HST" => "HST10",
         other => other,
     }
 }
