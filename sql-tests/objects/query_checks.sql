@@ -11,3 +11,7 @@ SELECT to_char(timestamptz '2024-07-01 12:00+00', 'HH24 TZ');
 SET TIME ZONE 'HST';
 SELECT to_char(timestamptz '2024-07-01 12:00+00', 'HH24 TZ');
 RESET TIME ZONE;
+
+-- Long repetitions of large classes.
+SELECT s ~ '^\w{1,255}$', s ~* '^[[:alnum:]_.-]{3,200}$', s ~ '^[^\W\d]{2,255}$', s ~ '\W{1,255}', substring(s FROM '\w{2,255}')
+FROM (VALUES ('abc'), ('a b'), ('user_12'), (''), ('a😀'), (repeat('x', 255)), (repeat('x', 256))) AS v (s);

@@ -147,10 +147,9 @@ fn test(call: &Call<'_>, arguments: &[Value], ignore_case: bool, wanted: bool) -
         ignore_case,
         ..Flags::default()
     };
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
-    Ok(Value::Bool(
-        expression.is_match(&padded(call, &arguments[0], 0)?) == wanted,
-    ))
+    let source = padded(call, &arguments[0], 0)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, &source)?;
+    Ok(Value::Bool(expression.is_match(&source) == wanted))
 }
 
 /// Returns the flags from an argument, or the default flags if it is missing.
@@ -173,8 +172,9 @@ fn without_global(function: &str, flags: Flags) -> Result<Flags> {
 
 fn like(arguments: &[Value]) -> Result<Value> {
     let flags = without_global("regexp_like", flags(arguments, 2)?)?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
-    Ok(Value::Bool(expression.is_match(text(&arguments[0])?)))
+    let source = text(&arguments[0])?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+    Ok(Value::Bool(expression.is_match(source)))
 }
 
 fn array(values: Vec<Value>) -> Value {
@@ -201,7 +201,7 @@ fn first_match(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             .hint("Use the regexp_matches function instead."));
     }
     let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
     let found = expression.find(source, 0)?;
     Ok(found.map_or(Value::Null, |found| captured(&expression, source, &found)))
 }
@@ -209,7 +209,7 @@ fn first_match(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 fn all_matches(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
     let flags = flags(arguments, 2)?;
     let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
     let limit = if flags.global { usize::MAX } else { 1 };
     let found = find_all(&expression, source, 0, limit)?;
     let row = |found| {
@@ -221,7 +221,7 @@ fn all_matches(_: &Call<'_>, arguments: &[Value]) -> Result<Vec<Vec<Value>>> {
 
 fn substring(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let source = text(&arguments[0])?;
-    let expression = Expression::get(text(&arguments[1])?, Flags::default())?;
+    let expression = Expression::get(text(&arguments[1])?, Flags::default(), source)?;
     let Some(found) = expression.find(source, 0)? else {
         return Ok(Value::Null);
     };
@@ -240,7 +240,7 @@ fn substring_similar(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         parts.insert(0, String::new());
     }
     parts.resize(3, String::new());
-    let whole = |part: &str| Expression::get(&format!("^(?:{part})$"), Flags::default());
+    let whole = |part: &str| Expression::get(&format!("^(?:{part})$"), Flags::default(), source);
     let (before, wanted, after) = (whole(&parts[0])?, whole(&parts[1])?, whole(&parts[2])?);
     let rest = whole(&format!("(?:{})(?:{})", parts[1], parts[2]))?;
     let cuts = |from: usize| (from..=source.len()).filter(|at| source.is_char_boundary(*at));
@@ -274,9 +274,9 @@ fn replace(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         .hint("If you meant to use regexp_replace() with a start parameter, cast the fourth argument to integer explicitly."));
     }
     let flags = flags(arguments, 3)?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
-    let limit = if flags.global { usize::MAX } else { 1 };
     let source = text(&arguments[0])?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
+    let limit = if flags.global { usize::MAX } else { 1 };
     let found = find_all(&expression, source, 0, limit)?;
     replaced(source, &found, text(&arguments[2])?)
 }
@@ -292,7 +292,7 @@ fn replace_from(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let nth = not_negative("n", nth)?;
     let flags = flags(arguments, 5)?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
     let limit = if nth == 0 { usize::MAX } else { nth };
     let mut found = find_all(&expression, source, from, limit)?;
     if nth > 0 {
@@ -390,7 +390,7 @@ fn count(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let source = text(&arguments[0])?;
     let from = start(source, arguments, 2)?;
     let flags = without_global("regexp_count", flags(arguments, 3)?)?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
     let found = find_all(&expression, source, from, usize::MAX)?;
     Ok(Value::Int(found.len() as i64))
 }
@@ -411,7 +411,7 @@ fn nth_match(
         Some(value) => not_negative("subexpr", int(value)?)?,
         None => 0,
     };
-    let expression: Rc<Expression> = Expression::get(text(&arguments[1])?, flags)?;
+    let expression: Rc<Expression> = Expression::get(text(&arguments[1])?, flags, source)?;
     let found = find_all(&expression, source, from, nth)?;
     let found = found.into_iter().nth(nth - 1);
     Ok(found.and_then(|found| found.0.get(group).copied().flatten()))
@@ -448,7 +448,7 @@ const PART_UNITS: usize = 32;
 fn split(arguments: &[Value], function: &str) -> Result<Vec<Value>> {
     let source = text(&arguments[0])?;
     let flags = without_global(function, flags(arguments, 2)?)?;
-    let expression = Expression::get(text(&arguments[1])?, flags)?;
+    let expression = Expression::get(text(&arguments[1])?, flags, source)?;
     let mut parts = Vec::new();
     let mut done = 0;
     for found in find_all(&expression, source, 0, usize::MAX)? {

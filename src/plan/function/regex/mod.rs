@@ -7,6 +7,7 @@
 //! non-greedy parts, PostgreSQL has additional rules. These expressions are
 //! refused, except where only the existence of a match matters.
 
+mod alphabet;
 mod functions;
 mod similar;
 mod translate;
@@ -24,6 +25,7 @@ use super::definition::Definition;
 use super::memo::Memo;
 use crate::error::{Error, Result};
 use crate::limits::spend;
+use alphabet::Alphabet;
 use translate::{Flags, invalid, translate};
 
 pub(super) const TABLES: &[&[Definition]] = &[functions::OPERATORS, functions::FUNCTIONS];
@@ -48,7 +50,7 @@ thread_local! {
 /// Whether a pattern matches a part of a text, with flags as in `regexp_like`.
 pub(super) fn is_like(source: &str, pattern: &str, flags: &str) -> Result<bool> {
     spend(source.len())?;
-    Ok(Expression::get(pattern, Flags::parse(flags)?)?.is_match(source))
+    Ok(Expression::get(pattern, Flags::parse(flags)?, source)?.is_match(source))
 }
 
 /// A compiled expression.
@@ -75,9 +77,11 @@ enum Choice {
 }
 
 impl Expression {
-    /// Returns an expression from the cache of this thread, or compiles it.
-    fn get(pattern: &str, mut flags: Flags) -> Result<Rc<Expression>> {
+    /// Returns an expression from the cache of this thread, or compiles it. It may only be
+    /// matched against `source` and its parts.
+    fn get(pattern: &str, mut flags: Flags, source: &str) -> Result<Rc<Expression>> {
         flags.global = false;
+        flags.alphabet = Alphabet::needed(pattern, source);
         let key = (pattern.to_owned(), flags);
         EXPRESSIONS
             .with(|known| known.get(&key, pattern.len(), || Expression::compile(pattern, flags)))

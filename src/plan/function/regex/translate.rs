@@ -4,6 +4,7 @@
 //! Not handled, and refused: back references, lookaround, collating elements,
 //! and embedded options other than at the start.
 
+use super::alphabet::Alphabet;
 use crate::error::{Error, Result, SqlState};
 
 /// The options in the flags argument.
@@ -17,6 +18,8 @@ pub(super) struct Flags {
     pub(super) newline_anchors: bool,
     pub(super) expanded: bool,
     pub(super) literal: bool,
+    /// The characters that classes must know. It follows from the text, not from an option.
+    pub(super) alphabet: Alphabet,
 }
 
 /// A translated expression, with the properties that determine how its matches
@@ -335,7 +338,7 @@ impl Translator {
             return Ok(false);
         }
         match c {
-            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.out.text.push_str(&escaped_class(c)),
+            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.push_class(escaped_class(c)),
             '1'..='9' => {
                 return Err(Error::unsupported(
                     "a back reference in a regular expression",
@@ -431,8 +434,13 @@ impl Translator {
             first = false;
         }
         class.push(']');
-        self.out.text.push_str(&class);
+        self.push_class(class);
         Ok(())
+    }
+
+    fn push_class(&mut self, class: String) {
+        let class = self.flags.alphabet.restrict(class);
+        self.out.text.push_str(&class);
     }
 }
 
