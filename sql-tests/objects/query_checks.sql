@@ -15,3 +15,22 @@ RESET TIME ZONE;
 -- Long repetitions of large classes.
 SELECT s ~ '^\w{1,255}$', s ~* '^[[:alnum:]_.-]{3,200}$', s ~ '^[^\W\d]{2,255}$', s ~ '\W{1,255}', substring(s FROM '\w{2,255}')
 FROM (VALUES ('abc'), ('a b'), ('user_12'), (''), ('a😀'), (repeat('x', 255)), (repeat('x', 256))) AS v (s);
+
+-- READ ONLY ends with the savepoint in which it was set.
+CREATE TABLE visit (id int PRIMARY KEY);
+BEGIN;
+SAVEPOINT a;
+SET TRANSACTION READ ONLY;
+INSERT INTO visit VALUES (1);
+ROLLBACK TO a;
+INSERT INTO visit VALUES (2);
+SET TRANSACTION READ ONLY;
+RELEASE a;
+SHOW transaction_read_only;
+INSERT INTO visit VALUES (3);
+SET TRANSACTION READ ONLY;
+SAVEPOINT b;
+RELEASE b;
+SHOW transaction_read_only;
+COMMIT;
+SELECT * FROM visit ORDER BY id;

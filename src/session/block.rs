@@ -144,6 +144,8 @@ pub(super) struct Savepoint {
     pub(super) outside: Option<Outside>,
     pub(super) deferral: Deferral,
     pub(super) deferred: DeferredMark,
+    /// The access mode of the transaction, which also returns when the savepoint is released.
+    pub(super) read_only: Option<bool>,
 }
 
 /// The settings at the start of the block, and those to keep after a COMMIT,

@@ -273,6 +273,7 @@ impl Session {
             outside: self.block.outside.clone(),
             deferral: self.block.deferral.clone(),
             deferred: self.block.deferred.mark(),
+            read_only: self.block.modes.read_only,
         };
         self.block.savepoints.push(savepoint);
         Ok(done("SAVEPOINT"))
@@ -284,6 +285,7 @@ impl Session {
         if let Some(transaction) = &mut self.block.transaction {
             transaction.release_savepoint(name)?;
         }
+        self.restore_access_mode(place);
         self.block.savepoints.truncate(place);
         self.keep_cursors_since(place);
         Ok(done("RELEASE"))
@@ -296,6 +298,7 @@ impl Session {
             transaction.rollback_to(name)?;
             transaction.deferral = self.block.savepoints[place].deferral.clone();
         }
+        self.restore_access_mode(place);
         self.block.savepoints.truncate(place + 1);
         self.close_cursors_since(place);
         let savepoint = &self.block.savepoints[place];
@@ -311,6 +314,17 @@ impl Session {
             self.check_access()?;
         }
         Ok(done("ROLLBACK"))
+    }
+
+    /// Ends a SET TRANSACTION READ ONLY that came after the savepoint at this place.
+    fn restore_access_mode(&mut self, place: usize) {
+        let read_only = self.block.savepoints[place].read_only;
+        if read_only != self.block.modes.read_only {
+            self.apply_modes(TransactionModes {
+                read_only,
+                ..TransactionModes::default()
+            });
+        }
     }
 
     fn savepoint_place(&self, name: &str) -> Result<usize> {
