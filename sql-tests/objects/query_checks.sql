@@ -34,3 +34,19 @@ RELEASE b;
 SHOW transaction_read_only;
 COMMIT;
 SELECT * FROM visit ORDER BY id;
+
+-- SET in a function that has a SET clause for the same setting.
+CREATE FUNCTION set_for_session() RETURNS text LANGUAGE plpgsql SET lock_timeout = '1s'
+    AS $$BEGIN SET lock_timeout = '2s'; RETURN current_setting('lock_timeout'); END$$;
+CREATE FUNCTION set_for_call() RETURNS text LANGUAGE plpgsql SET lock_timeout = '1s'
+    AS $$BEGIN SET LOCAL lock_timeout = '3s'; RETURN current_setting('lock_timeout'); END$$;
+BEGIN;
+SELECT set_for_session();
+SHOW lock_timeout;
+SELECT set_for_call();
+SHOW lock_timeout;
+ROLLBACK;
+SHOW lock_timeout;
+SELECT set_for_session();
+SHOW lock_timeout;
+RESET lock_timeout;

@@ -238,7 +238,7 @@ impl Session {
             for (name, values) in &invocation.routine.options.settings {
                 let before = self.variables.get(name).ok();
                 self.set(name, Some(&SessionVariables::joined(name, values)?), true)?;
-                outside.push((name, before));
+                outside.push((name, before, self.lasting_setting(name)));
             }
             let program = self.limits.run_on(invocation.routine.body.len(), || {
                 self.programs.get(invocation)
@@ -253,9 +253,21 @@ impl Session {
         };
         let ran = ran.await;
         self.authors = callers;
-        for (name, value) in outside {
+        for (name, before, lasting_before) in outside {
+            // A SET without LOCAL in the body outlasts the routine's own setting.
+            let lasting = self.lasting_setting(name);
+            let value = if lasting == lasting_before {
+                before
+            } else {
+                lasting
+            };
             self.set(name, value.as_deref(), true)?;
         }
         ran
+    }
+
+    /// The value that a setting will have if the transaction commits.
+    fn lasting_setting(&self, name: &str) -> Option<String> {
+        self.block.outside.as_ref()?.1.get(name).ok()
     }
 }
