@@ -50,3 +50,11 @@ SHOW lock_timeout;
 SELECT set_for_session();
 SHOW lock_timeout;
 RESET lock_timeout;
+
+-- The arguments of EXECUTE are checked against the domains of their parameters.
+CREATE DOMAIN quantity AS int NOT NULL CHECK (VALUE > 0);
+PREPARE doubled (quantity, quantity[]) AS SELECT $1 * 2, $2;
+EXECUTE doubled (4, '{1}');
+EXECUTE doubled (0, '{1}');
+EXECUTE doubled (NULL, '{1}');
+EXECUTE doubled (4, '{0}');

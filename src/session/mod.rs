@@ -211,6 +211,8 @@ pub struct Session {
 struct Prepared {
     text: String,
     types: Vec<Option<Type>>,
+    /// The same types with their domains, against which the arguments are checked.
+    declared: Vec<Type>,
     /// The types of its parameters when it was prepared.
     parameters: Vec<Type>,
     /// In microseconds since 2000-01-01 UTC.

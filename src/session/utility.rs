@@ -185,7 +185,7 @@ impl Session {
         Ok(done(format!("DISCARD {what}")))
     }
 
-    fn prepare(&mut self, name: &str, types: &[Type], text: &str) -> Result<Reply> {
+    fn prepare(&mut self, name: &str, declared: &[Type], text: &str) -> Result<Reply> {
         if self.prepared.contains_key(name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
@@ -194,7 +194,7 @@ impl Session {
             let message = "too many prepared statements";
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
-        let types: Vec<Option<Type>> = types.iter().cloned().map(Some).collect();
+        let types: Vec<Option<Type>> = declared.iter().map(|it| Some(it.base())).collect();
         let plan = self.plan(text, &types)?;
         let prepared_at = self.now();
         let kept = Arc::new(self.keep(name.len() + text.len())?);
@@ -203,6 +203,7 @@ impl Session {
             Prepared {
                 text: text.to_owned(),
                 types,
+                declared: declared.to_vec(),
                 parameters: plan.parameters.clone(),
                 prepared_at,
                 columns: plan.columns.clone(),
@@ -258,8 +259,19 @@ impl Session {
             context: &context,
         };
         let mut total = Total::default();
-        let values = arguments.iter().zip(&plan.parameters).map(|(text, ty)| {
-            let argument = crate::plan::bind::argument(text, ty, &binding)?;
+        let declared = self
+            .prepared
+            .get(name)
+            .map_or(&[][..], |it| &it.declared[..]);
+        let typed = arguments.iter().zip(&plan.parameters).enumerate();
+        let values = typed.map(|(at, (text, ty))| {
+            let mut argument = crate::plan::bind::argument(text, ty, &binding)?;
+            if let Some(declared) = declared
+                .get(at)
+                .filter(|it| it.element().is_domain() || it.is_domain())
+            {
+                argument = binding.checked_as(argument, declared)?;
+            }
             total.evaluate(&argument, &NoScope, &context)
         });
         let values = values.collect::<Result<Vec<Value>>>()?;

@@ -207,7 +207,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn prepare(&mut self, name: &str, types: &[TypeName], text: &str) -> Outcome {
-        let types = types.iter().map(|ty| self.type_name(ty));
+        let types = types.iter().map(|ty| self.declared_type(ty));
         let planned = PlannedStatement::Session(SessionStatement::Prepare {
             name: name.to_owned(),
             types: types.collect::<Result<_>>()?,
