@@ -58,3 +58,5 @@ EXECUTE doubled (4, '{1}');
 EXECUTE doubled (0, '{1}');
 EXECUTE doubled (NULL, '{1}');
 EXECUTE doubled (4, '{0}');
+
+SELECT pg_typeof('a'), pg_typeof(NULL), pg_typeof('a'::text), pg_typeof(s) FROM (SELECT 'a' AS s) AS t;

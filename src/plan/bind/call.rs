@@ -74,10 +74,14 @@ impl Binder<'_> {
             self.note_set_call(place)?;
         }
         self.only_plain(call, &name, place)?;
-        if name == "pg_typeof"
-            && let Some(oid) = self.declared_oid(&call.arguments[0], &arguments[0])
-        {
-            return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));
+        if name == "pg_typeof" {
+            let oid = match &call.arguments[0].node {
+                Node::String(_) | Node::Null => Some(Type::Unknown.oid()),
+                _ => self.declared_oid(&call.arguments[0], &arguments[0]),
+            };
+            if let Some(oid) = oid {
+                return Ok(Expression::constant(Value::Int(oid.into()), Type::Regtype));
+            }
         }
         let called = self.call_at(resolved, arguments, &argument_places(call))?;
         self.with_populated_domains(called)
