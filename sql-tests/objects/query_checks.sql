@@ -60,3 +60,9 @@ EXECUTE doubled (NULL, '{1}');
 EXECUTE doubled (4, '{0}');
 
 SELECT pg_typeof('a'), pg_typeof(NULL), pg_typeof('a'::text), pg_typeof(s) FROM (SELECT 'a' AS s) AS t;
+
+-- Infinite offsets over infinite keys.
+SELECT x, count(*) OVER (ORDER BY x RANGE BETWEEN 'inf' PRECEDING AND 'inf' FOLLOWING),
+    count(*) OVER (ORDER BY x RANGE BETWEEN 'inf' PRECEDING AND 1 FOLLOWING),
+    count(*) OVER (ORDER BY x DESC RANGE BETWEEN CURRENT ROW AND 'inf' FOLLOWING)
+FROM unnest('{-inf,1,2,5,inf,NaN,NULL}'::float8[]) AS x ORDER BY x;

@@ -74,6 +74,9 @@ impl Renderer<'_> {
             let mut keys = Vec::new();
             for (key, descending, nulls_first) in &window.order_by {
                 let key = match measured {
+                    true if window.frame.as_ref().is_some_and(has_infinite_offset) => {
+                        self.finite(key)?
+                    }
                     true => self.measured(key)?,
                     false => self.collated(key)?,
                 };
@@ -144,7 +147,24 @@ impl Renderer<'_> {
         }
     }
 
+    /// Renders a floating-point key with the largest finite values in place of the infinite ones.
+    /// The difference of two infinite values would be NULL.
+    fn finite(&mut self, key: &Expression) -> Result<String> {
+        let sql = self.expression(key)?;
+        Ok(format!(
+            "(CASE {sql} WHEN 9e999 THEN {0:e} WHEN -9e999 THEN -{0:e} ELSE {sql} END)",
+            f64::MAX
+        ))
+    }
+
     fn frame(&mut self, frame: &Frame, is_scaled: bool) -> Result<String> {
+        if matches!(&frame.start, FrameBound::Following(offset) if is_infinite(offset))
+            || matches!(&frame.end, FrameBound::Preceding(offset) if is_infinite(offset))
+        {
+            return Err(Error::unsupported(
+                "a RANGE frame that starts infinitely far after or ends infinitely far before its row",
+            ));
+        }
         let units = match frame.units {
             FrameUnits::Rows => "ROWS",
             FrameUnits::Range => "RANGE",
@@ -212,4 +232,13 @@ fn has_distance(frame: &Frame) -> bool {
     let mut bounds = [&frame.start, &frame.end].into_iter();
     frame.units == FrameUnits::Range
         && bounds.any(|bound| matches!(bound, FrameBound::Preceding(_) | FrameBound::Following(_)))
+}
+
+fn has_infinite_offset(frame: &Frame) -> bool {
+    matches!(&frame.start, FrameBound::Preceding(offset) if is_infinite(offset))
+        || matches!(&frame.end, FrameBound::Following(offset) if is_infinite(offset))
+}
+
+fn is_infinite(offset: &Expression) -> bool {
+    matches!(&offset.kind, ExpressionKind::Constant(Value::Float(it)) if *it == f64::INFINITY)
 }
