@@ -80,6 +80,10 @@ impl Session {
             Some(true) => Keep::All,
             Some(false) => Keep::Nothing,
             None if hold => Keep::All,
+            // A cursor that locks rows only moves forward.
+            None if matches!(&plan.statement, Statement::Query(it) if !it.locks.is_empty()) => {
+                Keep::Nothing
+            }
             None => Keep::Recent,
         };
         let mut cursor = Cursor {
