@@ -114,6 +114,16 @@ impl Context {
         }
     }
 
+    /// Whether the setting `plpgsql.extra_errors` asks for this check.
+    pub fn has_extra_error(&self, check: &str) -> bool {
+        let checks = self
+            .variables
+            .get("plpgsql.extra_errors")
+            .unwrap_or_default();
+        let mut checks = checks.split(',').map(str::trim);
+        checks.any(|it| it.eq_ignore_ascii_case(check) || it.eq_ignore_ascii_case("all"))
+    }
+
     /// The schemas in which the names of objects are looked up.
     pub fn schemas(&self) -> [&Schema; 2] {
         [&self.schema, &self.system]

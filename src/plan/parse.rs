@@ -52,7 +52,7 @@ use lexer::{Spanned, Token};
 pub use parameterize::{Literal, Parameterized};
 pub(crate) use policy::parse_condition;
 pub use redact::without_constants;
-pub use script::parse_body;
+pub use script::{parse_body, validate as validate_script};
 
 /// The maximum length of the text of one request.
 pub const MAX_STATEMENT_BYTES: usize = 64 << 20;

@@ -317,6 +317,40 @@ impl Step {
     }
 }
 
+impl BoundCursor {
+    /// The expression for each parameter of the cursor with this name.
+    pub fn in_order<'a>(&self, cursor: &str, arguments: &'a [Argument]) -> Result<Vec<&'a str>> {
+        let refused = |message: String| Error::new(SqlState::SYNTAX_ERROR, message);
+        let mut values: Vec<Option<&'a str>> = vec![None; self.parameters.len()];
+        for (position, (name, value)) in arguments.iter().enumerate() {
+            let at = match name {
+                None => position,
+                Some(name) => {
+                    let at = self.parameters.iter().position(|it| it.name == *name);
+                    at.ok_or_else(|| {
+                        refused(format!(
+                            "cursor \"{cursor}\" has no argument named \"{name}\""
+                        ))
+                    })?
+                }
+            };
+            let Some(place) = values.get_mut(at) else {
+                return Err(refused(format!(
+                    "too many arguments for cursor \"{cursor}\""
+                )));
+            };
+            if place.replace(value.as_str()).is_some() {
+                return Err(refused(format!(
+                    "value for parameter \"{}\" of cursor \"{cursor}\" specified more than once",
+                    self.parameters[at].name
+                )));
+            }
+        }
+        let values: Option<Vec<&'a str>> = values.into_iter().collect();
+        values.ok_or_else(|| refused(format!("not enough arguments for cursor \"{cursor}\"")))
+    }
+}
+
 impl Handler {
     pub fn catches(&self, state: SqlState) -> bool {
         self.conditions.iter().any(|condition| match condition {

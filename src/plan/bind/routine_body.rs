@@ -24,15 +24,22 @@ impl Definer<'_> {
         {
             return Ok(());
         }
-        parse_body(routine)?;
+        let body = parse_body(routine)?;
+        if routine.language == Language::PlPgSql {
+            let is_row = |oid| self.schema.type_with(oid).is_some_and(|it| it.is_record());
+            let parameters = routine.parameters.iter();
+            let parameters: Vec<_> = parameters
+                .map(|it| (it.name.as_str(), is_row(it.ty)))
+                .collect();
+            let forbids_shadowing = context.has_extra_error("shadowed_variables");
+            return parse::validate_script(&body.block, &parameters, forbids_shadowing);
+        }
         // The types of a polymorphic one are only known in a call.
         let types: Option<Vec<_>> = routine
             .types()
             .map(|it| self.schema.type_with(it).map(|it| it.base()))
             .collect();
-        let Some(mut types) = types
-            .filter(|_| routine.language == Language::Sql && routine.options.settings.is_empty())
-        else {
+        let Some(mut types) = types.filter(|_| routine.options.settings.is_empty()) else {
             return Ok(());
         };
         let result = types.pop().unwrap_or(Type::Void);

@@ -182,6 +182,14 @@ impl Script<'_> {
             let is_whole = targets.len() == 1
                 && place.1.is_none()
                 && self.variables.at(place.0).ty.is_record();
+            if at == 0 {
+                let variable = self.variables.at(place.0);
+                match variable.ty.fields() {
+                    _ if !is_whole => self.check_width(targets.len(), &ty)?,
+                    Some(own) if !variable.is_record => self.check_width(own.len(), &ty)?,
+                    _ => {}
+                }
+            }
             let value = match fields(&ty).get(at) {
                 _ if is_whole => (
                     Value::Record(
@@ -195,6 +203,15 @@ impl Script<'_> {
                 None => (Value::Null, Type::Unknown),
             };
             self.set(place, value)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a row has another number of fields than its targets, and the session forbids that.
+    fn check_width(&self, targets: usize, row: &Type) -> Result<()> {
+        if targets != fields(row).len() && self.context.has_extra_error("strict_multi_assignment") {
+            let message = "number of source and target fields in assignment does not match";
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ impl Script<'_> {
             Error::new(SqlState::SYNTAX_ERROR, message)
         })?;
         let mut values = Vec::with_capacity(arguments.len());
-        for query in in_order(&variable.name, &bound, arguments)? {
+        for query in bound.in_order(&variable.name, arguments)? {
             values.push(self.value(query).await?);
         }
         // The query sees the variables that were declared before the cursor.
@@ -156,26 +156,4 @@ impl Script<'_> {
         let name = variable.value.cursor_name().map(str::to_owned);
         name.ok_or_else(|| null(&format!("cursor variable \"{}\" is null", variable.name)))
     }
-}
-
-/// The expression for each parameter of a cursor.
-fn in_order<'a>(
-    cursor: &str,
-    bound: &BoundCursor,
-    arguments: &'a [Argument],
-) -> Result<Vec<&'a str>> {
-    let refused = |message| Error::new(SqlState::SYNTAX_ERROR, message);
-    if arguments.len() > bound.parameters.len() {
-        return Err(refused(format!(
-            "too many arguments for cursor \"{cursor}\""
-        )));
-    }
-    let of_parameter = |at: usize| {
-        let name = Some(&bound.parameters[at].name);
-        let named = arguments.iter().find(|it| it.0.as_ref() == name);
-        let argument = named.or(arguments.get(at).filter(|it| it.0.is_none()));
-        let missing = || refused(format!("not enough arguments for cursor \"{cursor}\""));
-        argument.map(|it| it.1.as_str()).ok_or_else(missing)
-    };
-    (0..bound.parameters.len()).map(of_parameter).collect()
 }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use super::context::Context;
+use super::parse::validate_script;
 use super::script::{Block, Body, Jump, Step};
 use super::statement::TransactionStatement;
 use crate::error::{Error, Result, SqlState};
@@ -77,6 +78,11 @@ type Flow = Result<Option<Jump>>;
 pub async fn run(body: &Body, host: &mut dyn Host) -> Result<()> {
     let plans = Plans::default();
     let mut script = Script::new(host, &plans, body)?;
+    let context = &script.context;
+    let forbids_shadowing = context.has_extra_error("shadowed_variables");
+    context
+        .limits
+        .run(|| validate_script(&body.block, &[], forbids_shadowing))?;
     script
         .block(&body.block)
         .await

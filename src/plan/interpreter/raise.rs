@@ -26,7 +26,8 @@ impl Script<'_> {
             _ => SqlState::SUCCESS,
         });
         let mut fields = Vec::new();
-        for (name, text) in &raise.options {
+        for (at, (name, text)) in raise.options.iter().enumerate() {
+            check_new_option(raise, at)?;
             let value = self.printed(text).await?;
             let value = value.ok_or_else(|| null("RAISE statement option cannot be null"))?;
             total.add(value.len(), &self.context)?;
@@ -109,6 +110,21 @@ impl Script<'_> {
         }
         Ok(())
     }
+}
+
+/// Fails if the option at this place repeats an earlier one, the format or the condition.
+fn check_new_option(raise: &Raise, at: usize) -> Result<()> {
+    let name = raise.options[at].0;
+    let is_before_using = match name {
+        "errcode" => raise.state.is_some(),
+        "message" => raise.state.is_none() && !raise.format.is_empty(),
+        _ => false,
+    };
+    if is_before_using || raise.options[..at].iter().any(|it| it.0 == name) {
+        let message = format!("RAISE option already specified: {}", name.to_uppercase());
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+    }
+    Ok(())
 }
 
 fn field_of(error: &Error, item: &str) -> Option<String> {

@@ -23,9 +23,12 @@ impl Script<'_> {
         source: &Source,
         destination: Option<&Destination>,
     ) -> Result<()> {
-        let kept = destination.map_or(0, |it| 1 + usize::from(it.is_strict));
-        let found = self.rows_of(source, kept).await?;
         let is_written = matches!(source, Source::Written(_));
+        let wants_one_row = destination.is_some_and(|it| {
+            it.is_strict || is_written && self.context.has_extra_error("too_many_rows")
+        });
+        let kept = usize::from(destination.is_some()) + usize::from(wants_one_row);
+        let found = self.rows_of(source, kept).await?;
         if let (Some(targets), Some(ty)) = (&found.targets, &found.ty) {
             let row = Value::Record(found.rows.concat().into());
             for (at, (target, (_, ty))) in targets.iter().zip(fields(ty)).enumerate() {
@@ -56,7 +59,7 @@ impl Script<'_> {
                 "query returned no rows",
             ));
         }
-        if found.count > 1 && (destination.is_strict || found.writes_rows && is_written) {
+        if found.count > 1 && (wants_one_row || found.writes_rows && is_written) {
             return Err(Error::new(
                 SqlState::TOO_MANY_ROWS,
                 "query returned more than one row",

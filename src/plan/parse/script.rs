@@ -5,6 +5,7 @@ mod cursor;
 mod raise;
 mod returns;
 mod step;
+mod validate;
 
 use super::lexer::Token;
 use super::{Parser, alone, parse};
@@ -16,6 +17,7 @@ use crate::plan::script::{
 use crate::plan::statement::SessionStatement;
 use crate::plan::syntax::Statement;
 use crate::types::Type;
+pub use validate::validate;
 
 /// Parses the body of a routine. One in SQL becomes a block that returns the rows of its last
 /// statement.

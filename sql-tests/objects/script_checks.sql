@@ -1,0 +1,30 @@
+-- The errors that PL/pgSQL finds in a definition, its optional checks, and its call stack.
+\set VERBOSITY sqlstate
+SET client_min_messages = notice;
+
+CREATE TABLE parcel (id int PRIMARY KEY, weight int);
+INSERT INTO parcel VALUES (1, 10), (2, 20);
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$BEGIN IF false THEN shout loudly; END IF; END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$BEGIN PERFORM id FROM parcel WHERE; END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$BEGIN missing := 1; END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$DECLARE n CONSTANT int := 1; BEGIN SELECT 2 INTO n; END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$DECLARE c CURSOR (a int, b int) FOR SELECT a + b; BEGIN OPEN c (1, a := 2); END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$DECLARE c CURSOR (a int, b int) FOR SELECT a + b; BEGIN OPEN c (b := 2); END$$;
+CREATE PROCEDURE wrong() LANGUAGE plpgsql AS $$DECLARE c CURSOR (a int) FOR SELECT a; BEGIN OPEN c (z := 2); END$$;
+CREATE PROCEDURE wrong(c refcursor) LANGUAGE plpgsql AS $$BEGIN FOR p IN c LOOP END LOOP; END$$;
+CREATE PROCEDURE wrong(p parcel) LANGUAGE plpgsql AS $$BEGIN GET DIAGNOSTICS p = ROW_COUNT; END$$;
+DO $$BEGIN RAISE NOTICE 'not reached'; SELECT 1 +; END$$;
+DO $$BEGIN RAISE 'one' USING MESSAGE = 'two'; END$$;
+DO $$BEGIN RAISE unique_violation USING ERRCODE = '22012'; END$$;
+DO $$BEGIN RAISE unique_violation USING HINT = 'a', HINT = 'b'; END$$;
+DO $$BEGIN RAISE unique_violation USING MESSAGE = 'a', HINT = 'b'; END$$;
+
+SET plpgsql.extra_errors = 'too_many_rows, strict_multi_assignment';
+DO $$DECLARE n int; BEGIN SELECT id INTO n FROM parcel; END$$;
+DO $$DECLARE n int; BEGIN SELECT * INTO n FROM parcel WHERE id = 1; END$$;
+DO $$DECLARE p parcel; BEGIN SELECT 1 INTO p; END$$;
+DO $$DECLARE p parcel; r record; BEGIN SELECT * INTO p FROM parcel WHERE id = 3; SELECT 1 INTO r; SELECT 1, 2 INTO r; END$$;
+SET plpgsql.extra_errors = 'all';
+CREATE PROCEDURE wrong(n int) LANGUAGE plpgsql AS $$DECLARE n int; BEGIN END$$;
+RESET plpgsql.extra_errors;
+DO $$DECLARE n int; BEGIN DECLARE n int; BEGIN SELECT * INTO n FROM parcel; END; END$$;
