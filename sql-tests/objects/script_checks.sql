@@ -28,3 +28,23 @@ SET plpgsql.extra_errors = 'all';
 CREATE PROCEDURE wrong(n int) LANGUAGE plpgsql AS $$DECLARE n int; BEGIN END$$;
 RESET plpgsql.extra_errors;
 DO $$DECLARE n int; BEGIN DECLARE n int; BEGIN SELECT * INTO n FROM parcel; END; END$$;
+
+CREATE FUNCTION whereabouts(divisor int) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE stack text;
+BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    RETURN stack || ' ' || 1 / divisor;
+END$$;
+CREATE FUNCTION asks(divisor int) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE stack text;
+BEGIN
+    stack := whereabouts(1);
+    PERFORM whereabouts(divisor) FROM parcel;
+    RETURN stack;
+EXCEPTION WHEN division_by_zero THEN
+    GET STACKED DIAGNOSTICS stack = PG_EXCEPTION_CONTEXT;
+    RETURN stack;
+END$$;
+SELECT whereabouts(1);
+SELECT asks(1);
+SELECT asks(0);

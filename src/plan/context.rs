@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use parking_lot::Mutex;
 
+use super::call_stack::Frame;
 use super::draws::{Draws, Sequences};
 use super::effects::Effects;
 use super::invocation::Invocation;
@@ -76,6 +77,8 @@ pub struct Calling {
     pub step_time: Option<i64>,
     /// Those who have written the stored code that is running.
     pub authors: Authors,
+    /// The innermost routine or DO block that is running.
+    pub frame: Option<Arc<Frame>>,
 }
 
 /// Runs routines that need no session.

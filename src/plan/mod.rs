@@ -8,6 +8,7 @@
 pub mod admin;
 pub mod barrier;
 pub mod bind;
+pub mod call_stack;
 pub mod coerce;
 pub mod constraints;
 pub mod context;

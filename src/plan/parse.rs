@@ -192,6 +192,8 @@ struct Parser<'a> {
     max_height: usize,
     /// The table that SELECT INTO names.
     into: Option<Path>,
+    /// In a script, the byte offset and the line of the last statement.
+    last_line: (usize, usize),
 }
 
 impl<'a> Parser<'a> {
@@ -206,6 +208,7 @@ impl<'a> Parser<'a> {
             height: 0,
             max_height: MAX_HEIGHT,
             into: None,
+            last_line: (0, 1),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::call_stack::Position;
 use crate::error::{Error, Result, SqlState};
 use crate::types::Type;
 
@@ -96,6 +97,8 @@ pub struct Handler {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
+    /// Tells where the next step is written.
+    At(Arc<Position>),
     Block(Block),
     /// A statement, and where its first row goes.
     Run(Source, Option<Destination>),
@@ -267,6 +270,41 @@ impl Step {
         }
     }
 
+    /// The name of the statement in a call stack.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Step::At(_) | Step::Block(_) => "statement block",
+            Step::Run(Source::Written(_), _) => "SQL statement",
+            Step::Run(..) => "EXECUTE",
+            Step::Perform(_) => "PERFORM",
+            Step::Assign { .. } => "assignment",
+            Step::Choose { .. } => "IF",
+            Step::Loop { kind, .. } => match kind {
+                Loop::Endless => "LOOP",
+                Loop::While(_) => "WHILE",
+                Loop::Integers { .. } => "FOR with integer loop variable",
+                Loop::Rows(_, Source::Written(_)) => "FOR over SELECT rows",
+                Loop::Rows(..) => "FOR over EXECUTE statement",
+                Loop::Elements(..) => "FOREACH over array",
+                Loop::Cursor { .. } => "FOR over cursor",
+            },
+            Step::Jump(Jump::Continue(_), _) => "CONTINUE",
+            Step::Jump(..) => "EXIT",
+            Step::Return(_) => "RETURN",
+            Step::ReturnNext(_) => "RETURN NEXT",
+            Step::ReturnRows(_) => "RETURN QUERY",
+            Step::Raise(_) | Step::RaiseAgain => "RAISE",
+            Step::Assert { .. } => "ASSERT",
+            Step::Diagnostics(_) => "GET DIAGNOSTICS",
+            Step::Cursor(_, CursorAction::Fetch(.., targets)) if targets.is_empty() => "MOVE",
+            Step::Cursor(_, CursorAction::Fetch(..)) => "FETCH",
+            Step::Cursor(_, CursorAction::Close) => "CLOSE",
+            Step::Cursor(..) => "OPEN",
+            Step::EndTransaction { commits: true, .. } => "COMMIT",
+            Step::EndTransaction { .. } => "ROLLBACK",
+        }
+    }
+
     /// Whether it uses a cursor or ends the transaction.
     pub fn changes_session(&self) -> bool {
         match self {
@@ -306,7 +344,8 @@ impl Step {
                 .chain(raise.options.iter().map(|it| &it.1))
                 .collect(),
             Step::Assert { condition, message } => message.iter().chain([condition]).collect(),
-            Step::Run(..)
+            Step::At(_)
+            | Step::Run(..)
             | Step::ReturnRows(_)
             | Step::Loop { .. }
             | Step::RaiseAgain

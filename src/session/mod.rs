@@ -85,6 +85,7 @@ use crate::leader::temporary::Temporary;
 use crate::leader::transaction::WaitLimits;
 use crate::limits::{Kept, Limits};
 use crate::plan::Plan;
+use crate::plan::call_stack::Frame;
 use crate::plan::context::{Calling, Context, FOLDING_UNITS, RandomState};
 use crate::plan::interpreter::Programs;
 use crate::plan::parse::Parameterized;
@@ -176,6 +177,8 @@ pub struct Session {
     /// The number of routines that are running, and of those that triggers have called.
     call_depth: u32,
     trigger_depth: u32,
+    /// The innermost routine or DO block that is running.
+    frame: Option<Arc<Frame>>,
     /// What routines have done to advisory locks in the client's statement.
     lock_steps: Vec<LockStep>,
     /// Whether the running script may end the transaction.
@@ -323,6 +326,7 @@ impl Session {
             programs: Arc::default(),
             call_depth: 0,
             trigger_depth: 0,
+            frame: None,
             lock_steps: Vec::new(),
             may_commit: false,
             has_committed_part: false,
@@ -388,6 +392,7 @@ impl Session {
                 trigger_depth: self.trigger_depth,
                 step_time: self.statement_time.map(|_| self.now()),
                 authors: self.authors.clone(),
+                frame: self.frame.clone(),
             },
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),

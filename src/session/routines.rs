@@ -18,6 +18,7 @@ use crate::endpoint::RowStream;
 use crate::error::{Error, Result};
 use crate::leader::transaction::OpenTransaction;
 use crate::plan::Plan;
+use crate::plan::call_stack::Frame;
 use crate::plan::interpreter::{self, Host};
 use crate::plan::invocation::{Firing, Invocation, too_deep};
 use crate::plan::statement::Statement;
@@ -247,7 +248,10 @@ impl Session {
             let owner = |object| self.actor.roles.owning(schema.owner_of(object));
             let definer = invocation.definer().map(owner);
             let caller = self.act_as(definer.or(self.definer));
+            let frame = Frame::new(Some(invocation.routine.id), self.frame.clone());
+            let calling_frame = self.frame.replace(frame);
             let ran = interpreter::call(&program, invocation, &mut InSession(self)).await;
+            self.frame = calling_frame;
             self.act_as(caller);
             ran
         };

@@ -13,6 +13,7 @@ use crate::catalog::authors::Authors;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Report, Result, SqlState};
 use crate::plan::Plan;
+use crate::plan::call_stack::Frame;
 use crate::plan::context::Context;
 use crate::plan::function::roles;
 use crate::plan::interpreter::{self, Found, Host, Opening, rows_type};
@@ -33,7 +34,9 @@ impl Session {
         Box::pin(async move {
             self.check_depth()?;
             let outer = self.enter_script();
+            let caller = self.frame.replace(Frame::new(None, self.frame.clone()));
             let ran = interpreter::run(body, &mut InSession(self)).await;
+            self.frame = caller;
             self.leave_script(outer);
             ran.map(|()| done("DO"))
         })

@@ -16,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::limits::spend;
 use crate::plan::Plan;
 use crate::plan::bind::{self, Binding};
+use crate::plan::call_stack::Frame;
 use crate::plan::context::{Context, Routines};
 use crate::plan::invocation::{Invocation, too_deep};
 use crate::plan::parse::{self, Parsed};
@@ -71,6 +72,8 @@ impl Routines for Programs {
         step(outer)?;
         let (program, mut context) = (self.get(invocation)?, outer.over(&outer.schema));
         context.calling.trigger_depth += u32::from(invocation.firing.is_some());
+        let caller = context.calling.frame.take();
+        context.calling.frame = Some(Frame::new(Some(invocation.routine.id), caller));
         let authors = invocation.authors(&outer.schema, &outer.actor.roles);
         context.calling.authors.extend(authors.iter());
         if let Some(object) = invocation.definer() {

@@ -20,7 +20,6 @@ pub async fn call(
 ) -> Result<Vec<Value>> {
     let routine = &*program.routine;
     let mut script = Script::new(host, &program.plans, &program.body)?;
-    script.routine = Some(routine.id);
     script.output.ty.clone_from(&invocation.result);
     (script.output.is_set, script.output.is_volatile) =
         (routine.returns_set, routine.is_volatile());
@@ -32,10 +31,11 @@ pub async fn call(
         }
         None => script.declare_parameters(routine, &invocation.arguments),
     }
-    let jump = script
-        .block(&program.body.block)
-        .await
-        .map_err(Error::without_position)?;
+    let ran = script.block(&program.body.block).await;
+    if let (Err(_), Some(frame)) = (&ran, &script.context.calling.frame) {
+        frame.fail();
+    }
+    let jump = ran.map_err(Error::without_position)?;
     script.end_call(routine, jump == Some(Jump::Return))?;
     Ok(script.output.values)
 }

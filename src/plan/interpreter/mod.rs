@@ -19,13 +19,13 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
+use super::call_stack::Entry;
 use super::context::Context;
 use super::parse::validate_script;
 use super::script::{Block, Body, Jump, Step};
 use super::statement::TransactionStatement;
 use crate::error::{Error, Result, SqlState};
 use crate::limits::{Kept, scope};
-use crate::types::id::ObjectId;
 use crate::types::{Type, Value};
 pub use alone::Programs;
 pub use call::call;
@@ -44,8 +44,6 @@ struct Script<'a> {
     host: &'a mut dyn Host,
     /// Renewed after each statement of the host, and in each round of a loop.
     context: Arc<Context>,
-    /// `None` in DO.
-    routine: Option<ObjectId>,
     variables: Variables,
     /// The memory of the variables.
     kept: Kept,
@@ -56,6 +54,8 @@ struct Script<'a> {
     row_count: u64,
     /// The error whose handler runs.
     handled: Option<Error>,
+    /// The call stack at that error.
+    handled_stack: Vec<Entry>,
     output: Output,
 }
 
@@ -98,11 +98,11 @@ impl<'a> Script<'a> {
             work: 0,
             context,
             host,
-            routine: None,
             variables: Variables::new(body.conflict),
             plans,
             row_count: 0,
             handled: None,
+            handled_stack: Vec::new(),
             output: Output {
                 ty: Type::Void,
                 is_set: false,
@@ -171,8 +171,11 @@ impl<'a> Script<'a> {
                 .add(Variable::new(name, Type::Text, Value::text(text)));
         }
         let outer = self.handled.replace(error);
+        let stack = self.stack();
+        let outer_stack = std::mem::replace(&mut self.handled_stack, stack);
         let ran = self.steps(&handler.steps).await;
         self.handled = outer;
+        self.handled_stack = outer_stack;
         ran
     }
 
@@ -186,6 +189,10 @@ impl<'a> Script<'a> {
     fn steps<'s>(&'s mut self, steps: &'s [Step]) -> BoxFuture<'s, Flow> {
         Box::pin(async move {
             for step in steps {
+                if let (Step::At(position), Some(frame)) = (step, &self.context.calling.frame) {
+                    frame.reach(position);
+                    continue;
+                }
                 self.pause_if_due().await?;
                 if let Some(jump) = self.step(step).await? {
                     return Ok(Some(jump));
@@ -197,6 +204,7 @@ impl<'a> Script<'a> {
 
     async fn step(&mut self, step: &Step) -> Flow {
         match step {
+            Step::At(_) => {}
             Step::Block(block) => return self.block(block).await,
             Step::Choose {
                 operand,

@@ -2,6 +2,7 @@
 
 use super::{Script, null};
 use crate::error::{Error, Result, SqlState};
+use crate::plan::call_stack::Entry;
 use crate::plan::evaluate::Total;
 use crate::plan::function::routine_text;
 use crate::plan::script::{Raise, Target, condition};
@@ -82,22 +83,41 @@ impl Script<'_> {
         })
     }
 
-    /// Names the running function. Lines and callers are not known.
-    fn place(&self) -> String {
-        let name = self
-            .routine
-            .and_then(|it| routine_text::name(it.0.into(), true, &self.context));
-        format!(
-            "PL/pgSQL function {}",
-            name.as_deref().unwrap_or("inline_code_block")
-        )
+    pub(super) fn stack(&self) -> Vec<Entry> {
+        let frame = self.context.calling.frame.as_ref();
+        frame.map(|it| it.stack()).unwrap_or_default()
+    }
+
+    /// Prints a call stack as PostgreSQL does.
+    fn printed_stack(&self, stack: &[Entry]) -> Value {
+        let mut lines = Vec::new();
+        for (routine, position) in stack {
+            let name = routine.and_then(|it| routine_text::name(it.0.into(), true, &self.context));
+            lines.extend(
+                position
+                    .sql
+                    .iter()
+                    .map(|it| format!("SQL statement \"{it}\"")),
+            );
+            lines.push(format!(
+                "PL/pgSQL function {} line {} at {}",
+                name.as_deref().unwrap_or("inline_code_block"),
+                position.line,
+                position.kind
+            ));
+        }
+        Value::text(lines.join("\n"))
     }
 
     pub(super) fn diagnostics(&mut self, items: &[(Target, &'static str)]) -> Result<()> {
         for (target, item) in items {
             let value = match *item {
                 "row_count" => (Value::Int(self.row_count as i64), Type::Int8),
-                "pg_context" | "pg_exception_context" => (Value::text(self.place()), Type::Text),
+                "pg_context" => (self.printed_stack(&self.stack()), Type::Text),
+                "pg_exception_context" => {
+                    self.handled("GET STACKED DIAGNOSTICS")?;
+                    (self.printed_stack(&self.handled_stack), Type::Text)
+                }
                 item => {
                     let error = self.handled("GET STACKED DIAGNOSTICS")?;
                     (

@@ -1,6 +1,9 @@
 //! The statements of PL/pgSQL.
 
+use std::sync::Arc;
+
 use crate::error::Result;
+use crate::plan::call_stack::Position;
 use crate::plan::parse::lexer::Token;
 use crate::plan::parse::{Parser, too_complex};
 use crate::plan::script::{CursorAction, Destination, Jump, Query, Source, Step};
@@ -19,11 +22,30 @@ impl Parser<'_> {
             Some("end" | "exception" | "when" | "else" | "elsif" | "elseif")
         ) {
             if !self.take_keyword("null") {
-                steps.push(self.nested(Self::step)?);
+                let line = self.line();
+                let is_case = self.is_keyword("case");
+                let step = self.nested(Self::step)?;
+                let sql = match &step {
+                    Step::Perform(sql) | Step::Run(Source::Written(sql), _) => {
+                        Some(sql.trim_end().to_owned())
+                    }
+                    _ => None,
+                };
+                let kind = if is_case { "CASE" } else { step.kind() };
+                steps.extend([Step::At(Arc::new(Position { line, kind, sql })), step]);
             }
             self.expect_mark(";")?;
         }
         Ok(steps)
+    }
+
+    /// The number of the line of the next token. It must not be before that of the last call.
+    fn line(&mut self) -> usize {
+        let (counted, line) = self.last_line;
+        let offset = self.place().0 as usize;
+        let passed = self.text.get(counted..offset).unwrap_or_default();
+        self.last_line = (offset, line + passed.matches('\n').count());
+        self.last_line.1
     }
 
     fn step(&mut self) -> Result<Step> {
