@@ -48,3 +48,27 @@ END$$;
 SELECT whereabouts(1);
 SELECT asks(1);
 SELECT asks(0);
+
+-- EXIT and RETURN end a loop over a recursive query.
+CREATE FUNCTION first_free() RETURNS int LANGUAGE plpgsql STABLE AS $$
+DECLARE n int;
+BEGIN
+    FOR n IN WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c) SELECT i FROM c LOOP
+        IF NOT EXISTS (SELECT FROM parcel WHERE id = n) THEN RETURN n; END IF;
+    END LOOP;
+END$$;
+SELECT first_free(), id FROM parcel ORDER BY id;
+DO $$DECLARE r record; n int := 7; BEGIN
+    FOR r IN EXECUTE 'WITH RECURSIVE c (i) AS (SELECT $1 UNION SELECT i + 1 FROM c) TABLE c' USING 3 LOOP
+        INSERT INTO parcel VALUES (r.i, 0);
+        EXIT WHEN r.i = 5;
+    END LOOP;
+    FOR r IN WITH RECURSIVE c (i) AS (SELECT max(id) FROM parcel UNION ALL SELECT i + 1 FROM c WHERE i < 6) TABLE c LOOP
+        INSERT INTO parcel VALUES (r.i + 10, 0);
+        COMMIT;
+    END LOOP;
+    INSERT INTO parcel VALUES (r.i, found::int);
+    FOR n IN WITH RECURSIVE c (i) AS (SELECT 1 WHERE false UNION ALL SELECT i + 1 FROM c) TABLE c LOOP END LOOP;
+    INSERT INTO parcel VALUES (found::int, n);
+END$$;
+SELECT * FROM parcel ORDER BY id;

@@ -1,11 +1,15 @@
 //! The branches and loops of a script.
 
+use std::sync::Arc;
+
+use super::host::Opening;
 use super::variables::Variable;
 use super::{Flow, Script, null};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::Kept;
-use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Step, Target};
-use crate::plan::statement::FetchCount;
+use crate::plan::script::{CASE_OPERAND, Jump, Loop, Query, Source, Step, Target};
+use crate::plan::statement::{FetchCount, Statement};
+use crate::plan::{Plan, visit};
 use crate::types::{Array, Type, Value, row_bytes};
 
 /// The statements of a loop.
@@ -56,23 +60,7 @@ impl Script<'_> {
                 self.over_integers(variable, *is_reverse, bounds, body)
                     .await?
             }
-            Loop::Rows(targets, source) => {
-                // They are all computed first, so the loop does not see its own writes.
-                let found = self.rows_of(source, usize::MAX).await?;
-                let no_rows = || {
-                    Error::new(
-                        SqlState::INVALID_CURSOR_DEFINITION,
-                        "cannot open a statement without rows as cursor",
-                    )
-                };
-                let ty = found.ty.ok_or_else(no_rows)?;
-                if found.rows.is_empty() {
-                    self.store_row(targets, (Value::Null, ty.clone()))?;
-                }
-                let rows = found.rows.into_iter().map(|it| Value::Record(it.into()));
-                self.over_values(targets, (rows.collect(), ty), true, body)
-                    .await?
-            }
+            Loop::Rows(targets, source) => self.over_rows(targets, source, body).await?,
             Loop::Cursor {
                 record,
                 cursor,
@@ -144,6 +132,86 @@ impl Script<'_> {
         Ok(jump)
     }
 
+    async fn over_rows(&mut self, targets: &[Target], source: &Source, body: Body<'_>) -> Flow {
+        let found = match source {
+            Source::Written(sql) => {
+                let planned = self.plan(sql)?;
+                if may_be_endless(&planned.0) {
+                    return Box::pin(self.over_recursion(targets, planned, body)).await;
+                }
+                self.run(&planned.0, planned.1, usize::MAX).await?
+            }
+            Source::Computed { text, parameters } => {
+                let (sql, values) = self.computed(text, parameters).await?;
+                // The text may have several statements, which cannot be planned together.
+                if sql.to_ascii_lowercase().contains("recursive")
+                    && let Ok(planned) = self.plan_with(&sql, &values)
+                    && may_be_endless(&planned.0)
+                {
+                    return Box::pin(self.over_recursion(targets, planned, body)).await;
+                }
+                self.run_text(&sql, &values, usize::MAX).await?
+            }
+        };
+        // All rows have been computed, so the loop does not see its own writes.
+        let no_rows = || {
+            Error::new(
+                SqlState::INVALID_CURSOR_DEFINITION,
+                "cannot open a statement without rows as cursor",
+            )
+        };
+        let ty = found.ty.ok_or_else(no_rows)?;
+        if found.rows.is_empty() {
+            self.store_row(targets, (Value::Null, ty.clone()))?;
+        }
+        let rows = found.rows.into_iter().map(|it| Value::Record(it.into()));
+        self.over_values(targets, (rows.collect(), ty), true, body)
+            .await
+    }
+
+    /// Reads the rows through a cursor, so that EXIT or RETURN can end a recursive query.
+    async fn over_recursion(
+        &mut self,
+        targets: &[Target],
+        (plan, parameters): (Arc<Plan>, Vec<Value>),
+        body: Body<'_>,
+    ) -> Flow {
+        self.check_allowed(&plan, parameters.len())?;
+        let opening = Opening {
+            name: None,
+            plan,
+            parameters,
+            scroll: Some(false),
+            is_of_loop: true,
+        };
+        let name = self.host.open(opening).await?;
+        let ran = self.over_fetched(targets, &name, body).await;
+        // An error may have closed it already.
+        let closed = self.host.close(&name, true);
+        ran.and_then(|jump| closed.map(|()| jump))
+    }
+
+    /// Unlike FETCH, this leaves the last row in the targets when the cursor ends.
+    async fn over_fetched(&mut self, targets: &[Target], cursor: &str, body: Body<'_>) -> Flow {
+        let mut jump = None;
+        let mut has_run = false;
+        while jump.is_none() {
+            let mut found = self.host.fetch(cursor, FetchCount::Rows(1), false).await?;
+            let ty = found.ty.unwrap_or(Type::Record);
+            let Some(row) = found.rows.pop() else {
+                if !has_run {
+                    self.store_row(targets, (Value::Null, ty))?;
+                }
+                break;
+            };
+            self.store_row(targets, (Value::Record(row.into()), ty))?;
+            has_run = true;
+            jump = self.round(body).await?;
+        }
+        self.variables.set_found(has_run);
+        Ok(jump)
+    }
+
     async fn over_values(
         &mut self,
         targets: &[Target],
@@ -196,6 +264,12 @@ impl Script<'_> {
             )),
         }
     }
+}
+
+/// Whether the plan is a recursive query that only reads.
+fn may_be_endless(plan: &Plan) -> bool {
+    let only_reads = !plan.calls_writer && !plan.locking && !plan.has_effects();
+    only_reads && matches!(&plan.statement, Statement::Query(query) if visit::has_recursion(query))
 }
 
 /// Splits an array into those that have only its last dimensions.

@@ -86,13 +86,23 @@ impl Script<'_> {
             Source::Computed { text, parameters } => (text, parameters),
         };
         let (sql, values) = self.computed(text, parameters).await?;
+        self.run_text(&sql, &values, kept).await
+    }
+
+    /// Runs the statements of EXECUTE, and keeps so many rows of the last.
+    pub(super) async fn run_text(
+        &mut self,
+        sql: &str,
+        values: &[Typed],
+        kept: usize,
+    ) -> Result<Found> {
         let mut found = Found::default();
         for statement in self
             .context
             .limits
-            .run_on(sql.len(), || parse::parse(&sql))?
+            .run_on(sql.len(), || parse::parse(sql))?
         {
-            found = self.run_with(&statement.text, &values, kept).await?;
+            found = self.run_with(&statement.text, values, kept).await?;
         }
         Ok(found)
     }
@@ -241,7 +251,7 @@ impl Script<'_> {
         Ok((plan, values))
     }
 
-    async fn run(
+    pub(super) async fn run(
         &mut self,
         plan: &Arc<Plan>,
         parameters: Vec<Value>,
