@@ -30,13 +30,15 @@ async fn a_deposed_leader_answers_nothing_from_its_catalog() {
     let (admin, other) = (group.admin(1).await, group.nodes[1].client().await);
     group.nodes[0].signal("-STOP");
     is_replaced(&admin, 0).await;
-    assert_eq!(
-        values(&admin, "CREATE USER later PASSWORD 'later1234'").await,
-        ""
-    );
+    // A user sees only the roles that concern it.
+    let role = "CREATE USER later PASSWORD 'later1234'; GRANT later TO demo";
+    assert_eq!(values(&admin, role).await, "");
     assert_eq!(values(&other, "CREATE TABLE later (a int)").await, "");
     let prepare = "BEGIN; INSERT INTO later VALUES (1); PREPARE TRANSACTION 'later'";
     assert_eq!(values(&other, prepare).await, "");
+    for (sql, stale) in reads {
+        assert_ne!(values(&other, sql).await, stale, "{sql}");
+    }
     let asked = clients.iter().zip(reads);
     let answers = join_all(asked.map(|(client, (sql, _))| values(client, sql)));
     let token = http().get(format!("{}/auth/token/user", group.nodes[0].url()));
