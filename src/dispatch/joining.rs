@@ -7,12 +7,13 @@ use dashmap::Entry;
 
 use super::seed::{Seed, cannot_join};
 use super::{Dispatch, NO_REPLICA};
+use crate::catalog::budget::Limit;
 use crate::catalog::group::FORMAT_JOINS;
 use crate::catalog::joins::JoinChange;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
 use crate::endpoint::line::{Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
 use crate::endpoint::message::Description;
-use crate::endpoint::remote::Remote;
+use crate::endpoint::remote::{Expectation, ExpectedCopy, Remote};
 use crate::endpoint::{Endpoint, Fault};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
@@ -47,6 +48,11 @@ impl Applicant {
 /// The time limit for a program that served the database before to answer. It has
 /// usually ended.
 const SECOND_MAX: Duration = Duration::from_secs(2);
+
+/// A program's copy may be so many times its owner's limit on storage, which a data cluster can
+/// exceed a little, and at least so many bytes.
+const COPY_FACTOR: u64 = 2;
+const COPY_BYTES_MIN: u64 = 16 << 20;
 
 impl Dispatch {
     /// Adds the database of a program to a data cluster, as a replica that is then
@@ -266,7 +272,28 @@ impl Dispatch {
         let line = ProgramLine::new(program, database, self.limits(), secret, all_know, admits);
         let line = line.map_err(|fault| Error::internal(fault.to_string()))?;
         let line = Line::Program(line, Detour::new(self.peers.clone(), id));
-        Ok(self.remote(line, engine, id))
+        Ok(self
+            .remote(line, engine, id)
+            .expecting(self.expectation(id.0)))
+    }
+
+    /// Tells an endpoint which copies of a data cluster to take from its program.
+    fn expectation(&self, cluster: ClusterId) -> Expectation {
+        let log = self.log.clone();
+        Box::new(move || {
+            let disk = log.disk_bytes().map(|[_, total]| total);
+            log.with_state(|state| {
+                let cluster = state.catalog.cluster(cluster)?;
+                let limit = state
+                    .catalog
+                    .limit(Limit::StorageBytesPerUser, cluster.owner, disk);
+                let bytes_max = limit.map(|limit| limit.saturating_mul(COPY_FACTOR));
+                Some(ExpectedCopy {
+                    schema: cluster.schema.clone(),
+                    bytes_max: bytes_max.unwrap_or(u64::MAX).max(COPY_BYTES_MIN),
+                })
+            })
+        })
     }
 
     /// Sets whether nodes keep replicas of a data cluster. Existing ones are removed

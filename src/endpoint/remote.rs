@@ -24,9 +24,11 @@ use super::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
     Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
 };
+use crate::catalog::schema::Schema;
 use crate::catalog::{Counters, EngineKind, Program};
 use crate::engine::sqlite::dialect::{Overlaid, render};
 use crate::engine::sqlite::read::cancelled;
+use crate::engine::sqlite::{copy, untrusted};
 use crate::error::Result;
 use crate::limits::NodeLimits;
 use crate::plan::query::Query;
@@ -55,8 +57,20 @@ const HASH_MAX: Duration = Duration::from_secs(60);
 /// The disk space that a fetched copy must leave free, above all for the log.
 const COPY_LEAVES: u64 = 48 << 20;
 
+/// What the catalog says about the copies that a program may send.
+pub struct ExpectedCopy {
+    pub schema: Arc<Schema>,
+    /// The size in bytes that its owner's limit on storage permits.
+    pub bytes_max: u64,
+}
+
+/// Returns what is expected now; `None` if the data cluster is gone.
+pub type Expectation = Box<dyn Fn() -> Option<ExpectedCopy> + Send + Sync>;
+
 /// A replica in another process.
 pub struct Remote {
+    /// Set unless the process is a node, whose copies are used as they are.
+    expectation: Option<Expectation>,
     calls: Arc<Calls>,
     engine: EngineKind,
     runtime: Runtime,
@@ -91,6 +105,7 @@ impl Remote {
             term,
         });
         Remote {
+            expectation: None,
             fetching: Fetching::new(&calls, directory.clone(), limits),
             point_reads: PointReads::new(&calls),
             revoked: Notify::new(),
@@ -101,6 +116,20 @@ impl Remote {
             sent: Mutex::default(),
             kept: Mutex::default(),
         }
+    }
+
+    /// Makes the endpoint distrust the copies that it receives; see [`untrusted`].
+    pub fn expecting(self, expectation: Expectation) -> Remote {
+        Remote {
+            expectation: Some(expectation),
+            ..self
+        }
+    }
+
+    fn expected(&self) -> Option<ExpectedCopy> {
+        self.expectation
+            .as_ref()
+            .and_then(|expectation| expectation())
     }
 
     async fn ask(&self, request: Request) -> Outcome {
@@ -224,12 +253,49 @@ impl Remote {
         read.map_err(|error| Fault::Failed(format!("a copy cannot be read: {error}")))
     }
 
-    /// Fetches a copy from the node.
-    async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
+    /// Fetches a copy from a program, and writes its rows to a new file at `path`. Returns the
+    /// catalog's schema for it. `before` is what was expected when the copy was asked for.
+    async fn fetch_untrusted(
+        &self,
+        head: &CopyHead,
+        path: &Path,
+        before: Option<ExpectedCopy>,
+    ) -> Result<Arc<Schema>, Fault> {
+        let refused = |reason: &str| Fault::Failed(format!("a copy is not used: {reason}"));
+        let mut candidates = before.into_iter().chain(self.expected());
+        let Some(expected) = candidates.find(|it| it.schema.version == head.schema.version) else {
+            return Err(refused("it has another schema than the data cluster"));
+        };
+        if head.length > expected.bytes_max {
+            return Err(refused("it is larger than storage_bytes_per_user permits"));
+        }
+        // The disk must take both files.
+        self.check_room(head.length.saturating_mul(2))?;
+        let received = path.with_extension(format!("fetched-{:016x}", self.runtime.random_u64()));
+        if let Err(fault) = self.fetch(head, &received).await {
+            let _ = self.runtime.disk().remove(&received);
+            return Err(fault);
+        }
+        let (target, applied) = (path.to_owned(), head.index);
+        let rewritten = self.runtime.blocking(move || {
+            let rewritten = untrusted::rewrite(&received, &target, &expected.schema, applied);
+            copy::discard(&received);
+            rewritten.map(|()| expected.schema)
+        });
+        rewritten.await.map_err(|error| refused(&error.to_string()))
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), Fault> {
         let free = self.runtime.disk().available(&self.directory);
-        if free.is_some_and(|free| head.length > free.saturating_sub(COPY_LEAVES)) {
+        if free.is_some_and(|free| bytes > free.saturating_sub(COPY_LEAVES)) {
             return Err(Fault::Failed("the disk has no room for a copy".to_owned()));
         }
+        Ok(())
+    }
+
+    /// Fetches a copy as it is.
+    async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
+        self.check_room(head.length)?;
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;
@@ -348,27 +414,30 @@ impl Endpoint for Remote {
 
     async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault> {
         let copy = CopyId(self.runtime.random_u64());
+        let before = self.expected();
         let head = match self.calls.ask(Request::CopyOut(copy), &told).await? {
             Answer::Copy(head) => head,
             _ => return unexpected(),
         };
-        let name = format!("{}.fetched-{:016x}", self.calls.replica, head.copy.0);
+        let name = format!("{}.fetched-{:016x}", self.calls.replica, copy.0);
         let path = self.directory.join(name);
         let made = self.runtime.disk().create_directory(&self.directory);
         made.map_err(|error| Fault::Failed(format!("no place for a copy: {error}")))?;
-        let fetched = self.fetch(&head, &path).await;
+        let fetched = if self.expectation.is_some() {
+            self.fetch_untrusted(&head, &path, before).await
+        } else {
+            let fetched = self.fetch(&head, &path).await;
+            fetched.map(|()| head.schema.clone())
+        };
         // If this fails, the node deletes the copy at its next start.
         let _ = self
             .ask_within(SHORT_MAX, Request::DropCopy(head.copy))
             .await;
-        if let Err(fault) = fetched {
-            let _ = self.runtime.disk().remove(&path);
-            return Err(fault);
-        }
+        let schema = fetched.inspect_err(|_| drop(self.runtime.disk().remove(&path)))?;
         Ok(CopySource {
             index: head.index,
             chain: head.chain,
-            schema: head.schema,
+            schema,
             path,
             term: None,
         })

@@ -54,6 +54,7 @@ mod temporary_table;
 #[cfg(test)]
 mod testing;
 pub mod transfer;
+pub mod untrusted;
 pub mod user_file;
 pub mod values;
 mod vfs;

@@ -30,10 +30,21 @@ pub fn copy_out(
     target: &Path,
     tell: &dyn Fn(u64, u64),
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
-    let mut source = Source::open(path)?;
-    let (standing, schema) = (source.standing, Arc::clone(&source.schema));
-    let mut builder = Builder::create(target, &standing, &schema)?;
-    let (mut rows, of_rows) = (0, super::copy::count_rows(&source.connection, &schema)?);
+    let source = Source::open(path)?;
+    let standing = (source.standing, Arc::clone(&source.schema));
+    rebuild(source, target, tell).map(|()| standing)
+}
+
+/// Writes the rows and outcomes of a source to a new file, and builds its indexes.
+pub(super) fn rebuild(
+    mut source: Source,
+    target: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<(), StorageError> {
+    let schema = Arc::clone(&source.schema);
+    let mut builder = Builder::create(target, &source.standing, &schema)?;
+    let mut rows = 0;
+    let of_rows = source.count(&schema)?;
     for table in schema.tables.values() {
         let mut after = None;
         loop {
@@ -56,8 +67,7 @@ pub fn copy_out(
             builder.add_outcomes(index.0 as i64, &outcomes)?;
         }
     }
-    builder.finish()?;
-    Ok((standing, schema))
+    builder.finish()
 }
 
 /// A file that is being filled with the rows of another replica.
@@ -139,7 +149,7 @@ impl Builder {
 
 /// A snapshot of a replica's file.
 pub struct Source {
-    connection: Connection,
+    pub(super) connection: Connection,
     pub standing: LogPosition,
     pub schema: Arc<Schema>,
 }
