@@ -75,12 +75,17 @@ impl PointReads {
             table: query.table.id,
         };
         let fetched = self.look_up(target, &places, query.key.clone()).await?;
+        let columns = &query.table.columns;
         let is_it = |row: &&Row| {
             let mut parts = places.iter().zip(&query.key);
-            row.len() == query.table.columns.len()
-                && parts.all(|(place, part)| is_equal(&row[*place], part))
+            row.len() == columns.len() && parts.all(|(place, part)| is_equal(&row[*place], part))
         };
         let row = fetched.found.iter().flat_map(|it| &it.rows).find(is_it);
+        // The program may be forged. The row cache refuses such values with an error.
+        let mut values = row.into_iter().flatten().zip(columns);
+        if !values.all(|(value, column)| value.has_form_of(&column.ty)) {
+            return None;
+        }
         let row = row.map(|row| query.columns.iter().map(|it| row[*it].clone()).collect());
         let rows = Rows {
             index: fetched.applied,

@@ -79,6 +79,43 @@ impl Value {
         matches!(self, Value::Null)
     }
 
+    /// Whether the value has the form that values of a type have; NULL always does. Lengths and
+    /// ranges are not checked, nor the parts of records and packed values.
+    pub fn has_form_of(&self, ty: &Type) -> bool {
+        match self {
+            Value::Null => true,
+            Value::Bool(_) => *ty == Type::Bool,
+            Value::Int(_) => ty.is_integer() || ty.is_reg() || *ty == Type::Oid,
+            Value::Float(_) => matches!(ty, Type::Float4 | Type::Float8),
+            Value::Numeric(_) => matches!(ty, Type::Numeric(_)),
+            Value::Text(_) => {
+                ty.is_string() || ty.is_hstore() || matches!(ty, Type::Name | Type::InternalChar)
+            }
+            Value::Bytes(_) => *ty == Type::Bytea,
+            Value::Date(_) => *ty == Type::Date,
+            Value::Time(_) => matches!(ty, Type::Time(_)),
+            Value::Timetz(_) => matches!(ty, Type::Timetz(_)),
+            Value::Timestamp(_) => matches!(ty, Type::Timestamp(_)),
+            Value::Timestamptz(_) => matches!(ty, Type::Timestamptz(_)),
+            Value::Interval(_) => matches!(ty, Type::Interval(_)),
+            Value::Uuid(_) => *ty == Type::Uuid,
+            Value::Json(_) => *ty == Type::Json,
+            Value::Jsonb(_) => *ty == Type::Jsonb,
+            Value::Enum(_) => ty.is_enum(),
+            Value::Citext(_) => ty.is_citext(),
+            Value::Record(_) => ty.is_composite() || ty.is_record(),
+            Value::Packed(kind, _) => matches!(ty, Type::Packed(own, _) if own == kind),
+            Value::Array(array) => {
+                let element = match ty {
+                    Type::Array(element) => element.by_itself(),
+                    Type::Int2Vector | Type::OidVector => &Type::Int8,
+                    _ => return false,
+                };
+                array.is_complete() && array.values.iter().all(|it| it.has_form_of(element))
+            }
+        }
+    }
+
     /// The approximate heap memory of the value in bytes, without the `Value`
     /// itself.
     pub fn heap_bytes(&self) -> usize {
@@ -125,6 +162,15 @@ impl PartialEq for Array {
 }
 
 impl Array {
+    /// Whether it has as many elements as its dimensions say.
+    fn is_complete(&self) -> bool {
+        let multiply = |count: usize, (length, _): &(i32, i32)| {
+            count.checked_mul(usize::try_from(*length).ok()?)
+        };
+        let first = usize::from(!self.dimensions.is_empty());
+        self.dimensions.iter().try_fold(first, multiply) == Some(self.values.len())
+    }
+
     /// The array as it is compared: elements of bpchar lose their trailing blanks.
     pub fn unpadded(&self) -> Cow<'_, Array> {
         let mut array = Cow::Borrowed(self);

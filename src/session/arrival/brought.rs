@@ -5,9 +5,9 @@
 //! shows that the data cluster computes the same.
 
 use crate::catalog::schema::{Column, Table};
-use crate::error::Result;
+use crate::error::{Error, Result, SqlState};
 use crate::types::settings::Io;
-use crate::types::{Row, Value, text};
+use crate::types::{Row, Type, Value, text};
 
 fn columns(table: &Table) -> impl Iterator<Item = &Column> {
     table.columns.iter().filter(|it| !it.hidden)
@@ -17,8 +17,34 @@ fn comes_as_text(column: &Column) -> bool {
     column.declared().element().shape().is_some()
 }
 
+/// Fails with XX001 unless the rows have the columns of the table. The program that has sent
+/// them may be forged.
+fn check_forms(table: &Table, rows: &[Row]) -> Result<()> {
+    let sent_type = |column: &Column| {
+        if comes_as_text(column) {
+            Type::Text
+        } else {
+            column.ty.clone()
+        }
+    };
+    let types: Vec<Type> = columns(table).map(sent_type).collect();
+    let is_right = |row: &Row| {
+        let mut values = row.iter().zip(&types);
+        row.len() == types.len() && values.all(|(value, ty)| value.has_form_of(ty))
+    };
+    if rows.iter().all(is_right) {
+        return Ok(());
+    }
+    let message = format!(
+        "the database has sent rows of other types for table {}",
+        table.name
+    );
+    Err(Error::new(SqlState::DATA_CORRUPTED, message))
+}
+
 /// Converts rows of the database to those that COPY takes.
 pub(super) fn to_copied(table: &Table, rows: Vec<Row>) -> Result<Vec<Row>> {
+    check_forms(table, &rows)?;
     if !columns(table).any(|it| comes_as_text(it) || it.generated.is_some()) {
         return Ok(rows);
     }
@@ -49,4 +75,50 @@ pub(super) fn from_stored(table: &Table, mut rows: Vec<Row>) -> Vec<Row> {
         }
     }
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::catalog::schema::{Namespace, PrimaryKey};
+    use crate::types::id::{ColumnId, TableId};
+    use crate::types::value::Array;
+
+    #[test]
+    fn forged_rows_are_refused() {
+        let table = Table {
+            id: TableId(16384),
+            namespace: Namespace::Public,
+            name: "t".to_owned(),
+            columns: vec![
+                Column::new(ColumnId(1), "id", Type::Int4),
+                Column::new(ColumnId(2), "tags", Type::Array(Box::new(Type::Int4))),
+            ],
+            next_column: 3,
+            key: PrimaryKey::None,
+            indexes: Vec::new(),
+            foreign_keys: Vec::new(),
+            checks: Vec::new(),
+        };
+        let array = |length, value| {
+            Value::Array(Arc::new(Array {
+                element: Type::Int4,
+                dimensions: vec![(length, 1)],
+                values: vec![value],
+            }))
+        };
+        let one = || Value::Int(1);
+        assert!(to_copied(&table, vec![vec![one(), array(1, one())]]).is_ok());
+        for forged in [
+            vec![one()],
+            vec![one(), Value::Null, one()],
+            vec![Value::text("1"), Value::Null],
+            vec![one(), array(i32::MAX, one())],
+            vec![one(), array(1, Value::Bool(true))],
+        ] {
+            assert!(to_copied(&table, vec![forged]).is_err());
+        }
+    }
 }
