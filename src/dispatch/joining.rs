@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::Entry;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::seed::{Seed, cannot_join};
 use super::{Dispatch, NO_REPLICA};
@@ -11,13 +12,13 @@ use crate::catalog::budget::Limit;
 use crate::catalog::group::FORMAT_JOINS;
 use crate::catalog::joins::JoinChange;
 use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use crate::endpoint::line::{Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
+use crate::endpoint::line::{CONNECT_MAX, Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
 use crate::endpoint::message::Description;
 use crate::endpoint::remote::{Expectation, ExpectedCopy, Remote};
 use crate::endpoint::{Endpoint, Fault};
 use crate::error::{Error, Result, SqlState};
 use crate::log::command::Command;
-use crate::types::id::{ClusterId, ReplicaId};
+use crate::types::id::{ClusterId, ReplicaId, UserId};
 
 /// A program that asks to serve a replica, or for which a user asks.
 pub struct Applicant {
@@ -54,7 +55,28 @@ const SECOND_MAX: Duration = Duration::from_secs(2);
 const COPY_FACTOR: u64 = 2;
 const COPY_BYTES_MIN: u64 = 16 << 20;
 
+/// The maximum number of joins of one user that run at the same time. Each holds answers in memory.
+const JOINS_PER_USER_MAX: usize = 16;
+
+/// Users other than admins learn only after this time that nothing answers at an address, so that
+/// it does not tell closed ports from filtered ones. It is the time limit for connecting.
+const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_millis(200));
+
 impl Dispatch {
+    /// Counts a join until the result is dropped. Fails with 57P03, after which programs ask
+    /// again, if the user has too many.
+    pub fn begin_join(&self, user: UserId) -> Result<OwnedSemaphorePermit> {
+        self.join_turns
+            .retain(|_, turns| Arc::strong_count(turns) > 1);
+        let all = || Arc::new(Semaphore::new(JOINS_PER_USER_MAX));
+        let turns = self.join_turns.entry(user).or_insert_with(all).clone();
+        turns.try_acquire_owned().map_err(|_| {
+            Error::unavailable(format!(
+                "a user can run {JOINS_PER_USER_MAX} joins at a time"
+            ))
+        })
+    }
+
     /// Adds the database of a program to a data cluster, as a replica that is then
     /// filled in the background. `found` is what [`Dispatch::examine`] has returned. A
     /// program that has a replica tells its new address. Fails with 42P07 if the
@@ -113,7 +135,14 @@ impl Dispatch {
             let message = "the address of the endpoint is not like host:8081";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
+        let began = self.runtime.now();
         let described = self.ask_program(cluster.id, program.clone()).await;
+        if matches!(described, Err(Fault::Unreachable(_))) && !applicant.by_admin {
+            let passed = self.runtime.now().since(began);
+            self.runtime
+                .sleep(UNREACHABLE_AFTER.saturating_sub(passed))
+                .await;
+        }
         let found = described.map_err(|fault| undescribed(&program, &fault, applicant.by_admin))?;
         if found.is_unguarded && known_replica(cluster, found.database).is_none() {
             let message = "the database's user may not create triggers, so writes of other programs would be \

@@ -67,7 +67,7 @@ use crate::peer::Peers;
 use crate::runtime::{Runtime, TaskSet};
 use crate::system::System;
 use crate::types::datetime::UNIX_EPOCH;
-use crate::types::id::{ClusterId, Index, NodeId, ReplicaId};
+use crate::types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 pub use run::{Call, RunResult, is_answerable_again, schema_change_result};
 
 /// The number of the replica that a description is asked for. It does not exist.
@@ -128,6 +128,8 @@ pub struct Dispatch {
     admitting: tokio::sync::Mutex<()>,
     /// The databases that are bringing tables, by their uuids.
     seeds: DashMap<uuid::Uuid, Weak<seed::Seed>>,
+    /// The turns that each user's running joins hold.
+    join_turns: DashMap<UserId, Arc<tokio::sync::Semaphore>>,
     /// The programs that this node calls for the leader.
     detoured: DashMap<(ClusterId, ReplicaId), Arc<Remote>>,
     system: Arc<System>,
@@ -232,6 +234,7 @@ impl Dispatch {
             additions: DashMap::new(),
             keeping: keeping::Keeping::new(parts.kept_log),
             seeds: DashMap::new(),
+            join_turns: DashMap::new(),
             detoured: DashMap::new(),
             presences: Arc::new(presence::Presences::new(
                 parts.runtime.unix_micros() + UNIX_EPOCH,

@@ -15,7 +15,7 @@ use super::reads::Reads;
 use crate::peer::Peers;
 use crate::types::id::NodeId;
 pub use detour::{DETOUR, Detour, Detoured};
-pub use program::{PAIRED_ELSEWHERE, ProgramLine, is_address};
+pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
 
 /// The connection to the process that serves a replica.
 pub enum Line {

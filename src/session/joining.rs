@@ -46,6 +46,7 @@ pub async fn join(
         let message = "permission denied to join databases: see pyql.join_rules";
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
+    let _turn = dispatch.begin_join(user.id)?;
     let open = || open(dispatch, user, cluster);
     let arrivals = &cluster.schema.arrivals;
     let resumes = joining

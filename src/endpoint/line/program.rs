@@ -25,7 +25,7 @@ use crate::peer::joining::{self, AnyError};
 use crate::peer::keys::{Caller, Expected, tls_error, with_tls};
 
 /// The time limit for connecting to a program, including the TLS handshake.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// Longer answers are read only while the node has memory for decoding them, too.
 const LARGE_ANSWER_BYTES: usize = 2 << 20;
