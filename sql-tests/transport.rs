@@ -248,6 +248,20 @@ async fn rest_refuses_what_it_would_ignore() {
     }
 }
 
+/// Registers a user as an admin, as a user who may not, and with a wrong password.
+async fn register_as_each(sandbox: &Sandbox) {
+    let body = r#"{"username": "bob", "email": "b@b.example", "password": "hunter2hunter2"}"#;
+    for (user, password) in [
+        ("admin", "abcd1234"),
+        ("demo", "demo1234"),
+        ("eve", "hunter2"),
+    ] {
+        let request = http().post(format!("{}/auth/user/register", sandbox.url()));
+        let request = request.basic_auth(user, Some(password)).body(body);
+        request.send().await.expect("it answers");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_and_log_statement() {
     let directory = tempfile::tempdir().expect("a directory can be made");
@@ -266,7 +280,15 @@ async fn the_audit_log_and_log_statement() {
         admin.batch_execute(sql).await.expect(sql);
     }
     let demo = sandbox.client().await;
+    let definer = "CREATE FUNCTION f() RETURNS int LANGUAGE sql SECURITY DEFINER AS";
+    let padded = format!(
+        "GRANT SELECT ON {}stocks TO demo, eve",
+        "stocks, ".repeat(1100)
+    );
     for (sql, succeeds) in [
+        (&*format!("{definer} 'SELECT 1'"), true),
+        ("CREATE SCHEMA own AUTHORIZATION demo", true),
+        (&padded, true),
         ("GRANT SELECT ON employees TO eve", true),
         ("GRANT SELECT ON nope TO eve", false),
         ("DELETE FROM employees WHERE id = 77", true),
@@ -278,16 +300,7 @@ async fn the_audit_log_and_log_statement() {
         assert_eq!(demo.batch_execute(sql).await.is_ok(), succeeds, "{sql}");
     }
     assert!(sandbox.client_as("a\nb", "hunter2", "pyql").await.is_err());
-    let body = r#"{"username": "bob", "email": "b@b.example", "password": "hunter2hunter2"}"#;
-    for (user, password) in [
-        ("admin", "abcd1234"),
-        ("demo", "demo1234"),
-        ("eve", "hunter2"),
-    ] {
-        let request = http().post(format!("{}/auth/user/register", sandbox.url()));
-        let request = request.basic_auth(user, Some(password)).body(body);
-        request.send().await.expect("it answers");
-    }
+    register_as_each(&sandbox).await;
 
     let log = std::fs::read_to_string(log).expect("there is a log");
     assert!(
@@ -306,6 +319,9 @@ async fn the_audit_log_and_log_statement() {
         ("demo", "GRANT SELECT ON employees TO eve", "done"),
         ("demo", "GRANT SELECT ON nope TO eve", "failed"),
         ("demo", "DROP USER eve", "refused"),
+        ("demo", &format!("{definer} ?"), "done"),
+        ("demo", "CREATE SCHEMA own AUTHORIZATION demo", "done"),
+        ("demo", &padded[8192..], "done"),
         ("a\nb", "login", "refused"),
         ("admin", "POST /auth/user/register", "done"),
         ("demo", "POST /auth/user/register", "refused"),

@@ -13,7 +13,10 @@ pub const TARGET: &str = "pyql::audit";
 
 /// Longer texts are cut, since anybody can choose the name of a login.
 const NAME_BYTES_MAX: usize = 256;
-pub const DETAIL_BYTES_MAX: usize = 8192;
+const DETAIL_BYTES_MAX: usize = 8192;
+
+/// A longer action is logged in several lines. It is never cut, since its end may name a grantee.
+const PART_BYTES_MAX: usize = 8192;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Outcome {
@@ -80,6 +83,8 @@ impl Entry {
     pub fn pend(&mut self, otherwise: Outcome) {
         self.log(Outcome::Pending, None);
         self.unlogged = Some(otherwise);
+        // The first part is enough to find these lines again, and a transaction may keep many.
+        self.action = cut(&self.action, PART_BYTES_MAX).to_owned();
     }
 
     /// `code` is a SQLSTATE or the status of a response.
@@ -102,12 +107,24 @@ impl Entry {
     }
 
     fn log(&self, outcome: Outcome, code: Option<&str>) {
-        fn cut(text: &str, bytes_max: usize) -> &str {
-            &text[..text.floor_char_boundary(bytes_max)]
+        let mut parts = Vec::new();
+        let mut rest = self.action.as_str();
+        while parts.is_empty() || !rest.is_empty() {
+            let part = cut(rest, PART_BYTES_MAX);
+            rest = &rest[part.len()..];
+            parts.push(part);
         }
+        for (number, action) in (1..).zip(&parts) {
+            let part = (parts.len() > 1).then(|| format!("{number}/{}", parts.len()));
+            self.log_part(action, part, outcome, code);
+        }
+    }
+
+    fn log_part(&self, action: &str, part: Option<String>, outcome: Outcome, code: Option<&str>) {
         tracing::info!(
             target: TARGET,
-            action = cut(&self.action, DETAIL_BYTES_MAX),
+            action,
+            part,
             outcome = outcome.name(),
             code,
             user = self.user.as_deref().map(|name| cut(name, NAME_BYTES_MAX)),
@@ -119,6 +136,10 @@ impl Entry {
             "audit"
         );
     }
+}
+
+fn cut(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 impl Drop for Entry {

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use super::Session;
 use super::logged::LoggedStatements;
 use super::reply::Reply;
-use crate::auth::audit::{DETAIL_BYTES_MAX, Entry, Outcome};
+use crate::auth::audit::{Entry, Outcome};
 use crate::auth::token;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::evaluate::evaluate;
 use crate::plan::parse::{self, without_constants};
 use crate::plan::statement::{ProcedureCall, SessionStatement, Statement};
-use crate::plan::syntax::{self, AlterAction, AlterTable, ViewStatement};
+use crate::plan::syntax::{
+    self, AlterAction, AlterTable, CreateRoutine, NamespaceStatement, RoutineAction, RoutineOption,
+    RoutineStatement, ViewStatement,
+};
 use crate::plan::visit::is_volatile;
 use crate::types::{Value, text};
 
@@ -79,7 +82,7 @@ impl Session {
     }
 
     fn audit_entry(&self, sql: &str) -> Entry {
-        let action = without_constants(sql, DETAIL_BYTES_MAX);
+        let action = without_constants(sql, usize::MAX);
         let mut entry = Entry::begin(action, Some(&self.user.name), self.client().address);
         entry.role = Some(self.actor.name.to_string()).filter(|role| *role != self.user.name);
         entry.database = Some(self.database.to_string());
@@ -188,7 +191,8 @@ fn may_be_audited(plan: &Plan) -> bool {
     }
 }
 
-/// Whether a statement changes users, databases, replicas, owners, privileges or policies.
+/// Whether a statement changes users, databases, replicas, owners, privileges or policies, or lets
+/// a routine run with the privileges of its owner.
 fn is_audited(statement: &syntax::Statement) -> bool {
     use syntax::Statement as S;
     let changes_rights = |alter: &AlterTable| {
@@ -198,6 +202,14 @@ fn is_audited(statement: &syntax::Statement) -> bool {
     match statement {
         S::Admin(_) | S::Rights(_) => true,
         S::AlterTable(alter) | S::View(ViewStatement::Alter { alter, .. }) => changes_rights(alter),
+        S::Namespace(NamespaceStatement::Create { owner, .. }) => owner.is_some(),
+        S::Routine(routine) => match &**routine {
+            RoutineStatement::Create(CreateRoutine { options, .. })
+            | RoutineStatement::Alter(_, RoutineAction::Options(options)) => {
+                options.contains(&RoutineOption::SecurityDefiner(true))
+            }
+            _ => false,
+        },
         S::Call(call, _) => matches!(&call.name[..], [schema, _] if schema.text == "pyql"),
         _ => false,
     }
