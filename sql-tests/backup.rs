@@ -240,23 +240,16 @@ async fn backups_and_restores_respect_rights() {
     ann.fails(backup, "permission denied for table stocks");
     owner.backup("here");
 
-    ann.fails(
-        "restore --from here --cluster company --replace",
-        "must be owner",
-    );
-    ann.fails("restore --from here --cluster demo/other", "only admins");
-    ann.fails(
-        "restore --from here --cluster own --at 2020-01-01",
-        "only admins",
-    );
-    ann.fails(
-        "restore --from here --cluster own",
-        "must be member of role \"ben\"",
-    );
-    root.fails(
-        "restore --from here --cluster own",
-        "could run with the rights of \"admin\"",
-    );
+    for (user, target, refusal) in [
+        (&ann, "company --replace", "must be owner"),
+        (&ann, "demo/other", "only admins"),
+        (&ann, "own --at 2020-01-01", "only admins"),
+        (&ann, "own", "must be member of role \"ben\""),
+        (&root, "company --replace", "name it demo/company"),
+        (&root, "own", "could run with the rights of \"admin\""),
+    ] {
+        user.fails(&format!("restore --from here --cluster {target}"), refusal);
+    }
     ann.says(
         "restore --from here --cluster own --no-owner",
         "access is not restored",

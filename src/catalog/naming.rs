@@ -163,7 +163,8 @@ impl Catalog {
         }
     }
 
-    fn qualified_name(&self, cluster: &Cluster) -> String {
+    /// Returns `owner/name`, which means the data cluster for everybody who sees it.
+    pub fn qualified_name(&self, cluster: &Cluster) -> String {
         let owner = self.users.get(&cluster.owner);
         let owner = owner.map_or("?", |owner| owner.name.as_str());
         format!("{owner}/{}", cluster.name)
