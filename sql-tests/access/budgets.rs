@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use tokio_postgres::Client;
+
 use super::{Checks, state_of};
 use crate::cluster::Sandbox;
 
@@ -94,6 +96,38 @@ impl Checks<'_> {
             .await;
     }
 
+    /// A table of 1.5 MB, with room for a few times as much.
+    async fn schema_changes(&mut self) {
+        self.admin("CREATE USER ida PASSWORD 'ida-one'").await;
+        self.admin("CREATE DATABASE grows OWNER ida").await;
+        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 12000000, 'ida')")
+            .await;
+        let ida = self.client("ida", "grows").await;
+        let rows = "SELECT repeat('x', 1000) || n FROM generate_series(1, 1500) n";
+        let create = format!("CREATE TABLE t (a text); INSERT INTO t {rows}");
+        self.expect(&ida, &create, "").await;
+        let indexes = |table: &str| format!("CREATE INDEX ON {table} (a); ").repeat(10);
+        let table = "CREATE TABLE u (a text)";
+        for too_large in [
+            "ALTER TABLE t ADD b text DEFAULT repeat('y', 10000)",
+            "ALTER TABLE t ALTER a TYPE text USING repeat(a, 10)",
+            "CREATE UNIQUE INDEX ON t (repeat(a, 10))",
+            &indexes("t"),
+            &format!("{table}; INSERT INTO u {rows}; {}", indexes("u")),
+            &format!("{table}; {} INSERT INTO u {rows}", indexes("u")),
+        ] {
+            self.expect(&ida, too_large, "53400").await;
+        }
+        self.expect(&ida, &format!("{table}; {}", indexes("u")), "")
+            .await;
+        self.expect(&ida, &format!("INSERT INTO u {rows}"), "53400")
+            .await;
+        let small = "ALTER TABLE t ADD b int DEFAULT 1; ALTER TABLE t ALTER b TYPE bigint;
+                     CREATE INDEX ON t (b); CREATE INDEX ON t (a)";
+        self.expect(&ida, small, "").await;
+        self.admin("DROP DATABASE grows WITH (FORCE)").await;
+    }
+
     async fn storage(&mut self) {
         let eve = self.client("eve", "d2").await;
         let insert = "INSERT INTO t SELECT repeat('x', 1000) FROM generate_series(1, 1500)";
@@ -103,30 +137,33 @@ impl Checks<'_> {
             .await;
         self.expect(&eve, &insert.replace("1500", "5000"), "53400")
             .await;
+        self.schema_changes().await;
         self.admin("CALL pyql.set_limit('storage_bytes_per_user', 1000, 'eve')")
             .await;
         self.expect(&eve, "INSERT INTO t VALUES ('x')", "53400")
             .await;
         self.expect(&eve, "DELETE FROM t", "").await;
+        gets_room(&eve, "INSERT INTO t VALUES ('x')").await;
         // The files of d0 and d1 still have the room of their comments.
-        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 1000000, 'eve')")
+        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 4500000, 'eve')")
             .await;
-        self.expect(&eve, "INSERT INTO t VALUES ('x')", "53400")
-            .await;
+        let more = insert.replace("1500", "2500");
+        self.expect(&eve, &more, "53400").await;
         for database in ["d0", "d1"] {
             self.expect(&eve, &format!("DROP DATABASE {database}"), "")
                 .await;
             self.admin(&format!("CREATE DATABASE {database} OWNER eve"))
                 .await;
         }
-        let deadline = Instant::now() + MEASURED_MAX;
-        while eve
-            .batch_execute("INSERT INTO t VALUES ('x')")
-            .await
-            .is_err()
-        {
-            assert!(Instant::now() < deadline, "deleted rows still count");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        gets_room(&eve, &more).await;
+    }
+}
+
+/// Repeats a write until the leader has measured the room for it.
+async fn gets_room(client: &Client, write: &str) {
+    let deadline = Instant::now() + MEASURED_MAX;
+    while client.batch_execute(write).await.is_err() {
+        assert!(Instant::now() < deadline, "no room for {write}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

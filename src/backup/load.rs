@@ -29,6 +29,7 @@ use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::cluster::DataCluster;
 use crate::leader::order::{Content, Order};
 use crate::leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
+use crate::leader::storage::growth_by_rows;
 use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::log::command::{PieceList, SchemaEntry};
 use crate::plan::statement::Isolation;
@@ -177,7 +178,8 @@ async fn replace(
     claim(ClaimKey::schema()).await?;
     let old = cluster.definition()?.schema.clone();
     let ids = Renumbering::new(schema, &old)?;
-    let mut entry = entry(job, &cluster, &old, &ids.schema(schema))?;
+    let new = ids.schema(schema);
+    let mut entry = entry(job, &cluster, &old, &new)?;
     let of = cluster.ids.next();
     let prepared = async {
         let pieces = log_rows(
@@ -214,11 +216,13 @@ async fn replace(
     job.begin("applying on the replicas", "");
     // The log remembers ids only for a limited number of entries.
     entry.id = cluster.ids.next();
+    let tables_in_pieces = schema.tables.keys().map(|it| ids.table(*it)).collect();
     let order = Order {
         id: entry.id,
         content: Content::Schema {
+            growth: growth_by_rows(&entry, &tables_in_pieces, &new),
             entry: Box::new(entry),
-            tables_in_pieces: schema.tables.keys().map(|it| ids.table(*it)).collect(),
+            tables_in_pieces,
         },
         user: None,
         schema: old,

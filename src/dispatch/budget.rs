@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Dispatch;
@@ -11,6 +10,7 @@ use crate::catalog::group::FORMAT_BUDGETS;
 use crate::catalog::{Catalog, Cluster};
 use crate::error::Result;
 use crate::leader::cluster::DataCluster;
+use crate::leader::storage::{Allowance, Measurement};
 use crate::log::command::Command;
 use crate::log::encoded_size;
 use crate::plan::monitor::Stored;
@@ -43,7 +43,7 @@ impl Dispatch {
             }
             Limit::StorageBytesPerUser => {
                 let served = self.cluster(cluster.id);
-                served.map_or(0, |it| it.sequencer.storage.used.load(Ordering::Relaxed))
+                served.map_or(0, |it| it.sequencer.storage.measured().file_bytes)
             }
         });
         (self.limit(&catalog, limit, owner), used.sum())
@@ -73,33 +73,48 @@ impl Dispatch {
         }
         for (owner, clusters) in by_owner {
             let limit = self.limit(&catalog, Limit::StorageBytesPerUser, owner);
-            let mut used = 0;
             for (definition, cluster) in clusters.iter().filter(|_| limit.is_some()) {
-                used += self.measure(definition, cluster).await;
+                self.measure(definition, cluster).await;
             }
-            for (_, cluster) in clusters {
-                cluster.sequencer.storage.allow(limit, used);
+            let storages = clusters.iter().map(|(_, it)| &it.sequencer.storage);
+            let used = storages.clone().map(|storage| storage.used()).sum();
+            let allowance = limit.map(|limit| Allowance::new(limit, used));
+            for storage in storages {
+                storage.allow(allowance.clone());
             }
         }
     }
 
-    /// The bytes that a data cluster uses. If it cannot be measured now, the last value counts.
-    async fn measure(&self, definition: &Cluster, cluster: &Arc<DataCluster>) -> u64 {
+    /// Measures a data cluster if it has changed. If that fails, the estimates go on counting.
+    async fn measure(&self, definition: &Cluster, cluster: &Arc<DataCluster>) {
         let storage = &cluster.sequencer.storage;
-        let measured_at = storage.measured_at.load(Ordering::Relaxed);
-        if definition.last_write.0 > measured_at.max(definition.created_at.0) {
-            let stable = cluster.replicas.stable();
+        let mut measured = storage.measured();
+        let is_unwritten = definition.last_write <= definition.created_at;
+        storage.await_measurement(if is_unwritten {
+            measured.at
+        } else {
+            definition.last_write
+        });
+        if !is_unwritten && definition.last_write > measured.at {
+            let at = cluster.replicas.stable();
             let own = cluster.clone();
             let sizes = move || {
                 let all = [Stored::Database(own.id.oid()), Stored::FreePages];
                 all.map(|stored| own.statistics.size(&own.replicas, stored))
             };
-            if let [Ok(Some(file)), Ok(Some(free))] = self.runtime.blocking(sizes).await {
-                storage.used.store(file.bytes, Ordering::Relaxed);
-                storage.free.store(free.bytes, Ordering::Relaxed);
-                storage.measured_at.store(stable.0, Ordering::Relaxed);
+            match self.runtime.blocking(sizes).await {
+                [Ok(Some(file)), Ok(Some(free))] => {
+                    measured = Measurement {
+                        at,
+                        file_bytes: file.bytes,
+                        free_bytes: free.bytes,
+                    };
+                }
+                // The leader keeps no replica, so the rows take none of its disk.
+                [Ok(None), _] => measured.at = at,
+                _ => {}
             }
         }
-        storage.used.load(Ordering::Relaxed)
+        storage.record(measured);
     }
 }

@@ -36,6 +36,8 @@ pub enum Content {
     Schema {
         entry: Box<SchemaEntry>,
         tables_in_pieces: BTreeSet<TableId>,
+        /// The estimated bytes that it adds to a replica.
+        growth: u64,
     },
 }
 

@@ -225,6 +225,7 @@ impl Worker {
                 Content::Schema {
                     entry: mut schema,
                     tables_in_pieces,
+                    ..
                 } => {
                     schema.receipts.extend(receipt.map(|it| (0, it)));
                     self.propose_batch(std::mem::take(&mut entry)).await;
@@ -325,7 +326,7 @@ impl Worker {
         }
         // The promise to commit a prepared transaction outlasts the limit.
         if order.receipt.as_ref().is_none_or(|it| it.phase.is_none()) {
-            self.storage.take(&order.content)?;
+            self.storage.take(&order.content, &order.schema)?;
         }
         let Some(read) = &order.read else {
             return Ok(());

@@ -35,6 +35,7 @@ mod existing;
 mod fired;
 pub mod format;
 mod found;
+mod growth;
 mod insert;
 mod locking;
 mod lookup;

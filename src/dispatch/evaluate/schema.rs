@@ -43,6 +43,7 @@ impl Evaluator<'_> {
         check_format(&statement.changes, &self.schema, &self.context.catalog)?;
         let changed = statement.changes.iter().filter_map(SchemaChange::table);
         check_storable(&self.schema.apply(&statement.changes)?, changed)?;
+        Box::pin(self.count_growth(&statement.changes)).await?;
         let sequences = &self.transaction.sequences;
         for (sequence, next) in &statement.restarts {
             let counter = Counter {

@@ -51,6 +51,8 @@ pub struct OpenTransaction {
     pub base: Option<Arc<Schema>>,
     /// The tables whose rows these changes convert, in order.
     pub conversions: Vec<Arc<TableConversion>>,
+    /// The estimated bytes that these changes add to the rows that existed before them.
+    pub growth: u64,
     /// What queries see instead of the written rows while a STABLE routine runs.
     pub frozen: Option<Arc<Overlay>>,
     /// The rows written since the last schema change.
@@ -157,6 +159,7 @@ pub struct Place {
     deferred: usize,
     changes: usize,
     conversions: usize,
+    growth: u64,
     sequences: usize,
     schema: Option<Arc<Schema>>,
 }
@@ -231,6 +234,7 @@ impl OpenTransaction {
             changes: Vec::new(),
             base: None,
             conversions: Vec::new(),
+            growth: 0,
             frozen: None,
             written: Written::default(),
             temporary: None,
@@ -446,6 +450,12 @@ impl OpenTransaction {
         Ok(())
     }
 
+    /// Whether it has written rows, before or after its last schema change.
+    pub fn has_written_rows(&self) -> bool {
+        let mut earlier = self.earlier.iter().map(|it| &it.written);
+        !self.written.is_empty() || earlier.any(|written| !written.is_empty())
+    }
+
     /// Returns the conversions of a table's rows since the first schema change.
     pub fn conversions_of(&self, table: TableId) -> Vec<Arc<TableConversion>> {
         let conversions = self.conversions.iter().filter(|it| it.table == table);
@@ -461,6 +471,7 @@ impl OpenTransaction {
             deferred: self.deferred.len(),
             changes: self.changes.len(),
             conversions: self.conversions.len(),
+            growth: self.growth,
             sequences: self.sequences.mark(),
             schema: self.schema.clone(),
         }
@@ -479,6 +490,7 @@ impl OpenTransaction {
         self.deferred.truncate(place.deferred);
         self.changes.truncate(place.changes);
         self.conversions.truncate(place.conversions);
+        self.growth = place.growth;
         self.sequences.undo_to(place.sequences);
         self.schema = place.schema.clone();
         if self.changes.is_empty() {

@@ -1,0 +1,192 @@
+//! Estimates the disk space that schema changes add to existing rows, so that they obey the
+//! owner's [limit on storage](crate::leader::storage).
+//!
+//! A bound from the size of the whole file is enough while much room is left. Otherwise the rows
+//! are read and converted as the replicas will do.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::sync::Arc;
+
+use super::evaluator::Evaluator;
+use super::found::Found;
+use super::queries::CHILD;
+use crate::catalog::change::SchemaChange;
+use crate::catalog::schema::{IndexKey, Schema, Table};
+use crate::dispatch::read;
+use crate::error::Result;
+use crate::leader::conversion::TableConversion;
+use crate::leader::refused::Refused;
+use crate::plan::constraints::{KeyPart, Rules};
+use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
+use crate::types::Row;
+use crate::types::id::TableId;
+use crate::types::value::estimated_bytes;
+
+/// No row takes fewer bytes of a file.
+const ROW_BYTES_MIN: u64 = 4;
+
+/// Bounds are used while their sum is at most the room divided by this number, so that they
+/// do not crowd out the owner's other writes.
+const BOUNDED_PART: u64 = 4;
+
+impl Evaluator<'_> {
+    /// Adds to the transaction what changes that are about to be made add to the stored rows.
+    /// Fails with 53400 if there is no room for that.
+    pub(super) async fn count_growth(&mut self, changes: &[SchemaChange]) -> Result<(), Refused> {
+        let storage = self.transaction.cluster.sequencer.storage.clone();
+        let has_rows = |id: &TableId| {
+            !id.is_temporary()
+                && self.schema.table(*id).is_some()
+                && !self.schema.is_partitioned(*id)
+        };
+        let filling = changes.iter().filter(|change| fills(change));
+        let tables: BTreeSet<TableId> = filling
+            .filter_map(SchemaChange::table)
+            .filter(has_rows)
+            .collect();
+        let Some(room) = storage.room().filter(|_| !tables.is_empty()) else {
+            return Ok(());
+        };
+        if let Some(bound) = self.bound(changes, storage.used())
+            && self.transaction.growth.saturating_add(bound) <= room / BOUNDED_PART
+        {
+            self.transaction.growth += bound;
+            return Ok(());
+        }
+        let (after, conversions) = self.converted_by(changes)?;
+        for new in tables.iter().filter_map(|id| after.table(*id)) {
+            let old = self.table(new.id).await?;
+            let footprints = [
+                self.footprint(&self.schema, &old)?,
+                self.footprint(&after, new)?,
+            ];
+            let select = plain(whole_row(&old, CHILD), vec![from_table(&old, CHILD)], None);
+            let mut question = self.question_now(Arc::new(of_select(select)), Arc::from([]));
+            question.overlay = self.transaction.written.overlay()?;
+            let mut found =
+                Found::portions(read::read(&self.transaction.cluster, &question).await?);
+            let own: Vec<_> = conversions.iter().filter(|it| it.table == new.id).collect();
+            while let rows = found.next().await?
+                && !rows.is_empty()
+            {
+                for row in rows {
+                    let before = footprints[0].of(&row)?;
+                    let row = own.iter().try_fold(row, |row, step| step.row(&row, 0))?;
+                    self.transaction.growth += footprints[1].of(&row)?.saturating_sub(before);
+                }
+                storage.check(self.transaction.growth)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The most that changes add to a file of this size; `None` if it has no such bound.
+    fn bound(&self, changes: &[SchemaChange], file_bytes: u64) -> Option<u64> {
+        // The file does not have what the transaction has written or converted.
+        let converts = |change: &SchemaChange| matches!(change, SchemaChange::SetType { .. });
+        if self.transaction.has_written_rows() || self.transaction.changes.iter().any(converts) {
+            return None;
+        }
+        // An index may have a column that an earlier change has filled.
+        let mut tables_bytes = file_bytes;
+        let mut added = 0_u64;
+        let earlier = self.transaction.changes.len();
+        for (at, change) in self.transaction.changes.iter().chain(changes).enumerate() {
+            let bytes = match change {
+                _ if !fills(change) => 0,
+                SchemaChange::AddColumn { fill, .. } => {
+                    let value_bytes = estimated_bytes(slice::from_ref(fill)) as u64;
+                    let bytes = (file_bytes / ROW_BYTES_MIN).saturating_mul(value_bytes);
+                    tables_bytes = tables_bytes.saturating_add(bytes);
+                    bytes
+                }
+                SchemaChange::AddIndex { index, .. } => {
+                    let is_column = |key: &IndexKey| matches!(key, IndexKey::Column(_));
+                    if index.unique && !index.columns.iter().all(|part| is_column(&part.key)) {
+                        return None;
+                    }
+                    tables_bytes.saturating_mul(index.columns.len() as u64 + 1)
+                }
+                _ => return None,
+            };
+            if at >= earlier {
+                added = added.saturating_add(bytes);
+            }
+        }
+        Some(added)
+    }
+
+    /// The stored schema after changes, and how they convert rows.
+    fn converted_by(
+        &self,
+        changes: &[SchemaChange],
+    ) -> Result<(Arc<Schema>, Vec<TableConversion>)> {
+        let mut schema = self.schema.stored().clone();
+        let mut conversions = Vec::new();
+        for change in changes.iter().filter(|change| !change.is_temporary()) {
+            let mut after = schema.apply(slice::from_ref(change))?;
+            after.version = self.transaction.cluster.draft_version();
+            let after = Arc::new(after);
+            conversions.extend(TableConversion::of(change, &schema, &after)?);
+            schema = after;
+        }
+        Ok((schema, conversions))
+    }
+
+    fn footprint(&self, schema: &Arc<Schema>, table: &Arc<Table>) -> Result<Footprint> {
+        let mut copies = vec![1; table.columns.len()];
+        let key = table.key_positions();
+        let mut has_expressions = false;
+        for index in &table.indexes {
+            let columns = index.columns.iter().filter_map(|part| match part.key {
+                IndexKey::Column(id) => table.position(id),
+                IndexKey::Expression(..) => None,
+            });
+            has_expressions |= index.unique && columns.clone().count() < index.columns.len();
+            for position in columns.chain(key.iter().copied()) {
+                copies[position] += 1;
+            }
+        }
+        let compile = || self.transaction.cluster.rules(schema, table, &self.context);
+        let rules = has_expressions.then(compile).transpose()?;
+        Ok(Footprint { copies, rules })
+    }
+}
+
+/// Whether a change may make the existing rows of its table take more space.
+fn fills(change: &SchemaChange) -> bool {
+    match change {
+        SchemaChange::AddColumn { fill, .. } => !fill.is_null(),
+        SchemaChange::AddIndex { .. }
+        | SchemaChange::AddPrimaryKey { .. }
+        | SchemaChange::SetType { .. } => true,
+        _ => false,
+    }
+}
+
+/// Computes the bytes that a row takes in a table and its indexes.
+struct Footprint {
+    /// For each column, how often its value is stored.
+    copies: Vec<u64>,
+    /// Set if a unique index has expressions. The values of other expressions are not stored.
+    rules: Option<Arc<Rules>>,
+}
+
+impl Footprint {
+    fn of(&self, row: &Row) -> Result<u64> {
+        let mut bytes = 0;
+        for (value, copies) in row.iter().zip(&self.copies) {
+            bytes += estimated_bytes(slice::from_ref(value)) as u64 * copies;
+        }
+        if let Some(rules) = &self.rules {
+            for key in rules.unique_keys(row)? {
+                let mut parts = rules.unique(&key).parts.iter();
+                if parts.any(|part| matches!(part, KeyPart::Expression(..))) {
+                    bytes += estimated_bytes(&key.values) as u64;
+                }
+            }
+        }
+        Ok(bytes)
+    }
+}
