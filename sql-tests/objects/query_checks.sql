@@ -72,3 +72,8 @@ DECLARE locking CURSOR FOR SELECT * FROM visit ORDER BY id FOR UPDATE;
 FETCH locking;
 FETCH RELATIVE 0 FROM locking;
 ROLLBACK;
+
+-- t.* in VALUES stands for the columns of t.
+CREATE TABLE pair (a int PRIMARY KEY, b text);
+INSERT INTO pair VALUES (1, 'x'), (2, 'y');
+SELECT v.* FROM pair p, LATERAL (VALUES (p.*, 0), (7, 'z', p.a)) AS v ORDER BY 1, 3;

@@ -384,6 +384,9 @@ impl Binder<'_> {
     ) -> Result<Bound> {
         self.enter_clause(Clause::Values);
         let width = rows.first().map_or(0, Vec::len);
+        if width == 0 {
+            return self.unsupported("VALUES without columns", query.place);
+        }
         let mut bound: Vec<Vec<Expression>> = Vec::with_capacity(rows.len());
         for row in rows {
             if row.len() != width {

@@ -114,8 +114,15 @@ impl Binder<'_> {
     ) -> Result<Cow<'r, [Vec<Expr>]>> {
         let is_star =
             |it: &Expr| matches!(it.node, Node::Star(_) | Node::Field { field: None, .. });
-        if self.notes.is_some() || !rows.iter().flatten().any(is_star) {
+        let Some(star) = rows.iter().flatten().find(|it| is_star(it)) else {
             return Ok(Cow::Borrowed(rows));
+        };
+        if self.notes.is_some() {
+            // Earlier versions have stored such definitions.
+            if self.stored {
+                return Ok(Cow::Borrowed(rows));
+            }
+            return self.unsupported("* in VALUES in a definition", star.place);
         }
         let mut expanded = Vec::with_capacity(rows.len());
         for row in rows {
@@ -128,18 +135,18 @@ impl Binder<'_> {
     fn expanded_item(&mut self, item: &Expr) -> Result<Vec<Expr>> {
         let place = item.place;
         let nodes: Vec<Node> = match &item.node {
-            Node::Star(path) => match self.variable_fields(path) {
-                Some(fields) => {
-                    let names = fields.into_iter().map(|it| Name {
-                        text: it.name,
-                        place,
-                    });
-                    names
-                        .map(|it| Node::Column([path.clone(), vec![it]].concat()))
-                        .collect()
-                }
-                None => vec![item.node.clone()],
-            },
+            Node::Star(path) if !self.stored => {
+                self.scopes.push(Scope::default());
+                let columns = self.star(path, place);
+                self.scopes.pop();
+                let names = columns?.into_iter().map(|it| Name {
+                    text: it.name,
+                    place,
+                });
+                names
+                    .map(|it| Node::Column([path.clone(), vec![it]].concat()))
+                    .collect()
+            }
             Node::Field {
                 operand,
                 field: None,
