@@ -77,3 +77,4 @@ ROLLBACK;
 CREATE TABLE pair (a int PRIMARY KEY, b text);
 INSERT INTO pair VALUES (1, 'x'), (2, 'y');
 SELECT v.* FROM pair p, LATERAL (VALUES (p.*, 0), (7, 'z', p.a)) AS v ORDER BY 1, 3;
+SELECT to_json(p), (p).x, to_json(s) FROM pair AS p (x, y), (SELECT 1 AS n) AS s (m) ORDER BY x;

@@ -207,8 +207,15 @@ impl Binder<'_> {
             return Ok(value.expression.clone());
         }
         let present = self.row_exists(&item, level, place)?;
-        let fields = columns.iter();
-        let fields = fields.map(|column| (column.name.clone(), column.expression.ty.clone()));
+        // The row of a table has the table's type, whatever aliases its columns have.
+        let names: Vec<&String> = match item.table.as_deref() {
+            Some(table) if table.visible().count() == columns.len() => {
+                table.visible().map(|(_, it)| &it.name).collect()
+            }
+            _ => columns.iter().map(|it| &it.name).collect(),
+        };
+        let fields = names.into_iter().zip(&columns);
+        let fields = fields.map(|(name, column)| (name.clone(), column.expression.ty.clone()));
         let ty = self.row_type(fields.collect(), place)?;
         let items = columns.into_iter().map(|column| column.expression);
         let row = Expression {
