@@ -78,3 +78,8 @@ CREATE TABLE pair (a int PRIMARY KEY, b text);
 INSERT INTO pair VALUES (1, 'x'), (2, 'y');
 SELECT v.* FROM pair p, LATERAL (VALUES (p.*, 0), (7, 'z', p.a)) AS v ORDER BY 1, 3;
 SELECT to_json(p), (p).x, to_json(s) FROM pair AS p (x, y), (SELECT 1 AS n) AS s (m) ORDER BY x;
+
+CREATE DOMAIN quantities AS quantity[];
+CREATE TABLE stock (amounts quantities);
+INSERT INTO stock VALUES ('{3}');
+SELECT pg_typeof(amounts), pg_typeof(amounts[1]), amounts[1] FROM stock;

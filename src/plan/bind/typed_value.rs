@@ -201,7 +201,11 @@ impl Binder<'_> {
         match &value.kind {
             ExpressionKind::Checked { guard, .. } => guard.declared.as_domain(),
             ExpressionKind::Subscript { array, .. } => {
-                let declared = self.domain_of(array).filter(|it| !it.is_domain());
+                let mut declared = self.domain_of(array);
+                // A domain over an array has the elements of that array.
+                while let Some(domain) = declared.take_if(|it| it.is_domain()) {
+                    declared = domain.parts().first().and_then(|it| it.as_domain());
+                }
                 declared.as_ref().unwrap_or(&array.ty).element().as_domain()
             }
             ExpressionKind::Column { .. } => self.visible_column(value)?.domain.clone(),
