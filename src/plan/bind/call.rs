@@ -321,17 +321,26 @@ impl Binder<'_> {
     /// Returns the scope that an aggregate belongs to: the innermost one whose
     /// columns it refers to, or the current one if it refers to no column.
     fn aggregate_level(&self, aggregate: &Aggregate) -> usize {
-        let mut level = None;
         let sorted = aggregate.order_by.iter().map(|(key, ..)| key);
         let parts = aggregate.arguments.iter().chain(&aggregate.filter);
-        for part in parts.chain(sorted) {
+        let level = self.innermost_level(parts.chain(sorted));
+        level.unwrap_or(self.scopes.len().saturating_sub(1))
+    }
+
+    /// The innermost scope to whose columns the expressions refer.
+    pub(super) fn innermost_level<'e>(
+        &self,
+        parts: impl Iterator<Item = &'e Expression>,
+    ) -> Option<usize> {
+        let mut level = None;
+        for part in parts {
             visit::columns(part, &mut |relation, _| {
                 let mut scopes = self.scopes.iter();
                 let found = scopes.rposition(|scope| scope.relations.contains(&relation));
                 level = level.max(found);
             });
         }
-        level.unwrap_or(self.scopes.len().saturating_sub(1))
+        level
     }
 
     /// Binds ORDER BY in a call. Its keys are expressions, never names of

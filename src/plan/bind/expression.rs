@@ -3,7 +3,7 @@
 use super::Binder;
 use super::output::start;
 use super::typed_value::as_element;
-use crate::error::{Result, SqlState};
+use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
 use crate::plan::expression::{Expression, ExpressionKind};
 use crate::plan::function::resolve;
@@ -540,6 +540,13 @@ impl Binder<'_> {
             return self.json_element(array, indexes, place);
         }
         let array = self.subscriptable(array, operand.place)?;
+        if chain.len() > DIMENSIONS_MAX && !self.stored {
+            let message = format!(
+                "number of array dimensions ({}) exceeds the maximum allowed ({DIMENSIONS_MAX})",
+                chain.len()
+            );
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
         let indexes: Result<_> = indexes.map(|index| self.subscript(index)).collect();
         Ok(subscripted(array, indexes?))
     }

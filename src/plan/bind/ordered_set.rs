@@ -105,6 +105,12 @@ impl Binder<'_> {
             Some(filter) => Some(self.condition(filter, "FILTER")?),
             None => None,
         };
+        let level = self.innermost_level(settled[direct..].iter().chain(&filter));
+        if level.is_some() && self.innermost_level(settled[..direct].iter()) > level && !self.stored
+        {
+            let message = "outer-level aggregate cannot contain a lower-level variable in its direct arguments";
+            return Err(self.error(SqlState::GROUPING_ERROR, place, message));
+        }
         let aggregate = Aggregate {
             function: resolved.function,
             arguments: settled,

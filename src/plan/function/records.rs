@@ -210,6 +210,10 @@ fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+    if *call.argument_type(0) == Type::Record && arguments[0].is_null() {
+        let message = "could not determine row type for the result";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
     if arguments[1].is_null() {
         return Ok(Vec::new());
     }
