@@ -87,3 +87,6 @@ SELECT pg_typeof(amounts), pg_typeof(amounts[1]), amounts[1] FROM stock;
 SELECT (ARRAY[1])[1][1][1][1][1][1][1];
 SELECT (SELECT percentile_cont(share) WITHIN GROUP (ORDER BY a) FROM (SELECT 0.5::float8 AS share) AS s GROUP BY share) FROM pair;
 SELECT jsonb_populate_recordset(NULL::record, '[]');
+
+SELECT '$ ? (@ like_regex "[a")'::jsonpath;
+SELECT '$ ? (@ like_regex "[a" flag "q")'::jsonpath, '$ ? (@ like_regex "a(?=b)")'::jsonpath;

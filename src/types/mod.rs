@@ -30,6 +30,7 @@ pub mod piece;
 mod reading;
 pub mod receipt;
 mod record;
+pub mod regex;
 pub mod settings;
 pub mod signal;
 #[cfg(test)]

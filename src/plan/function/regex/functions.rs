@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::similar::{parts, similar_to_escape};
-use super::translate::Flags;
 use super::{Expression, Match, find_all};
 use crate::error::{Error, Result, SqlState};
 use crate::limits::{append, spend};
@@ -13,6 +12,7 @@ use crate::plan::function::arguments::{int, text};
 use crate::plan::function::definition::{Definition, rows, scalar};
 use crate::plan::function::rows::one_column;
 use crate::plan::function::string::{check_length, padded};
+use crate::types::regex::Flags;
 use crate::types::{Array, Type, Value};
 
 pub(super) const OPERATORS: &[Definition] = &[

@@ -7,10 +7,8 @@
 //! non-greedy parts, PostgreSQL has additional rules. These expressions are
 //! refused, except where only the existence of a match matters.
 
-mod alphabet;
 mod functions;
 mod similar;
-mod translate;
 
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
@@ -25,8 +23,7 @@ use super::definition::Definition;
 use super::memo::Memo;
 use crate::error::{Error, Result};
 use crate::limits::spend;
-use alphabet::Alphabet;
-use translate::{Flags, invalid, translate};
+use crate::types::regex::{Alphabet, Flags, invalid, translate};
 
 pub(super) const TABLES: &[&[Definition]] = &[functions::OPERATORS, functions::FUNCTIONS];
 

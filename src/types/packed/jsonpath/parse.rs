@@ -4,6 +4,7 @@ use super::token::{Token, tokens, unexpected};
 use super::tree::{Condition, LAST_LEVEL, Method, Path, SIGN, Step, Term, priority};
 use crate::error::{Error, Result, SqlState};
 use crate::types::json::Json;
+use crate::types::regex::{Flags, translate};
 
 /// The maximum depth of parentheses, filters and signs.
 const DEPTH_MAX: usize = 64;
@@ -147,6 +148,13 @@ impl Parser<'_> {
         if !flags.chars().all(|it| "ismq".contains(it)) {
             let message = "invalid input syntax for type jsonpath";
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        // A pattern with an unsupported feature is valid, and fails only when it is used.
+        if !flags.contains('q')
+            && let Err(error) = translate(&pattern, &mut Flags::default(), false)
+            && error.state() == SqlState::INVALID_REGULAR_EXPRESSION
+        {
+            return Err(error);
         }
         let flags = "ismq".chars().filter(|it| flags.contains(*it));
         Ok(Condition::Like(left, pattern, flags.collect()))

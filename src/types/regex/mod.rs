@@ -4,37 +4,39 @@
 //! Not handled, and refused: back references, lookaround, collating elements,
 //! and embedded options other than at the start.
 
-use super::alphabet::Alphabet;
+mod alphabet;
+
 use crate::error::{Error, Result, SqlState};
+pub use alphabet::Alphabet;
 
 /// The options in the flags argument.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Flags {
-    pub(super) global: bool,
-    pub(super) ignore_case: bool,
+pub struct Flags {
+    pub global: bool,
+    pub ignore_case: bool,
     /// Whether `.` and negated brackets do not match a newline.
-    pub(super) newline_stops: bool,
+    pub newline_stops: bool,
     /// Whether `^` and `$` match at the start and end of each line.
-    pub(super) newline_anchors: bool,
-    pub(super) expanded: bool,
-    pub(super) literal: bool,
+    pub newline_anchors: bool,
+    pub expanded: bool,
+    pub literal: bool,
     /// The characters that classes must know. It follows from the text, not from an option.
-    pub(super) alphabet: Alphabet,
+    pub alphabet: Alphabet,
 }
 
 /// A translated expression, with the properties that determine how its matches
 /// are chosen.
-pub(super) struct Translated {
-    pub(super) text: String,
-    pub(super) lazy: usize,
-    pub(super) greedy: usize,
-    pub(super) alternation: bool,
+pub struct Translated {
+    pub text: String,
+    pub lazy: usize,
+    pub greedy: usize,
+    pub alternation: bool,
     /// The number of capturing groups so far.
-    pub(super) groups: usize,
+    pub groups: usize,
 }
 
 impl Flags {
-    pub(super) fn parse(text: &str) -> Result<Flags> {
+    pub fn parse(text: &str) -> Result<Flags> {
         let mut flags = Flags::default();
         for c in text.chars() {
             flags.set(c)?;
@@ -66,7 +68,7 @@ impl Flags {
     }
 }
 
-pub(super) fn invalid(reason: &str) -> Error {
+pub fn invalid(reason: &str) -> Error {
     Error::new(
         SqlState::INVALID_REGULAR_EXPRESSION,
         format!("invalid regular expression: {reason}"),
@@ -76,7 +78,7 @@ pub(super) fn invalid(reason: &str) -> Error {
 /// Translates a pattern. `(?…)` at its start can change the flags. With
 /// `reversed`, alternatives are written in reverse order. Groups are named
 /// `g1`, `g2` and so on.
-pub(super) fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Translated> {
+pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Translated> {
     let mut rest = pattern;
     if let Some(literal) = rest.strip_prefix("***=") {
         flags.literal = true;
@@ -108,7 +110,7 @@ pub(super) fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Res
         },
     };
     match flags.literal {
-        true => translator.out.text = regex::escape(rest),
+        true => translator.out.text = ::regex::escape(rest),
         false => translator.run()?,
     }
     Ok(translator.out)

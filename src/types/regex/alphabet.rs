@@ -23,11 +23,11 @@ const LARGE_PAGES: [u32; 9] = [
 
 /// A set of pages, one bit for each. The default, without any, stands for all of Unicode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Alphabet(u64);
+pub struct Alphabet(u64);
 
 impl Alphabet {
     /// The alphabet for which to compile a pattern that is matched against `source`.
-    pub(super) fn needed(pattern: &str, source: &str) -> Alphabet {
+    pub fn needed(pattern: &str, source: &str) -> Alphabet {
         let repeats_large_class =
             pattern.contains('{') && ["\\w", "\\W", "[:"].iter().any(|it| pattern.contains(it));
         if !repeats_large_class {
@@ -37,7 +37,7 @@ impl Alphabet {
     }
 
     /// Restricts a class in the syntax of the regex crate to this alphabet.
-    pub(super) fn restrict(self, class: String) -> String {
+    pub fn restrict(self, class: String) -> String {
         if self == Alphabet::default() {
             return class;
         }
