@@ -90,3 +90,4 @@ SELECT jsonb_populate_recordset(NULL::record, '[]');
 
 SELECT '$ ? (@ like_regex "[a")'::jsonpath;
 SELECT '$ ? (@ like_regex "[a" flag "q")'::jsonpath, '$ ? (@ like_regex "a(?=b)")'::jsonpath;
+SELECT jsonb '["a", 2]' @? '-$[*]', jsonb '["a"]' @? '+$[*]', jsonb '["a", 2]' @? 'strict -$[*]';

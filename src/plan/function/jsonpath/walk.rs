@@ -101,6 +101,11 @@ impl<'a> Walk<'a> {
 
     /// In lax mode, errors after the first item do not count.
     pub(super) fn exists(self, term: &Term) -> Result<bool> {
+        if let (Term::Sign(_, signed), false) = (term, self.is_strict) {
+            // Items that are no numbers are skipped, since their values are not needed.
+            let items = self.operands(signed, true)?;
+            return Ok(items.iter().any(|it| matches!(it, Json::Number(_))));
+        }
         let mut found = false;
         let walked = self.each(term, &mut |_| {
             found = true;
