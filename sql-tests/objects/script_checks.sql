@@ -72,3 +72,10 @@ DO $$DECLARE r record; n int := 7; BEGIN
     INSERT INTO parcel VALUES (found::int, n);
 END$$;
 SELECT * FROM parcel ORDER BY id;
+
+-- Definitions that could never be called.
+CREATE FUNCTION wrong(anyelement) RETURNS anycompatible LANGUAGE sql AS 'SELECT $1';
+CREATE FUNCTION wrong(anycompatible, OUT anyarray) LANGUAGE sql AS 'SELECT ARRAY[$1]';
+CREATE FUNCTION wrong(v anyelement) RETURNS int RETURN 1;
+CREATE PROCEDURE wrong() BEGIN ATOMIC TRUNCATE parcel; END;
+CREATE FUNCTION wrong() RETURNS int LANGUAGE sql SET lock_timeout = 'soon' AS 'SELECT 1';

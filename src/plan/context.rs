@@ -210,4 +210,9 @@ impl RandomState {
 /// Settings by name, as `current_setting` and SHOW return them.
 pub trait Variables: Send + Sync {
     fn get(&self, name: &str) -> Option<String>;
+
+    /// Fails if SET with these values would fail. Changes nothing.
+    fn check(&self, _name: &str, _values: &[String]) -> Result<()> {
+        Ok(())
+    }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::value::on_or_off;
 use super::variables::SessionVariables;
+use crate::error::Result;
 use crate::plan::context::Variables;
 use crate::plan::statement::Isolation;
 
@@ -26,6 +27,10 @@ impl WithModes {
 }
 
 impl Variables for WithModes {
+    fn check(&self, name: &str, values: &[String]) -> Result<()> {
+        self.variables.check(name, values)
+    }
+
     fn get(&self, name: &str) -> Option<String> {
         let mode = match name.to_ascii_lowercase().as_str() {
             "transaction_isolation" => self.isolation.name(),

@@ -378,6 +378,11 @@ impl SessionVariables {
 }
 
 impl Variables for SessionVariables {
+    fn check(&self, name: &str, values: &[String]) -> Result<()> {
+        let value = SessionVariables::joined(name, values)?;
+        self.clone().set(name, Some(&value))
+    }
+
     fn get(&self, name: &str) -> Option<String> {
         SessionVariables::get(self, name).ok()
     }

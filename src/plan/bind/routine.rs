@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::define::Definer;
 use super::dotted;
+use super::routine_body::check_unquoted;
 use super::scope::Clause;
 use crate::catalog::change::SchemaChange;
 use crate::catalog::routine::{
@@ -95,6 +96,9 @@ impl Definer<'_> {
             is_procedure: create.is_procedure,
         };
         check_heading(&routine)?;
+        if create.is_unquoted {
+            check_unquoted(&routine)?;
+        }
         self.apply_options(&mut routine, &create.options)?;
         self.add_routine(&mut routine, create.or_replace)?;
         self.check_body(&routine)
@@ -234,6 +238,9 @@ impl Definer<'_> {
                     return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
                 }
                 RoutineOption::Set(name, values) => {
+                    if let Some(values) = values {
+                        self.check_setting(name, values)?;
+                    }
                     options.settings.retain(|it| it.0 != *name);
                     options
                         .settings
@@ -252,6 +259,20 @@ impl Definer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Fails if the value in a SET clause is invalid. A dump may name what it creates later.
+    fn check_setting(&self, name: &str, values: &[String]) -> Result<()> {
+        let variables = &self.binding.context.variables;
+        let is_checked = variables
+            .get("check_function_bodies")
+            .is_none_or(|it| it != "off");
+        match variables.check(name, values) {
+            Err(error) if is_checked && error.state() == SqlState::INVALID_PARAMETER_VALUE => {
+                Err(error)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The other routine with the same schema, name and signature.
@@ -457,7 +478,6 @@ fn is_for_procedures(option: &RoutineOption) -> bool {
 }
 
 pub(super) fn check_heading(routine: &Routine) -> Result<()> {
-    let is_polymorphic = |oid: u32| oid != TRIGGER && pseudo_type_name(oid).is_some();
     let (all, inputs) = (&routine.parameters, routine.inputs().collect::<Vec<_>>());
     if inputs.len() > PARAMETERS_MAX {
         return Err(Error::new(
@@ -509,11 +529,7 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
         {
             "only input parameters can have default values"
         }
-        () if routine.types().any(is_polymorphic)
-            && !inputs.iter().any(|it| is_polymorphic(it.ty)) =>
-        {
-            "cannot determine result data type"
-        }
+        () if has_undetermined_type(routine) => "cannot determine result data type",
         () if routine.result == TRIGGER && routine.language == Language::Sql => {
             "SQL functions cannot return type trigger"
         }
@@ -522,6 +538,16 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
         }
         () => return Ok(()),
     }))
+}
+
+/// Whether a polymorphic output has no input of its family, `anyelement` or `anycompatible`.
+fn has_undetermined_type(routine: &Routine) -> bool {
+    let family = |oid: u32| {
+        let name = pseudo_type_name(oid).filter(|_| oid != TRIGGER);
+        name.map(|it| it.starts_with("anycompatible"))
+    };
+    let mut needed = routine.types().filter_map(family);
+    needed.any(|it| !routine.inputs().any(|input| family(input.ty) == Some(it)))
 }
 
 pub(super) fn invalid(message: &str) -> Error {

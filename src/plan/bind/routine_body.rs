@@ -4,7 +4,7 @@
 use super::Binding;
 use super::define::Definer;
 use super::variable::plan_in_script;
-use crate::catalog::routine::{Language, Routine};
+use crate::catalog::routine::{Language, Routine, pseudo_type_name};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{Strength, can_coerce};
 use crate::plan::function::names::type_name;
@@ -78,6 +78,31 @@ impl Definer<'_> {
             Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).detail(detail))
         })
     }
+}
+
+/// Checks a body that is written as RETURN or BEGIN ATOMIC.
+pub(super) fn check_unquoted(routine: &Routine) -> Result<()> {
+    use Statement::{Delete, Insert, Merge, Query, Update};
+    let refused = |message| Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message));
+    if routine.language != Language::Sql {
+        return refused("inline SQL function body only valid for language SQL");
+    }
+    if routine.inputs().any(|it| pseudo_type_name(it.ty).is_some()) {
+        return refused(
+            "SQL function with unquoted function body cannot have polymorphic arguments",
+        );
+    }
+    for parsed in parse::parse(&routine.body).map_err(Error::without_position)? {
+        if !matches!(
+            parsed.statement,
+            Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_)
+        ) {
+            return Err(Error::unsupported(
+                "a statement in BEGIN ATOMIC that is no query or write",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Why the columns of the last statement cannot be the result.

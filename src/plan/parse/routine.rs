@@ -26,6 +26,7 @@ impl Parser<'_> {
             returns_set: false,
             language: None,
             body: None,
+            is_unquoted: false,
             options: Vec::new(),
         };
         if is_procedure && self.is_keyword("returns") {
@@ -72,10 +73,12 @@ impl Parser<'_> {
                 self.expression()?;
                 self.expect_end()?;
                 create.language.get_or_insert_with(|| "sql".to_owned());
+                create.is_unquoted = true;
                 create.body.replace(body).is_some()
             }
             Some("begin") => {
                 create.language.get_or_insert_with(|| "sql".to_owned());
+                create.is_unquoted = true;
                 create.body.replace(self.atomic_body()?).is_some()
             }
             Some(word) => {

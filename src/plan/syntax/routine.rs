@@ -33,6 +33,8 @@ pub struct CreateRoutine {
     pub returns_set: bool,
     pub language: Option<String>,
     pub body: Option<String>,
+    /// Whether the body is written as RETURN or BEGIN ATOMIC, not as a string.
+    pub is_unquoted: bool,
     pub options: Vec<RoutineOption>,
 }
 
