@@ -66,8 +66,14 @@ impl Script<'_> {
                 cursor,
                 arguments,
             } => {
+                let (place, _) = self.variables.named(cursor)?;
+                let before = self.variables.get((place, None));
                 let name = Box::pin(self.open_bound(cursor, arguments, true)).await?;
                 let ran = self.over_cursor(record, &name, body).await;
+                // A name that was chosen for the loop ends with it.
+                if before.0.is_null() {
+                    self.variables.put(place, before);
+                }
                 // An error may have closed it already.
                 let closed = self.host.close(&name, true);
                 ran.and_then(|jump| closed.map(|()| jump))?

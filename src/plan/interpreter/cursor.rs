@@ -106,6 +106,10 @@ impl Script<'_> {
         self.check_allowed(&plan, parameters.len())?;
         let place = self.cursor_place(cursor)?;
         let (value, ty) = self.variables.get((place, None));
+        if value.is_null() {
+            // The variable will be assigned the name, so it must not be a constant.
+            self.variables.find(cursor)?;
+        }
         let opening = Opening {
             name: value.cursor_name().map(str::to_owned),
             plan,
