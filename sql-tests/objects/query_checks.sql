@@ -91,3 +91,13 @@ SELECT jsonb_populate_recordset(NULL::record, '[]');
 SELECT '$ ? (@ like_regex "[a")'::jsonpath;
 SELECT '$ ? (@ like_regex "[a" flag "q")'::jsonpath, '$ ? (@ like_regex "a(?=b)")'::jsonpath;
 SELECT jsonb '["a", 2]' @? '-$[*]', jsonb '["a"]' @? '+$[*]', jsonb '["a", 2]' @? 'strict -$[*]';
+
+-- Statements are listed as they were written.
+DEALLOCATE ALL;
+prepare  listed(int) as select $1;
+SELECT statement FROM pg_prepared_statements;
+BEGIN;
+declare one insensitive cursor for select 1;
+declare two cursor for select * from pair;
+SELECT statement, is_scrollable FROM pg_cursors ORDER BY name;
+ROLLBACK;

@@ -319,7 +319,12 @@ impl<'a> Binder<'a> {
                 Ok((Planned::Transaction(statement.clone()), Vec::new()))
             }
             Statement::Session(statement) => self.session(statement),
-            Statement::Prepare { name, types, text } => self.prepare(name, types, text),
+            Statement::Prepare {
+                name,
+                types,
+                text,
+                source,
+            } => self.prepare(name, types, text, source),
             Statement::Admin(statement) => self.admin(statement),
             Statement::Call(call, place) => self.call_statement(call, *place),
             Statement::Maintenance { tag, tables } => self.maintenance(tag, tables),

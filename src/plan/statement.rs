@@ -578,6 +578,8 @@ pub enum SessionStatement {
         name: String,
         types: Vec<crate::types::Type>,
         text: String,
+        /// The whole statement as the client has written it.
+        source: String,
     },
     /// EXECUTE name (arguments), with the texts of the arguments.
     Execute {
@@ -595,6 +597,8 @@ pub enum SessionStatement {
     Declare {
         name: String,
         text: String,
+        /// The whole statement as the client has written it.
+        source: String,
         /// `None` if neither SCROLL nor NO SCROLL was specified.
         scroll: Option<bool>,
         hold: bool,

@@ -452,6 +452,7 @@ pub enum Statement {
         name: String,
         types: Vec<TypeName>,
         text: String,
+        source: String,
     },
     Admin(AdminStatement),
     /// CALL, with the place of the procedure's name.

@@ -25,8 +25,8 @@ pub(super) use rows::{Budget, CursorRows, Keep};
 /// An open cursor.
 pub(super) struct Cursor {
     pub(super) plan: Arc<Plan>,
-    /// The text of its query.
-    pub(super) text: String,
+    /// Its DECLARE statement, or its query if a script has opened it.
+    pub(super) source: String,
     pub(super) rows: CursorRows,
     /// Where the rows have the keys of their tables, after the columns of `plan`.
     pub(super) keys: Vec<LockedKey>,
@@ -39,7 +39,6 @@ pub(super) struct Cursor {
     pub(super) hold: bool,
     /// Whether the cursor's transaction has committed.
     pub(super) held: bool,
-    pub(super) is_of_script: bool,
     /// Whether a FOR loop of a script reads it.
     pub(super) is_of_loop: bool,
     /// How many cursors the session had opened before.

@@ -26,6 +26,8 @@ const BATCHES: usize = 1;
 pub(super) struct Declared<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
+    /// The statement that `pg_cursors` shows.
+    pub(super) source: &'a str,
     pub(super) scroll: Option<bool>,
     pub(super) hold: bool,
     pub(super) binary: bool,
@@ -90,13 +92,12 @@ impl Session {
             rows: CursorRows::new(rows, plan.columns.len(), keep, self.cursor_budget.clone()),
             keys,
             plan,
-            text: declared.text.to_owned(),
+            source: declared.source.to_owned(),
             scroll: declared.scroll,
             declared_at: self.now(),
             binary: declared.binary,
             hold,
             held: false,
-            is_of_script: false,
             is_of_loop: false,
             number: self.cursors_opened,
             depth: self.block.depth(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Session;
 use super::cursor::Cursor;
 use crate::plan::Plan;
-use crate::plan::deparse::identifier;
+use crate::plan::statement::Statement;
 use crate::system::{CursorView, PreparedView, SessionObjects};
 
 impl Session {
@@ -32,21 +32,12 @@ impl Session {
 
     /// Returns what a query over system relations can show about the session.
     pub(super) fn objects(&self) -> SessionObjects {
-        let own = self.prepared.iter().map(|(name, prepared)| {
-            let types = prepared.types.iter().flatten().map(ToString::to_string);
-            let types: Vec<String> = types.collect();
-            let types = match types.is_empty() {
-                true => String::new(),
-                false => format!(" ({})", types.join(", ")),
-            };
-            let (shown, text) = (identifier(name), &prepared.text);
-            PreparedView {
-                name: name.clone(),
-                statement: Arc::from(format!("PREPARE {shown}{types} AS {text}")),
-                prepared_at: prepared.prepared_at,
-                parameters: prepared.parameters.clone(),
-                from_sql: true,
-            }
+        let own = self.prepared.iter().map(|(name, prepared)| PreparedView {
+            name: name.clone(),
+            statement: prepared.source.clone(),
+            prepared_at: prepared.prepared_at,
+            parameters: prepared.parameters.clone(),
+            from_sql: true,
         });
         let cursors = self.cursors.iter();
         let mut settings = self.variables.described();
@@ -66,23 +57,15 @@ impl Session {
 }
 
 fn shown(name: &str, cursor: &Cursor) -> CursorView {
-    let binary = if cursor.binary { " BINARY" } else { "" };
-    let scroll = match cursor.scroll {
-        Some(true) => " SCROLL",
-        Some(false) => " NO SCROLL",
-        None => "",
-    };
-    let hold = if cursor.hold { " WITH HOLD" } else { "" };
-    let (shown, text) = (identifier(name), &cursor.text);
+    // PostgreSQL allows SCROLL by default if the plan can run backward.
+    let can_scroll = matches!(&cursor.plan.statement, Statement::Query(query)
+        if query.locks.is_empty() && query.without_clauses().is_none());
     CursorView {
         name: name.to_owned(),
-        statement: match cursor.is_of_script {
-            true => text.clone(),
-            false => format!("DECLARE {shown}{binary}{scroll} CURSOR{hold} FOR {text}"),
-        },
+        statement: cursor.source.clone(),
         is_holdable: cursor.hold,
         is_binary: cursor.binary,
-        is_scrollable: cursor.scroll != Some(false),
+        is_scrollable: cursor.scroll.unwrap_or(can_scroll),
         declared_at: cursor.declared_at,
     }
 }

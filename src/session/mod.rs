@@ -35,6 +35,7 @@ mod ownership;
 mod parsed;
 mod planning;
 mod plans;
+mod prepared;
 mod procedures;
 mod quantity;
 mod read_now;
@@ -89,17 +90,16 @@ use crate::plan::call_stack::Frame;
 use crate::plan::context::{Calling, Context, FOLDING_UNITS, RandomState};
 use crate::plan::interpreter::Programs;
 use crate::plan::parse::Parameterized;
-use crate::plan::query::OutputColumn;
 use crate::plan::statement::Statement;
 use crate::runtime::Instant;
 use crate::system::PreparedView;
 pub use crate::system::work::Client;
+use crate::types::Value;
 use crate::types::datetime::UNIX_EPOCH;
 use crate::types::id::Index;
 use crate::types::receipt::Relayed;
 use crate::types::settings::Settings;
 use crate::types::signal::Turn;
-use crate::types::{Type, Value};
 pub use ahead::has_committed_after;
 use arrival::hiding::Hiding;
 pub use audit::LOGGED_STATEMENTS;
@@ -115,6 +115,7 @@ pub use logged::LoggedStatements;
 use monitor::Observer;
 use parsed::ParsedSettings;
 use plans::Plans;
+use prepared::Prepared;
 pub use repeat::Recalled;
 use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
@@ -207,24 +208,6 @@ pub struct Session {
     /// The current request, if the client is at another node.
     relayed: Option<Relayed>,
     resent: Resent,
-}
-
-/// A statement that was prepared by the SQL statement PREPARE.
-#[derive(Clone)]
-struct Prepared {
-    text: String,
-    types: Vec<Option<Type>>,
-    /// The same types with their domains, against which the arguments are checked.
-    declared: Vec<Type>,
-    /// The types of its parameters when it was prepared.
-    parameters: Vec<Type>,
-    /// In microseconds since 2000-01-01 UTC.
-    prepared_at: i64,
-    /// The result columns at the time of PREPARE.
-    columns: Vec<OutputColumn>,
-    /// The authors of the stored code that has prepared it, if any has.
-    authors: Authors,
-    _kept: Arc<Kept>,
 }
 
 impl Session {

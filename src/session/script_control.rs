@@ -84,6 +84,7 @@ impl Session {
         let declared = Declared {
             name: &name,
             text: &text,
+            source: &text,
             scroll: opening.scroll,
             hold: false,
             binary: false,
@@ -91,7 +92,7 @@ impl Session {
         self.open_cursor(declared, opening.plan, opening.parameters.into())
             .await?;
         if let Some(cursor) = self.cursors.get_mut(&name) {
-            (cursor.is_of_script, cursor.is_of_loop) = (true, opening.is_of_loop);
+            cursor.is_of_loop = opening.is_of_loop;
         }
         Ok(name)
     }

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use super::Session;
 use super::fetch::Declared;
+use super::prepared::Prepared;
 use super::reply::{Reply, Tag, done};
 use super::variables::{AUTHORIZATION, SessionVariables};
-use super::{Prepared, Session};
 use crate::dispatch::evaluate::Evaluator;
 use crate::endpoint::RowStream;
 use crate::error::{Error, Result, SqlState};
@@ -59,7 +60,12 @@ impl Session {
                     .await
             }
             S::Discard(what) => self.discard(what),
-            S::Prepare { name, types, text } => self.prepare(name, types, text),
+            S::Prepare {
+                name,
+                types,
+                text,
+                source,
+            } => self.prepare(name, types, text, source),
             S::Execute { name, arguments } => {
                 Box::pin(self.execute_prepared(name, arguments, None)).await
             }
@@ -72,6 +78,7 @@ impl Session {
             S::Declare {
                 name,
                 text,
+                source,
                 scroll,
                 hold,
                 binary,
@@ -79,6 +86,7 @@ impl Session {
                 let declared = Declared {
                     name,
                     text,
+                    source,
                     scroll: *scroll,
                     hold: *hold,
                     binary: *binary,
@@ -185,7 +193,13 @@ impl Session {
         Ok(done(format!("DISCARD {what}")))
     }
 
-    fn prepare(&mut self, name: &str, declared: &[Type], text: &str) -> Result<Reply> {
+    fn prepare(
+        &mut self,
+        name: &str,
+        declared: &[Type],
+        text: &str,
+        source: &str,
+    ) -> Result<Reply> {
         if self.prepared.contains_key(name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
@@ -197,11 +211,12 @@ impl Session {
         let types: Vec<Option<Type>> = declared.iter().map(|it| Some(it.base())).collect();
         let plan = self.plan(text, &types)?;
         let prepared_at = self.now();
-        let kept = Arc::new(self.keep(name.len() + text.len())?);
+        let kept = Arc::new(self.keep(name.len() + text.len() + source.len())?);
         self.prepared.insert(
             name.to_owned(),
             Prepared {
                 text: text.to_owned(),
+                source: source.into(),
                 types,
                 declared: declared.to_vec(),
                 parameters: plan.parameters.clone(),
@@ -266,10 +281,7 @@ impl Session {
         let typed = arguments.iter().zip(&plan.parameters).enumerate();
         let values = typed.map(|(at, (text, ty))| {
             let mut argument = crate::plan::bind::argument(text, ty, &binding)?;
-            if let Some(declared) = declared
-                .get(at)
-                .filter(|it| it.element().is_domain() || it.is_domain())
-            {
+            if let Some(declared) = declared.get(at).filter(|it| it.element().is_domain()) {
                 argument = binding.checked_as(argument, declared)?;
             }
             total.evaluate(&argument, &NoScope, &context)

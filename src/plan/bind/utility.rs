@@ -206,12 +206,19 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn prepare(&mut self, name: &str, types: &[TypeName], text: &str) -> Outcome {
+    pub(super) fn prepare(
+        &mut self,
+        name: &str,
+        types: &[TypeName],
+        text: &str,
+        source: &str,
+    ) -> Outcome {
         let types = types.iter().map(|ty| self.declared_type(ty));
         let planned = PlannedStatement::Session(SessionStatement::Prepare {
             name: name.to_owned(),
             types: types.collect::<Result<_>>()?,
             text: text.to_owned(),
+            source: source.to_owned(),
         });
         Ok((planned, Vec::new()))
     }

@@ -287,7 +287,18 @@ impl Parser<'_> {
         };
         self.expect_keyword("as")?;
         let text = self.preparable()?;
-        Ok(Statement::Prepare { name, types, text })
+        Ok(Statement::Prepare {
+            name,
+            types,
+            text,
+            source: self.whole_text(),
+        })
+    }
+
+    /// The text of the statement, with its semicolon if it has one.
+    fn whole_text(&self) -> String {
+        let end = if self.semicolon.is_some() { ";" } else { "" };
+        format!("{}{end}", self.text)
     }
 
     /// Returns the text of the remaining statement. Fails if it cannot be
@@ -377,6 +388,7 @@ impl Parser<'_> {
         Ok(Statement::Session(SessionStatement::Declare {
             name,
             text,
+            source: self.whole_text(),
             scroll,
             hold,
             binary,
