@@ -101,3 +101,6 @@ declare one insensitive cursor for select 1;
 declare two cursor for select * from pair;
 SELECT statement, is_scrollable FROM pg_cursors ORDER BY name;
 ROLLBACK;
+
+SET vacuum_cost_delay = 20.3;
+SHOW vacuum_cost_delay;

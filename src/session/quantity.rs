@@ -156,9 +156,13 @@ impl Quantity {
             return kept.to_owned();
         }
         let mut units = self.unit.accepted().iter();
-        let whole = |factor: &f64| (number / factor).fract() == 0.0;
+        // A fraction of a millisecond has no exact binary form.
+        let whole = |factor: &f64| {
+            let count = number / factor;
+            count.fract() == 0.0 || self.real && (count.round() / count - 1.0).abs() < 1e-8
+        };
         match units.find(|(_, factor)| whole(factor)) {
-            Some((unit, factor)) => format!("{}{unit}", number / factor),
+            Some((unit, factor)) => format!("{}{unit}", (number / factor).round()),
             None => kept.to_owned(),
         }
     }
