@@ -104,3 +104,9 @@ ROLLBACK;
 
 SET vacuum_cost_delay = 20.3;
 SHOW vacuum_cost_delay;
+
+-- A correlated subquery ends a recursion with UNION.
+WITH RECURSIVE evens (n) AS (SELECT 0 UNION SELECT n + 2 FROM evens)
+SELECT a, (SELECT n FROM evens WHERE n > a LIMIT 1) FROM pair ORDER BY a;
+WITH RECURSIVE ring (n) AS (VALUES (0) UNION SELECT (n + 1) % 3 FROM ring)
+SELECT a, (SELECT count(*) FROM ring WHERE n >= a) FROM pair ORDER BY a;

@@ -49,13 +49,13 @@ impl Endless {
 }
 
 /// Whether each row of a recursive table leads to another one. With UNION it may lead to one that
-/// is there already.
+/// is there already, so such a table counts only if it is cheap to compute again for each reader.
 fn recurses_unconditionally(common: &CommonTable) -> bool {
     let Body::SetOperation {
         operator: SetOperator::Union,
-        all: true,
+        all,
+        left,
         right,
-        ..
     } = &common.query.body
     else {
         return false;
@@ -63,7 +63,10 @@ fn recurses_unconditionally(common: &CommonTable) -> bool {
     let Body::Select(step) = &right.body else {
         return false;
     };
-    step.filter.is_none()
+    let starts_without_tables =
+        matches!(left.body, Body::Values(_)) || left.without_clauses().is_some();
+    (*all || starts_without_tables)
+        && step.filter.is_none()
         && matches!(step.from[..], [From::Common { common: read, .. }] if read == common.id)
         && !(step.projection.iter()).any(|column| walk::any(column, &Expression::is_set_call))
 }
