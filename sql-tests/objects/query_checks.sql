@@ -110,3 +110,8 @@ WITH RECURSIVE evens (n) AS (SELECT 0 UNION SELECT n + 2 FROM evens)
 SELECT a, (SELECT n FROM evens WHERE n > a LIMIT 1) FROM pair ORDER BY a;
 WITH RECURSIVE ring (n) AS (VALUES (0) UNION SELECT (n + 1) % 3 FROM ring)
 SELECT a, (SELECT count(*) FROM ring WHERE n >= a) FROM pair ORDER BY a;
+
+-- A recursion that nothing ends fails, also if its rows are only counted.
+SET work_mem = '1MB';
+SET temp_file_limit = '1MB';
+WITH RECURSIVE forever (n) AS (SELECT 1 UNION ALL SELECT n FROM forever) SELECT count(*) FROM forever;

@@ -48,6 +48,9 @@ const STATEMENT_PART: usize = 4;
 /// this number; those of all sessions together may use twice as much.
 const TEMPORARY_PART: u64 = 4;
 
+/// The size that a row of a recursive query counts as: that of a small row in PostgreSQL.
+const RECURSION_ROW_BYTES: u64 = 32;
+
 const MIB: usize = 1 << 20;
 
 /// Bytes per unit of `work_mem` and `temp_file_limit`.
@@ -341,6 +344,19 @@ impl Limits {
             true => node.check_available(more),
             false => Ok(()),
         }
+    }
+
+    /// Fails with 53400 if so many rows of a recursive query would not fit into the session's
+    /// temporary files. This also ends an endless recursion whose rows are not stored.
+    pub fn check_recursion(&self, rows: u64) -> Result<()> {
+        let limit = self.temporary_bytes.load(Ordering::Relaxed);
+        let rows_max = limit.max(STATEMENT_BYTES_MIN as u64) / RECURSION_ROW_BYTES;
+        if rows <= rows_max {
+            return Ok(());
+        }
+        let message = format!("a recursive query has more than {rows_max} rows");
+        Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .hint("Check that the recursion ends, or raise temp_file_limit."))
     }
 
     /// Adds bytes to the size of the session's temporary files. Fails with

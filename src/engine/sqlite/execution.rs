@@ -6,6 +6,7 @@
 //! in another variable until the step has failed.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -69,6 +70,8 @@ impl HashMemory {
 
 thread_local! {
     static JOIN_TABLES: RefCell<Vec<Rc<JoinTable>>> = const { RefCell::new(Vec::new()) };
+    /// The number of rows of each recursive common table since it last started.
+    static RECURSIONS: RefCell<BTreeMap<usize, u64>> = const { RefCell::new(BTreeMap::new()) };
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
     static GROUPS: RefCell<Option<Vec<Row>>> = const { RefCell::new(None) };
@@ -78,6 +81,7 @@ thread_local! {
 pub(super) struct Entered {
     outer: Option<Arc<Execution>>,
     outer_tables: Vec<Rc<JoinTable>>,
+    outer_recursions: BTreeMap<usize, u64>,
 }
 
 pub(super) fn enter(execution: Arc<Execution>) -> Entered {
@@ -85,6 +89,7 @@ pub(super) fn enter(execution: Arc<Execution>) -> Entered {
     Entered {
         outer: CURRENT.replace(Some(execution)),
         outer_tables: JOIN_TABLES.take(),
+        outer_recursions: RECURSIONS.take(),
     }
 }
 
@@ -92,8 +97,23 @@ impl Drop for Entered {
     fn drop(&mut self) {
         CURRENT.set(self.outer.take());
         JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
+        RECURSIONS.set(std::mem::take(&mut self.outer_recursions));
         GROUPS.set(None);
     }
+}
+
+/// Notes that the recursive common table with this number starts from its first row.
+pub(super) fn start_recursion(table: usize) {
+    RECURSIONS.with_borrow_mut(|all| all.insert(table, 0));
+}
+
+/// Counts a row of a recursive common table, and returns how many it has had.
+pub(super) fn count_recursion(table: usize) -> u64 {
+    RECURSIONS.with_borrow_mut(|all| {
+        let rows = all.entry(table).or_default();
+        *rows += 1;
+        *rows
+    })
 }
 
 /// Runs the body of a function. An error is stored for [`take_failure`].

@@ -52,6 +52,20 @@ pub fn register(connection: &Connection) -> rusqlite::Result<()> {
         let state = SqlState::INVALID_ROW_COUNT_IN_OFFSET;
         row_count(call, 0, state, "OFFSET must not be negative")
     })?;
+    connection.create_scalar_function("pyql_start_recursion", 1, VOLATILE, |call| {
+        execution::start_recursion(number(call).map_err(execution::fail)?);
+        Ok(-1_i64)
+    })?;
+    connection.create_scalar_function("pyql_count_recursion", 1, VOLATILE, |call| {
+        execution::with(|execution| {
+            let rows = execution::count_recursion(number(call)?);
+            execution
+                .context
+                .limits
+                .check_recursion(rows)
+                .map(|()| true)
+        })
+    })?;
     connection.create_aggregate_function("pyql_single", 1, STEADY, Single)
 }
 

@@ -319,6 +319,7 @@ fn render_as(
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
         endless: endless::Endless::default(),
+        counted_recursion: None,
         copied_before: copied_queries(),
     };
     let query = &*match form.hashes {
@@ -374,6 +375,8 @@ struct Renderer<'a> {
     /// The columns of the common tables rendered so far.
     common_columns: HashMap<CommonTableId, Vec<ItemColumn>>,
     endless: endless::Endless,
+    /// The common table whose recursive term is the next SELECT, which counts its rows.
+    counted_recursion: Option<CommonTableId>,
     /// The value of [`copied_queries`] when rendering began.
     copied_before: usize,
 }

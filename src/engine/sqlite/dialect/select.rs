@@ -143,7 +143,13 @@ impl Renderer<'_> {
             } if bare && !walk::names_common(left, common.id) && is_bare_select(right) => {
                 let word = if *all { "UNION ALL" } else { "UNION" };
                 let left = self.operand(left)?;
-                Ok(format!("{left} {word} {}", self.operand(right)?))
+                self.counted_recursion = Some(common.id);
+                let right = self.operand(right)?;
+                // SQLite evaluates the LIMIT whenever the recursion starts. It limits nothing.
+                Ok(format!(
+                    "{left} {word} {right} LIMIT pyql_start_recursion({})",
+                    common.id.0
+                ))
             }
             _ => Err(Error::unsupported("a recursive query of this form")),
         }
@@ -164,6 +170,7 @@ impl Renderer<'_> {
         distinct: bool,
         collated: bool,
     ) -> Result<String> {
+        let recursion = self.counted_recursion.take();
         let select = &*self.without_set_calls(select)?;
         let (from, filter) = self.source_rows(select)?;
         let mut columns = Vec::new();
@@ -189,6 +196,9 @@ impl Renderer<'_> {
             };
             if place == 0 && is_unseen_total(select) {
                 sql = format!("CASE WHEN count(*) >= 0 THEN {sql} END");
+            }
+            if let (0, Some(id)) = (place, recursion) {
+                sql = format!("CASE WHEN pyql_count_recursion({}) THEN {sql} END", id.0);
             }
             columns.push(format!("{sql} AS c{place}"));
         }
