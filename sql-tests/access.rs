@@ -4,6 +4,7 @@
 pub(crate) mod budgets;
 mod guests;
 mod names;
+mod routes;
 mod stored_code;
 
 use base64::Engine;
@@ -48,6 +49,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     }
     checks.names_stay().await;
     checks.stored_code().await;
+    checks.routes_act_for_their_caller().await;
     checks.locks_need_privileges().await;
     checks.wrong
 }

@@ -115,6 +115,7 @@ impl Checks<'_> {
         self.expect(&admin, &promote, "").await;
         self.expect(&eve, &function("act()", "NULL"), "").await;
         self.expect(&eve, TRAPS, "").await;
+        let console = self.console("admin", "abcd1234").await;
         for (act, state) in ACTS {
             let act = act.replace("{pid}", &process);
             self.expect(&eve, &function("act()", &act), "").await;
@@ -123,6 +124,7 @@ impl Checks<'_> {
                 self.expect(client, &format!("{way} /* {act} */"), state)
                     .await;
             }
+            self.routes_run_no_act(&console, &act, state).await;
         }
         self.expect(&admin, "SELECT promote('ann')", "").await;
         for (trap, way, state) in DEPUTIES {

@@ -1,5 +1,7 @@
 //! What joins may not do, and what other programs may not do to a database that has joined.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -56,7 +58,10 @@ async fn answers_of_endpoints_are_bounded() {
     let mut expanding = b"\x81\xa2Ok\x81\xa9Described\x81\xa6tables\xdd".to_vec();
     expanding.extend(count.to_be_bytes());
     expanding.resize(expanding.len() + count as usize, 0xa0);
+    let began = Instant::now();
     let closed = refusal(&ann, "127.0.0.1:1").await;
+    // A filtered port takes as long.
+    assert!(began.elapsed() >= Duration::from_secs(5));
     for (body, reason) in [
         (vec![0; 9 << 20], "too long"),
         (expanding, "too much memory"),
@@ -66,8 +71,9 @@ async fn answers_of_endpoints_are_bounded() {
         let address = answering(body).await;
         let told = refusal(&admin, &address).await;
         assert!(told.contains(reason), "{told}");
-        assert_eq!(refusal(&ann, &address).await, closed);
     }
+    let web_server = answering(b"<html>".to_vec()).await;
+    assert_eq!(refusal(&ann, &web_server).await, closed);
     let long = rmp_serde::to_vec_named(&json!({"Err": {"Failed": "x".repeat(50_000)}}));
     let told = refusal(&ann, &answering(long.expect("it is encoded")).await).await;
     assert!(told.contains("xxx") && told.len() < 3000, "{told}");
@@ -153,6 +159,11 @@ async fn join_tokens_are_limited_and_end() {
     let brief = issue(ANN, Some(json!({"seconds": 1}))).await;
     becomes(&ann, "SELECT expires < now() FROM pyql.join_tokens", "t").await;
     assert_eq!(status(&brief, "/cluster/shop/join").await, 401);
+    for _ in 0..100 {
+        issue(ANN, None).await;
+    }
+    let url = format!("{}/auth/token/join", place.node.url());
+    assert_eq!(ask("GET", &url, ANN, None).await.1["code"], "54000");
 }
 
 const WRITES: [&str; 4] = [
