@@ -21,7 +21,7 @@ use crate::catalog::{Catalog, Cluster, Counters, Place, Replica, ReplicaState};
 use crate::endpoint::CopySource;
 use crate::engine::sqlite::copy::discard;
 use crate::engine::sqlite::transfer::Source;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, SqlState};
 use crate::leader::cluster::DataCluster;
 use crate::leader::refused::dropped;
 use crate::types::Row;
@@ -181,18 +181,18 @@ async fn copy(
     let unusable = |reason: &dyn std::fmt::Display| {
         Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
     };
+    let failed = |fault| {
+        let message = "a replica cannot be copied; the leader's log says why";
+        Error::of_engine(SqlState::CANNOT_CONNECT_NOW, message, fault)
+    };
     let member = cluster.replicas.member(replica.id);
     let member = member.ok_or_else(|| unusable(&"it is not served yet"))?;
     let copying = member.endpoint.copy_out(job.begin("copying", "rows"));
     let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
     let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
-    let copy = copied.map_err(|fault| unusable(&fault))?;
+    let copy = copied.map_err(failed)?;
     let file = CopyFile(copy.path.clone());
-    member
-        .endpoint
-        .check()
-        .await
-        .map_err(|fault| unusable(&fault))?;
+    member.endpoint.check().await.map_err(failed)?;
     // The replica may have been ahead of the others, and lose the vote on its last entries.
     wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
     let now = cluster.replicas.replica(replica.id);
