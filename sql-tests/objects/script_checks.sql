@@ -82,3 +82,9 @@ CREATE FUNCTION wrong() RETURNS int LANGUAGE sql SET lock_timeout = 'soon' AS 'S
 
 DO $$DECLARE c CONSTANT refcursor; BEGIN OPEN c FOR SELECT 1; END$$;
 DO $$DECLARE c CURSOR FOR SELECT 1; BEGIN c := NULL; FOR r IN c LOOP END LOOP; ASSERT c IS NULL; END$$;
+
+-- Features that may be unsupported do not keep a routine from being created.
+CREATE PROCEDURE rarely_used() LANGUAGE plpgsql AS $$BEGIN
+    PERFORM COLLATION FOR ('a'::text);
+    PERFORM * FROM XMLTABLE('/a' PASSING '<a/>' COLUMNS b text);
+END$$;

@@ -133,6 +133,9 @@ impl Parser<'_> {
             };
             return self.function_item(call, calls.collect(), lateral);
         }
+        if self.is_keyword("xmltable") && self.mark_ahead(1, "(") {
+            return self.unsupported("XMLTABLE");
+        }
         self.table_or_function(lateral)
     }
 

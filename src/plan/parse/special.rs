@@ -122,6 +122,7 @@ impl Parser<'_> {
                 let keys = self.parenthesized(Self::expression)?;
                 return Ok(expr(place, Node::Grouping(keys)));
             }
+            "collation" if self.word(1) == Some("for") => return self.unsupported("COLLATION FOR"),
             "normalize" if followed_by_parenthesis => return self.unsupported("NORMALIZE"),
             "xmlelement" | "xmlforest" | "xmlconcat" | "xmlparse" | "xmlserialize"
             | "xmlexists" | "xmlpi" | "xmlroot"
