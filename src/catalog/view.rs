@@ -45,10 +45,13 @@ impl View {
             .any(|it| text::input(&it.1, &Type::Bool, Io::stored()).ok() == Some(Value::Bool(true)))
     }
 
-    pub fn uses_column(&self, table: TableId, column: ColumnId) -> bool {
+    /// Whether the query uses a column of a table, or that field of the table's row type.
+    pub fn uses_column(&self, table: &Table, column: ColumnId) -> bool {
+        let is_field = |oid| self.attributes.contains(&(oid, column.0));
         self.uses
-            .get(&table.0)
+            .get(&table.id.0)
             .is_some_and(|it| it.contains(&column))
+            || table.row_type_oid().is_some_and(is_field)
     }
 
     /// Whether the query names this relation or type.

@@ -175,6 +175,12 @@ impl Definer<'_> {
             Ok(_) => Err(error(SqlState::DUPLICATE_COLUMN, name, "already exists")),
             Err(_) => Ok(()),
         };
+        if let TypeAction::DropAttribute { name, .. } | TypeAction::SetAttributeType(name, _) =
+            action
+        {
+            let is_dropped = matches!(action, TypeAction::DropAttribute { .. });
+            self.expect_no_view_of_attribute(&old.defined, name, is_dropped)?;
+        }
         let mut declared: Vec<_> = old
             .defined
             .attributes()

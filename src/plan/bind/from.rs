@@ -596,7 +596,11 @@ fn using_item<'i>(
 }
 
 /// Returns the columns of a function in FROM.
-fn row_columns(call: &Expression, name: &str, alias: Option<&Alias>) -> Vec<OutputColumn> {
+pub(super) fn row_columns(
+    call: &Expression,
+    name: &str,
+    alias: Option<&Alias>,
+) -> Vec<OutputColumn> {
     let mut columns = call
         .ty
         .fields()

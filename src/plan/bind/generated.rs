@@ -152,7 +152,7 @@ impl Definer<'_> {
         if let Some((place, column)) = table.column_named(&name.text) {
             let of = self.shown(table.namespace, &table.name);
             let what = format!("column {} of table {of}", name.text);
-            self.drop_views_using(&what, cascade, |view| view.uses_column(table.id, column.id))?;
+            self.drop_views_using(&what, cascade, |view| view.uses_column(table, column.id))?;
             self.drop_triggers_of_column(table, column, &what, cascade)?;
             for sequence in self.owned_sequences(table.id) {
                 if sequence.owner == Some((table.id, column.id)) {

@@ -13,6 +13,7 @@ use crate::plan::query::RelationId;
 use crate::plan::syntax::{Expr, FromItem, Node, Place};
 use crate::plan::visit;
 use crate::types::id::{ColumnId, ObjectId};
+use crate::types::ty::Defined;
 use crate::types::{Type, Value};
 
 /// Identifies an expression in the text.
@@ -60,6 +61,9 @@ pub(super) struct NotedItem {
     pub(super) columns: Vec<(String, Type)>,
     /// Whether it is a function that refers to other items.
     pub(super) is_lateral: bool,
+    /// The composite types whose fields functions return as columns, each with the position of
+    /// its first column.
+    pub(super) composites: Vec<(usize, Arc<Defined>)>,
 }
 
 pub(super) fn key(expr: &Expr) -> Key {
@@ -132,11 +136,7 @@ impl Notes {
             .values()
             .filter_map(|it| Some((it.relation, it.table.as_ref()?)));
         let tables: HashMap<_, _> = tables.collect();
-        for used in self
-            .columns
-            .values()
-            .chain(self.compared.values().flatten().flatten())
-        {
+        for used in self.used_columns() {
             visit::columns(used, &mut |relation, at| {
                 if let Some(table) = tables.get(&relation) {
                     let column = table.columns.get(at).filter(|it| !it.hidden);
@@ -147,6 +147,30 @@ impl Notes {
             });
         }
         uses.split_off(&FIRST_USER_OID)
+    }
+
+    fn used_columns(&self) -> impl Iterator<Item = &Expression> {
+        let compared = self.compared.values().flatten().flatten();
+        self.columns.values().chain(compared)
+    }
+
+    /// The fields of composite types that the query selects, also as columns of functions.
+    pub(super) fn used_attributes(&self) -> BTreeSet<(u32, u16)> {
+        let mut fields = HashMap::new();
+        for item in self.items.values() {
+            for (start, ty) in &item.composites {
+                for ((number, ..), at) in ty.attributes().zip(*start..) {
+                    fields.insert((item.relation, at), (ty.oid, number));
+                }
+            }
+        }
+        let mut attributes = self.attributes.clone();
+        for used in self.used_columns() {
+            visit::columns(used, &mut |relation, at| {
+                attributes.extend(fields.get(&(relation, at)).copied());
+            });
+        }
+        attributes
     }
 
     /// The primary keys that the query relies on.

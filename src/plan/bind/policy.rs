@@ -225,6 +225,7 @@ impl Definer<'_> {
         let is_same = |oid: &u32| schemas[0].type_with(*oid) == schemas[1].type_with(*oid);
         if condition.uses.keys().any(|it| self.has_changed(*it))
             || !condition.types.iter().all(is_same)
+            || self.has_other_results(&condition.query)
             || schemas[0].extensions != schemas[1].extensions
         {
             let query = Analysed::stored(&condition.query, &self.binding)?;

@@ -10,6 +10,7 @@ use std::mem::{replace, take};
 use std::sync::Arc;
 
 use super::Binder;
+use super::from::row_columns;
 use super::notes::{NotedItem, place_of};
 use super::scope::Item;
 use crate::catalog::privilege::Privileges;
@@ -21,6 +22,7 @@ use crate::plan::query::{From, Query, RelationId};
 use crate::plan::syntax::{FromItem, Name, Path, Place};
 use crate::plan::{barrier, parse, visit};
 use crate::types::Type;
+use crate::types::ty::Defined;
 
 impl<'a> Binder<'a> {
     /// Finds a view that is not materialized, with its name and columns.
@@ -266,6 +268,7 @@ impl<'a> Binder<'a> {
                 })
                 .collect(),
             is_lateral,
+            composites: composites(from),
         };
         self.notes
             .get_or_insert_default()
@@ -273,4 +276,30 @@ impl<'a> Binder<'a> {
             .insert(place_of(written), noted);
         Ok(())
     }
+}
+
+/// See [`NotedItem::composites`].
+fn composites(from: &From) -> Vec<(usize, Arc<Defined>)> {
+    let From::Function {
+        call,
+        more,
+        columns,
+        ..
+    } = from
+    else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    let mut start = 0;
+    for call in std::iter::once(call).chain(more) {
+        let end = start + row_columns(call, "", None).len();
+        if let Type::Defined(ty) = &call.ty
+            && call.is_spread()
+            && end <= columns.len()
+        {
+            found.push((start, Arc::clone(ty)));
+        }
+        start = end;
+    }
+    found
 }

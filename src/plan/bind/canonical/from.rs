@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::plan::bind::notes::{NotedItem, place_of};
 use crate::plan::parse::MAX_IDENTIFIER_BYTES;
 use crate::plan::syntax::{Alias, Expr, FromItem, JoinCondition, Name, Node, Place};
+use crate::types::Type;
 
 impl Rewriter<'_> {
     /// Names the relations of an item and their columns. Collects the old and new aliases.
@@ -82,12 +83,7 @@ impl Rewriter<'_> {
             .as_ref()
             .and_then(|old| Some((old, self.binding.schema.heading(old.id)?)));
         let Some((old, new)) = tables else {
-            return noted
-                .columns
-                .iter()
-                .enumerate()
-                .map(|(at, (name, _))| (Some(at), name.clone()))
-                .collect();
+            return self.derived_columns(noted);
         };
         let columns = new
             .visible()
@@ -96,6 +92,30 @@ impl Rewriter<'_> {
                 at => (at, column.name.clone()),
             });
         columns.collect()
+    }
+
+    /// The same for a subquery or function. The alias of a function names its columns by position,
+    /// so it must follow the fields that a composite result has gained and lost.
+    fn derived_columns(&self, noted: &NotedItem) -> Vec<(Option<usize>, String)> {
+        let listed = noted.columns.iter().enumerate();
+        let mut columns: Vec<_> = listed.map(|(at, it)| (Some(at), it.0.clone())).collect();
+        for (start, old) in noted.composites.iter().rev() {
+            let Some(Type::Defined(new)) = self.binding.schema.type_with(old.oid) else {
+                continue;
+            };
+            let current = new.attributes().map(|(number, field, _)| {
+                let found = old.attributes().zip(*start..).find(|it| it.0.0 == number);
+                match found {
+                    // The alias has given it another name.
+                    Some(((_, before, _), at)) if noted.columns[at].0 != before => {
+                        (Some(at), noted.columns[at].0.clone())
+                    }
+                    _ => (found.map(|it| it.1), field.to_owned()),
+                }
+            });
+            columns.splice(*start..*start + old.attributes().count(), current);
+        }
+        columns
     }
 
     pub(super) fn item(&mut self, item: &mut FromItem) -> Result<()> {

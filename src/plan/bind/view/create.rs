@@ -150,7 +150,7 @@ impl Definer<'_> {
             uses,
             types: query.notes.user_types(&self.schema),
             keys: query.notes.keys(),
-            attributes: query.notes.attributes.clone(),
+            attributes: query.notes.used_attributes(),
             base: base.map_err(|which| format!("Views {which} are not automatically updatable.")),
             query: query.text,
         })

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::change::SchemaChange;
+use crate::catalog::routine::called_in;
 use crate::catalog::schema::{Column, Table, View};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::bind::canonical::Analysed;
@@ -10,6 +11,7 @@ use crate::plan::bind::define::Definer;
 use crate::plan::bind::drop::{SEVERAL, has_dependents};
 use crate::plan::syntax::Drop;
 use crate::types::id::{ObjectId, TableId};
+use crate::types::ty::Defined;
 
 impl Definer<'_> {
     pub(in crate::plan::bind) fn drop_views(&mut self, drop: &Drop, kind: &str) -> Result<()> {
@@ -133,7 +135,7 @@ impl Definer<'_> {
             .schema
             .views
             .values()
-            .find(|it| it.uses_column(table.id, column.id))
+            .find(|it| it.uses_column(table, column.id))
         else {
             return Ok(());
         };
@@ -171,10 +173,15 @@ impl Definer<'_> {
                     .types
                     .iter()
                     .all(|oid| self.schema.type_with(*oid) == self.binding.schema.type_with(*oid))
+                && !self.has_other_results(&view.query)
             {
                 continue;
             }
-            let query = Analysed::stored(&view.query, &self.binding)?;
+            let query = match Analysed::stored(&view.query, &self.binding) {
+                // One that was broken before must not keep others from changing the schema.
+                Err(error) if error.state().class() == *b"42" => continue,
+                query => query?,
+            };
             match self.define_view(&query, &heading, view.kind.clone()) {
                 Err(error) if error.state().class() == *b"42" => {
                     let message = format!(
@@ -200,6 +207,33 @@ impl Definer<'_> {
             )
         });
         old != new || old == (None, None)
+    }
+
+    /// Whether the statement has changed the result type of a routine that a stored text calls.
+    pub(in crate::plan::bind) fn has_other_results(&self, text: &str) -> bool {
+        let before = self.binding.schema;
+        called_in(text)
+            .filter_map(|id| before.routines.get(&id))
+            .any(|it| before.type_with(it.result) != self.schema.type_with(it.result))
+    }
+
+    /// Fails if a view uses an attribute of a composite type that is to be dropped or changed.
+    pub(in crate::plan::bind) fn expect_no_view_of_attribute(
+        &mut self,
+        ty: &Defined,
+        name: &str,
+        is_dropped: bool,
+    ) -> Result<()> {
+        let Some((number, ..)) = ty.attributes().find(|it| it.1 == name) else {
+            return Ok(());
+        };
+        let uses = |view: &View| view.attributes.contains(&(ty.oid, number));
+        if !is_dropped && self.schema.views.values().any(|it| uses(it)) {
+            let message = "cannot alter type of a column used by a view or rule";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let what = format!("column {name} of composite type {}", ty.name);
+        self.drop_views_using(&what, false, uses)
     }
 
     /// Replaces several notices about CASCADE by one, as PostgreSQL does.
