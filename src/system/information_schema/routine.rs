@@ -156,6 +156,8 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
         "action_timing",
         "action_order",
         "action_condition",
+        "action_reference_old_table",
+        "action_reference_new_table",
     ];
     let mut rows = Vec::new();
     for (table, trigger) in view.schema.all_triggers() {
@@ -179,6 +181,7 @@ pub(super) fn triggers(view: &CatalogView) -> Rows {
                 int(order as u64),
                 optional(routine_text::condition(trigger, table, &view.context, false).as_deref()),
             ]);
+            row.extend(trigger.options.transition_tables().map(optional));
             rows.push(row);
         }
     }

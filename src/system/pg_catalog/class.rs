@@ -8,6 +8,7 @@ use super::super::relation::Rows;
 use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
 use crate::catalog::index_method::{IndexMethod, OperatorClass};
 use crate::catalog::properties::Collation;
+use crate::catalog::schema::FIRST_USER_OID;
 use crate::catalog::schema::{Column, CommentTarget, IndexKey, Namespace, Sequence, Table};
 use crate::catalog::user_type::UserType;
 use crate::plan::bind;
@@ -161,7 +162,7 @@ impl Class<'_> {
         } else {
             'p'
         };
-        let identity = if matches!(self.kind, 'r' | 'm') {
+        let identity = if matches!(self.kind, 'r' | 'm') && self.oid >= FIRST_USER_OID {
             'd'
         } else {
             'n'

@@ -1,0 +1,14 @@
+-- Definitions that PostgreSQL refuses, and what the catalogs show of similar ones.
+\set VERBOSITY sqlstate
+SET client_min_messages = warning;
+
+CREATE TABLE item (id int PRIMARY KEY, name text, price int CONSTRAINT positive CHECK (price > 0));
+CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE TRIGGER changed AFTER UPDATE ON item REFERENCING OLD TABLE AS before NEW TABLE AS after EXECUTE FUNCTION nothing();
+SELECT trigger_name, action_reference_old_table, action_reference_new_table FROM information_schema.triggers;
+SELECT relname, relreplident FROM pg_class WHERE relname IN ('item', 'pg_type') ORDER BY 1;
+CREATE DOMAIN grade AS int;
+CREATE DOMAIN grades AS grade[];
+CREATE TABLE pupil (grades grades);
+INSERT INTO pupil VALUES ('{1}');
+SELECT pg_typeof(grades[1]) FROM pupil;
