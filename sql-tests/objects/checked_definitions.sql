@@ -12,3 +12,11 @@ CREATE DOMAIN grades AS grade[];
 CREATE TABLE pupil (grades grades);
 INSERT INTO pupil VALUES ('{1}');
 SELECT pg_typeof(grades[1]) FROM pupil;
+
+-- LIKE copies comments, and its checks are valid.
+ALTER TABLE item ADD CONSTRAINT named CHECK (name <> '') NOT VALID;
+COMMENT ON CONSTRAINT positive ON item IS 'of the check';
+COMMENT ON INDEX item_pkey IS 'of the key';
+CREATE TABLE ware (LIKE item INCLUDING ALL);
+SELECT conname, convalidated, obj_description(oid, 'pg_constraint'), obj_description(conindid, 'pg_class')
+FROM pg_constraint WHERE conrelid = 'ware'::regclass ORDER BY 1;

@@ -614,6 +614,7 @@ impl Draft {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
+            commented_key: None,
             is_partitioned: false,
         }
     }

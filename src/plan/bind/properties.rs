@@ -163,7 +163,7 @@ impl Definer<'_> {
         }
     }
 
-    fn copy_comment(&mut self, from: CommentTarget, to: CommentTarget) {
+    pub(super) fn copy_comment(&mut self, from: CommentTarget, to: CommentTarget) {
         self.comments
             .extend(self.schema.comments.get(&from).map(|it| (to, it.clone())));
     }

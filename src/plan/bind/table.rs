@@ -8,7 +8,7 @@ use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence, next_value_text};
 use crate::catalog::change::SchemaChange;
 use crate::catalog::schema::{
-    Column, CommentTarget, Identity, IndexKey, PrimaryKey, Sequence, Table,
+    Check, Column, CommentTarget, Identity, IndexKey, PrimaryKey, Sequence, Table,
 };
 use crate::error::{Error, Result, SqlState};
 use crate::plan::coerce::{self, Strength};
@@ -19,7 +19,7 @@ use crate::plan::syntax::{
     TableElement,
 };
 use crate::types::Type;
-use crate::types::id::{ColumnId, TableId};
+use crate::types::id::{ColumnId, ObjectId, TableId};
 
 /// The maximum number of columns of a table, as in PostgreSQL.
 pub(super) const MAX_COLUMNS: usize = 1600;
@@ -34,6 +34,8 @@ pub(super) struct Draft {
     pub(super) constraints: Vec<TableConstraint>,
     /// Indexes copied by LIKE … INCLUDING INDEXES.
     pub(super) copied: Vec<crate::catalog::schema::Index>,
+    /// The primary key whose comment LIKE copies.
+    pub(super) commented_key: Option<ObjectId>,
     /// Whether it is a new table with PARTITION BY.
     pub(super) is_partitioned: bool,
 }
@@ -96,6 +98,7 @@ impl Definer<'_> {
             defaults: Vec::new(),
             constraints: Vec::new(),
             copied: Vec::new(),
+            commented_key: None,
             is_partitioned: false,
         }
     }
@@ -406,19 +409,27 @@ impl Definer<'_> {
             draft.edit().columns.push(column);
         }
         if options.contains(&LikeOption::Constraints) {
-            for check in &source.checks {
-                let id = self.object();
-                self.names().take_constraint(&check.name);
-                draft.edit().checks.push(crate::catalog::schema::Check {
-                    id,
-                    ..check.clone()
-                });
-            }
+            self.like_checks(draft, &source, options);
         }
         if options.contains(&LikeOption::Indexes) {
             self.like_indexes(draft, &source, &renumbered, options);
         }
         Ok(())
+    }
+
+    fn like_checks(&mut self, draft: &mut Draft, source: &Table, options: &[LikeOption]) {
+        for check in &source.checks {
+            let id = self.object();
+            self.names().take_constraint(&check.name);
+            let [from, to] = [check.id, id].map(CommentTarget::Constraint);
+            self.copy_remarks(from, to, options);
+            // The new table has no rows that could violate it.
+            draft.edit().checks.push(Check {
+                id,
+                not_valid: false,
+                ..check.clone()
+            });
+        }
     }
 
     fn like_indexes(
@@ -435,6 +446,7 @@ impl Definer<'_> {
             ..
         } = &source.key
         {
+            draft.commented_key = options.contains(&LikeOption::Comments).then_some(*id);
             let names = |ids: &[ColumnId]| {
                 let columns = ids.iter().filter_map(|id| source.column(*id));
                 let names = columns.map(|column| Name {
@@ -481,6 +493,11 @@ impl Definer<'_> {
     fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
         for constraint in in_order(std::mem::take(&mut draft.constraints)) {
             self.draft_constraint(&mut draft, &constraint)?;
+        }
+        if let (Some(model), PrimaryKey::Declared { id, .. }) =
+            (draft.commented_key, &draft.table.key)
+        {
+            self.copy_comment(CommentTarget::Relation(model), CommentTarget::Relation(*id));
         }
         for mut index in std::mem::take(&mut draft.copied) {
             let names = super::index::key_names(&draft.table, &index, &self.schema);

@@ -41,11 +41,6 @@ impl Definer<'_> {
             path,
             &[Constraints, Defaults, Generated, Indexes, Storage],
         )?;
-        draft
-            .edit()
-            .checks
-            .iter_mut()
-            .for_each(|it| it.not_valid = false);
         Ok(())
     }
 
