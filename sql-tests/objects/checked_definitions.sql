@@ -20,3 +20,23 @@ COMMENT ON INDEX item_pkey IS 'of the key';
 CREATE TABLE ware (LIKE item INCLUDING ALL);
 SELECT conname, convalidated, obj_description(oid, 'pg_constraint'), obj_description(conindid, 'pg_class')
 FROM pg_constraint WHERE conrelid = 'ware'::regclass ORDER BY 1;
+
+-- Partitions.
+CREATE TABLE sale (item int REFERENCES item, day int) PARTITION BY LIST (day);
+CREATE TABLE sale_1 PARTITION OF sale FOR VALUES IN (1) PARTITION BY LIST (item);
+CREATE TABLE sale_1_1 PARTITION OF sale_1 FOR VALUES IN (1);
+DO $$ BEGIN
+  ALTER TABLE sale_1 ALTER CONSTRAINT sale_item_fkey DEFERRABLE;
+EXCEPTION WHEN OTHERS THEN RAISE WARNING 'refused';
+END $$;
+CREATE INDEX of_day ON ONLY sale_1 (item);
+CREATE INDEX of_all ON sale (item);
+SELECT indexrelid::regclass::text, indisvalid, inhparent::regclass
+FROM pg_index LEFT JOIN pg_inherits ON inhrelid = indexrelid WHERE indrelid::regclass::text LIKE 'sale%' ORDER BY 1;
+DROP INDEX of_all;
+CREATE TABLE root (id int PRIMARY KEY);
+CREATE TABLE branch (id int REFERENCES root) PARTITION BY LIST (id);
+ALTER TABLE branch ATTACH PARTITION root DEFAULT;
+CREATE TABLE twig (id int);
+CREATE TRIGGER added AFTER INSERT ON twig REFERENCING NEW TABLE AS added FOR EACH ROW EXECUTE FUNCTION nothing();
+ALTER TABLE branch ATTACH PARTITION twig DEFAULT;

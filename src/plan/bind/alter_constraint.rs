@@ -198,6 +198,19 @@ impl Definer<'_> {
                 ),
             ));
         };
+        if self
+            .schema
+            .object_lineage(table.id, key.id)
+            .nth(1)
+            .is_some()
+        {
+            let message = format!(
+                "cannot alter constraint \"{}\" on relation \"{}\"",
+                key.name, table.name
+            );
+            let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+            return Err(error.hint("You may alter the constraint it derives from, instead."));
+        }
         let mut key = key.clone();
         let (deferrable, initially_deferred) = deferral.unwrap_or((false, false));
         if (key.deferrable, key.initially_deferred) == (deferrable, initially_deferred) {

@@ -147,6 +147,7 @@ impl Definer<'_> {
         let bound = self.partition_bound(parent, &table.name, written)?;
         self.expect_same_columns(parent, table)?;
         self.expect_same_constraints(parent, table)?;
+        self.expect_attachable(parent, table)?;
         let default = self.schema.default_partition(parent.id);
         self.edit_partitioning(table.id, |it| it.parent = Some((parent.id, bound)))?;
         let lowest = self

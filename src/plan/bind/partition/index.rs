@@ -19,13 +19,16 @@ impl Definer<'_> {
         parent: &Table,
         table: &Arc<Table>,
         model: &Index,
+        is_joining: bool,
     ) -> Result<ObjectId> {
         let (mut index, taken) = (
             moved(model, parent, table),
             self.schema.partitioning_of(table.id).inherited,
         );
+        // As in PostgreSQL, only a new index of the parent adopts one that some partitions lack.
         let is_free = |it: &Index| {
-            !taken.contains_key(&it.id) && self.schema.is_index_complete(table.id, it.id)
+            !taken.contains_key(&it.id)
+                && (!is_joining || self.schema.is_index_complete(table.id, it.id))
         };
         if let Some(own) = all_indexes(table)
             .iter()

@@ -117,7 +117,7 @@ impl Definer<'_> {
         }
         for index in all_indexes(&parent) {
             if (is_joining || self.is_new(index.id)) && self.schema.heir(id, index.id).is_none() {
-                let own = self.inherit_index(&parent, &self.current(id)?, &index)?;
+                let own = self.inherit_index(&parent, &self.current(id)?, &index, is_joining)?;
                 self.link(id, own, index.id)?;
             }
         }

@@ -237,6 +237,33 @@ impl Definer<'_> {
         Ok(())
     }
 
+    /// Fails if a table has a role or a trigger that a partition of `parent` cannot have.
+    pub(super) fn expect_attachable(&self, parent: &Table, table: &Table) -> Result<()> {
+        let name = &table.name;
+        let tree = self.schema.partition_tree(table.id);
+        let mut triggers = self.schema.triggers_of(table.id).iter();
+        let message = if let Some(key) = parent
+            .foreign_keys
+            .iter()
+            .find(|it| tree.contains(&it.parent))
+        {
+            format!(
+                "cannot attach table \"{name}\" as a partition because it is referenced by foreign key \"{}\"",
+                key.name
+            )
+        } else if let Some(trigger) =
+            triggers.find(|it| it.is_for_rows && it.options.has_transition_tables())
+        {
+            format!(
+                "trigger \"{}\" prevents table \"{name}\" from becoming a partition",
+                trigger.name
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    }
+
     /// Fails unless a table has the NOT NULL constraints and the checks of its future parent.
     pub(super) fn expect_same_constraints(&self, parent: &Table, table: &Table) -> Result<()> {
         if let Some(name) = nullable_column(parent, table) {
