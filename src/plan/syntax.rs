@@ -9,6 +9,7 @@ mod cascade;
 mod clause;
 mod drop;
 mod extension;
+mod index;
 mod namespace;
 mod operands;
 mod partition;
@@ -23,11 +24,12 @@ mod write;
 use super::statement::{
     AdminStatement, ExplainFormat, SessionStatement, TransactionStatement as Transaction,
 };
-use crate::catalog::index_method::Parameters;
+
 use crate::catalog::schema::Action;
 use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
+pub use index::{CreateIndex, KeyOptions};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use rights::{
@@ -509,6 +511,7 @@ pub struct ColumnConstraint {
     pub name: Option<Name>,
     pub place: Place,
     pub kind: ColumnConstraintKind,
+    pub no_inherit: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -536,6 +539,7 @@ pub struct TableConstraint {
     pub place: Place,
     pub kind: TableConstraintKind,
     pub not_valid: bool,
+    pub no_inherit: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -563,16 +567,6 @@ pub enum TableConstraintKind {
     Exclude(Box<CreateIndex>, Vec<String>, KeyOptions),
 }
 
-/// The options of a primary key or unique constraint.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct KeyOptions {
-    pub parameters: Parameters,
-    pub nulls_not_distinct: bool,
-    pub include: Vec<Name>,
-    pub deferrable: bool,
-    pub initially_deferred: bool,
-}
-
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reference {
     pub table: Path,
@@ -594,23 +588,6 @@ pub struct CreateTableAs {
     pub columns: Vec<Name>,
     pub query: Query,
     pub with_data: bool,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct CreateIndex {
-    pub name: Option<Name>,
-    pub table: Path,
-    pub only: bool,
-    pub if_not_exists: bool,
-    pub unique: bool,
-    pub nulls_not_distinct: bool,
-    pub columns: Vec<SortItem>,
-    pub include: Vec<Name>,
-    pub filter: Option<Expr>,
-    pub method: Option<Name>,
-    /// For each column the operator class that it names.
-    pub classes: Vec<Option<(Path, Parameters)>>,
-    pub parameters: Parameters,
 }
 
 #[derive(Clone, Debug, PartialEq)]

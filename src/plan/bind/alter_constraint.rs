@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::constraint::{column_ids, constraint_names};
+use super::constraint::{column_ids, constraint_names, expect_inheritable};
 use super::define::{Definer, TABLE_RELATION};
 use super::table::Draft;
 use crate::catalog::change::SchemaChange;
@@ -23,6 +23,7 @@ impl Definer<'_> {
         table: &Arc<Table>,
         constraint: &TableConstraint,
     ) -> Result<()> {
+        expect_inheritable(constraint, table, self.schema.is_partitioned(table.id))?;
         let given = constraint.name.as_ref();
         match &constraint.kind {
             TableConstraintKind::PrimaryKey { columns, options } => {

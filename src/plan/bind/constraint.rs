@@ -30,6 +30,7 @@ impl Definer<'_> {
     ) -> Result<()> {
         let name = constraint.name.as_ref();
         let table = &draft.table;
+        expect_inheritable(constraint, table, draft.is_partitioned)?;
         match &constraint.kind {
             TableConstraintKind::PrimaryKey { columns, options } => {
                 if table.primary_key().is_some() {
@@ -433,6 +434,20 @@ fn keeps_generated(table: &Table, columns: &[ColumnId], reference: &Reference) -
     let message =
         format!("invalid ON {event} action for foreign key constraint containing generated column");
     Err(Error::new(SqlState::SYNTAX_ERROR, message))
+}
+
+/// Fails for NO INHERIT on a partitioned table, whose rows are all in its partitions.
+pub(super) fn expect_inheritable(
+    constraint: &TableConstraint,
+    table: &Table,
+    is_partitioned: bool,
+) -> Result<()> {
+    if !constraint.no_inherit || !is_partitioned {
+        return Ok(());
+    }
+    let name = &table.name;
+    let message = format!("cannot add NO INHERIT constraint to partitioned table \"{name}\"");
+    Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message))
 }
 
 pub(super) fn no_unique_key(parent: &Table) -> Error {

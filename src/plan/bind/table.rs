@@ -259,6 +259,7 @@ impl Definer<'_> {
                     place: constraint.place,
                     kind,
                     not_valid: false,
+                    no_inherit: constraint.no_inherit,
                 });
             }
         }
@@ -467,6 +468,7 @@ impl Definer<'_> {
                     },
                 },
                 not_valid: false,
+                no_inherit: false,
             });
         }
         for index in &source.indexes {

@@ -189,6 +189,7 @@ impl Parser<'_> {
         if let Some(deferral) = self.deferral()? {
             return self.defer_last(before, deferral, place);
         }
+        let mut no_inherit = false;
         let kind = if self.take_keywords(&["not", "null"]) {
             ColumnConstraintKind::NotNull
         } else if self.take_keyword("null") {
@@ -199,7 +200,7 @@ impl Parser<'_> {
             self.generated()?
         } else if self.take_keyword("check") {
             let mut condition = self.parenthesized(Self::expression)?;
-            self.take_keywords(&["no", "inherit"]);
+            no_inherit = self.take_keywords(&["no", "inherit"]);
             match (condition.pop(), condition.is_empty()) {
                 (Some(condition), true) => ColumnConstraintKind::Check(condition),
                 _ => return self.unexpected(),
@@ -229,7 +230,12 @@ impl Parser<'_> {
         } else {
             return Ok(None);
         };
-        Ok(Some(ColumnConstraint { name, place, kind }))
+        Ok(Some(ColumnConstraint {
+            name,
+            place,
+            kind,
+            no_inherit,
+        }))
     }
 
     /// Applies DEFERRABLE and similar attributes to the preceding constraint.
@@ -386,23 +392,26 @@ impl Parser<'_> {
             Some("exclude") => self.exclude_constraint()?,
             _ => return self.unexpected(),
         };
-        let not_valid = self.constraint_attributes(&mut kind)?;
+        let (not_valid, no_inherit) = self.constraint_attributes(&mut kind)?;
         Ok(TableConstraint {
             name,
             place,
             kind,
             not_valid,
+            no_inherit,
         })
     }
 
     /// Parses NOT VALID, NO INHERIT and deferral after a constraint. Returns
-    /// whether NOT VALID was specified.
-    fn constraint_attributes(&mut self, kind: &mut TableConstraintKind) -> Result<bool> {
+    /// whether NOT VALID and NO INHERIT were specified.
+    fn constraint_attributes(&mut self, kind: &mut TableConstraintKind) -> Result<(bool, bool)> {
         let mut not_valid = false;
+        let mut no_inherit = false;
         loop {
             if self.take_keywords(&["not", "valid"]) {
                 not_valid = true;
             } else if self.take_keywords(&["no", "inherit"]) {
+                no_inherit = true;
             } else if let Some((deferrable, deferred)) = self.deferral()? {
                 match kind {
                     TableConstraintKind::ForeignKey { reference, .. } => {
@@ -428,7 +437,16 @@ impl Parser<'_> {
                 break;
             }
         }
-        Ok(not_valid)
+        let is_check = matches!(kind, TableConstraintKind::Check(_));
+        let is_foreign = matches!(kind, TableConstraintKind::ForeignKey { .. });
+        let message = if no_inherit && !is_check {
+            "only CHECK constraints can be marked NO INHERIT"
+        } else if not_valid && !is_check && !is_foreign {
+            "only CHECK and FOREIGN KEY constraints can be marked NOT VALID"
+        } else {
+            return Ok((not_valid, no_inherit));
+        };
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
 
     fn key_columns(&mut self) -> Result<(Vec<Name>, KeyOptions)> {
