@@ -30,6 +30,7 @@ mod rights;
 mod role;
 mod routine;
 mod script;
+mod sequence;
 mod special;
 mod storage;
 mod temporary;

@@ -1,6 +1,6 @@
 //! CREATE TABLE and CREATE TABLE AS.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::define::Definer;
@@ -61,6 +61,7 @@ impl Definer<'_> {
         if let Some((parent, _)) = &create.partition_of {
             self.draft_partition(&mut draft, parent)?;
         }
+        expect_distinct_columns(&create.elements)?;
         for element in &create.elements {
             match element {
                 TableElement::Column(definition) if create.partition_of.is_some() => {
@@ -587,6 +588,20 @@ impl Definer<'_> {
         self.fill = Some(Box::new(query));
         Ok("SELECT")
     }
+}
+
+/// Fails if a column is listed twice, which for a partition is no second column.
+fn expect_distinct_columns(elements: &[TableElement]) -> Result<()> {
+    let mut names = HashSet::new();
+    for element in elements {
+        if let TableElement::Column(column) = element
+            && !names.insert(&column.name.text)
+        {
+            let message = format!("column \"{}\" specified more than once", column.name.text);
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the integer type of `serial` and similar types.

@@ -497,11 +497,13 @@ fn copy_options(copy: &Copy, direction: CopyDirection) -> Result<Planned> {
         ));
     }
     let default_null = if csv { "" } else { "\\N" };
+    let null = copy.null.as_deref().unwrap_or(default_null);
+    check_null_text(null, delimiter, csv.then_some(quote))?;
     Ok(Planned {
         direction,
         format: copy.format,
         delimiter,
-        null: copy.null.clone().unwrap_or_else(|| default_null.to_owned()),
+        null: null.to_owned(),
         header: copy.header,
         encoding: copy.encoding,
         forced: Default::default(),
@@ -509,6 +511,22 @@ fn copy_options(copy: &Copy, direction: CopyDirection) -> Result<Planned> {
         quote,
         escape,
     })
+}
+
+/// Fails if the text that stands for NULL could not be read back as one field.
+fn check_null_text(null: &str, delimiter: u8, quote: Option<u8>) -> Result<()> {
+    if null.contains(['\n', '\r']) {
+        let message = "COPY null representation cannot use newline or carriage return";
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    let message = if null.as_bytes().contains(&delimiter) {
+        "COPY delimiter must not appear in the NULL specification"
+    } else if quote.is_some_and(|it| null.as_bytes().contains(&it)) {
+        "CSV quote character must not appear in the NULL specification"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
 }
 
 fn column(name: &str, ty: Type) -> OutputColumn {

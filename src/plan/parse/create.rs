@@ -256,7 +256,7 @@ impl Parser<'_> {
                 options.deferrable = deferrable;
                 options.initially_deferred = initially_deferred;
             }
-            Some(_) => {
+            _ => {
                 let clause = match (deferrable, initially_deferred) {
                     (_, true) => "INITIALLY DEFERRED",
                     (true, _) => "DEFERRABLE",
@@ -264,7 +264,6 @@ impl Parser<'_> {
                 };
                 return Err(self.failure(place, format!("misplaced {clause} clause")));
             }
-            None => {}
         }
         self.column_constraint(before)
     }
@@ -308,16 +307,20 @@ impl Parser<'_> {
         let mut deferrable = None;
         let mut deferred = None;
         loop {
-            if self.take_keywords(&["not", "deferrable"]) {
-                deferrable = Some(false);
+            let place = self.place();
+            let (property, value) = if self.take_keywords(&["not", "deferrable"]) {
+                (&mut deferrable, false)
             } else if self.take_keyword("deferrable") {
-                deferrable = Some(true);
+                (&mut deferrable, true)
             } else if self.take_keywords(&["initially", "deferred"]) {
-                deferred = Some(true);
+                (&mut deferred, true)
             } else if self.take_keywords(&["initially", "immediate"]) {
-                deferred = Some(false);
+                (&mut deferred, false)
             } else {
                 break;
+            };
+            if property.replace(value) == Some(!value) {
+                return Err(self.failure(place, "conflicting constraint properties"));
             }
         }
         if deferrable == Some(false) && deferred == Some(true) {
@@ -498,15 +501,19 @@ impl Parser<'_> {
             deferrable: false,
             initially_deferred: false,
         };
+        let mut has_delete = false;
+        let mut has_update = false;
         loop {
             if self.take_keyword("match") {
                 match self.take_one_of(&["full", "simple"]) {
                     Some(kind) => reference.match_full = kind == "full",
                     None => return self.unsupported("MATCH PARTIAL"),
                 }
-            } else if self.take_keywords(&["on", "delete"]) {
+            } else if !has_delete && self.take_keywords(&["on", "delete"]) {
+                has_delete = true;
                 (reference.on_delete, reference.delete_columns) = self.action()?;
-            } else if self.take_keywords(&["on", "update"]) {
+            } else if !has_update && self.take_keywords(&["on", "update"]) {
+                has_update = true;
                 let (action, columns) = self.action()?;
                 if !columns.is_empty() {
                     let message = format!(
@@ -547,7 +554,7 @@ impl Parser<'_> {
     pub(super) fn create_index(&mut self, unique: bool) -> Result<Statement> {
         self.take_keyword("concurrently");
         let if_not_exists = self.if_not_exists();
-        let name = if self.is_keyword("on") {
+        let name = if self.is_keyword("on") && !if_not_exists {
             None
         } else {
             Some(self.name()?)
@@ -579,78 +586,5 @@ impl Parser<'_> {
             classes,
             parameters,
         })))
-    }
-
-    /// Parses the options of CREATE or ALTER SEQUENCE, in any order.
-    pub(super) fn sequence_options(&mut self) -> Result<Vec<SequenceOption>> {
-        let mut options = Vec::new();
-        while let Some(word) = self.word(0) {
-            let option = match word {
-                "as" => {
-                    self.advance();
-                    SequenceOption::Type(self.type_name()?)
-                }
-                "start" => {
-                    self.advance();
-                    self.take_keyword("with");
-                    SequenceOption::Start(self.signed_integer()?)
-                }
-                "restart" => {
-                    self.advance();
-                    let given = self.take_keyword("with")
-                        || matches!(self.token(0), Token::Integer(_) | Token::Operator(_));
-                    SequenceOption::Restart(if given {
-                        Some(self.signed_integer()?)
-                    } else {
-                        None
-                    })
-                }
-                "increment" => {
-                    self.advance();
-                    self.take_keyword("by");
-                    SequenceOption::Increment(self.signed_integer()?)
-                }
-                "minvalue" => {
-                    self.advance();
-                    SequenceOption::Min(Some(self.signed_integer()?))
-                }
-                "maxvalue" => {
-                    self.advance();
-                    SequenceOption::Max(Some(self.signed_integer()?))
-                }
-                "cache" => {
-                    self.advance();
-                    SequenceOption::Cache(self.signed_integer()?)
-                }
-                "cycle" => {
-                    self.advance();
-                    SequenceOption::Cycle(true)
-                }
-                "no" => {
-                    self.advance();
-                    match self.take_one_of(&["minvalue", "maxvalue", "cycle"]) {
-                        Some("minvalue") => SequenceOption::Min(None),
-                        Some("maxvalue") => SequenceOption::Max(None),
-                        Some(_) => SequenceOption::Cycle(false),
-                        None => return self.unexpected(),
-                    }
-                }
-                "owned" => {
-                    self.expect_keywords(&["owned", "by"])?;
-                    if self.take_keyword("none") {
-                        SequenceOption::OwnedBy(None)
-                    } else {
-                        SequenceOption::OwnedBy(Some(self.path()?))
-                    }
-                }
-                "sequence" if self.word(1) == Some("name") => {
-                    self.expect_keywords(&["sequence", "name"])?;
-                    SequenceOption::Name(self.path()?)
-                }
-                _ => break,
-            };
-            options.push(option);
-        }
-        Ok(options)
     }
 }
