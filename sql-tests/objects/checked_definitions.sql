@@ -59,3 +59,12 @@ CREATE INDEX IF NOT EXISTS ON item (name);
 COPY item TO STDOUT (NULL E'\n');
 COPY item TO STDOUT (DELIMITER ',', NULL 'no,value');
 COPY item TO STDOUT (FORMAT csv, NULL '"');
+
+-- Indexes.
+CREATE INDEX ON item ((ROW(id, price)));
+CREATE INDEX ON item (price int4_ops (siglen = 8));
+CREATE INDEX ON item USING gist (to_tsvector('simple', name) tsvector_ops (siglen = 0));
+CREATE UNIQUE INDEX by_pattern ON item (name text_pattern_ops);
+CREATE UNIQUE INDEX by_bytes ON item (name COLLATE "C");
+ALTER TABLE item ADD UNIQUE USING INDEX by_pattern;
+ALTER TABLE item ADD UNIQUE USING INDEX by_bytes;

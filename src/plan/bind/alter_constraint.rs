@@ -149,7 +149,7 @@ impl Definer<'_> {
         } else if index.predicate.is_some() {
             let message = format!("\"{}\" is a partial index", name.text);
             Some((SqlState::WRONG_OBJECT_TYPE, message))
-        } else if index.columns.iter().any(sorted) {
+        } else if index.columns.iter().any(sorted) || self.has_own_order(table, &index) {
             let message = format!(
                 "index \"{}\" column number 1 does not have default sorting behavior",
                 name.text

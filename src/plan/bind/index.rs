@@ -21,6 +21,7 @@ use crate::plan::parse;
 use crate::plan::statement::SchemaCheck;
 use crate::plan::syntax::{CreateIndex, Expr, Name, Node, Path, SortItem};
 use crate::plan::visit;
+use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Definer<'_> {
@@ -39,6 +40,13 @@ impl Definer<'_> {
         }
         let (mut index, keys, filter) =
             self.unnamed_index(create, &table, method, create.unique)?;
+        if keys
+            .iter()
+            .any(|it| matches!(it.ty, Type::Record | Type::Row(_)))
+        {
+            let message = "an index column has pseudo-type record";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
         let names = key_names(&table, &index, &self.schema);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
         self.explain_method(&index);

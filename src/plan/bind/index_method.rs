@@ -2,8 +2,10 @@
 
 use super::define::Definer;
 use super::scope::Clause;
+use super::storage_parameter;
 use crate::catalog::index_method::{ChosenClass, IndexMethod, OperatorClass};
-use crate::catalog::schema::{Index, IndexKey, Table};
+use crate::catalog::properties::Collation;
+use crate::catalog::schema::{CommentTarget, Index, IndexKey, Table};
 use crate::error::{Error, Result, SqlState};
 use crate::plan::expression::Expression;
 use crate::plan::function::names::type_name;
@@ -49,6 +51,7 @@ impl Definer<'_> {
             };
             let class = self.operator_class(method, path)?;
             check_accepted(class, &key.ty)?;
+            storage_parameter::check_of_class(class, parameters)?;
             let is_default = method
                 .default_class(&key.ty)
                 .is_some_and(|it| it.oid == class.oid);
@@ -60,6 +63,21 @@ impl Definer<'_> {
             );
         }
         Ok(classes)
+    }
+
+    /// Whether an index names another operator class or collation than its columns have.
+    pub(super) fn has_own_order(&self, table: &Table, index: &Index) -> bool {
+        let mut named = index.columns.iter().zip(&index.options.collations);
+        let has_collation = named.any(|(column, collation)| match (&column.key, collation) {
+            (IndexKey::Column(id), Some(collation)) => {
+                let own = self
+                    .schema
+                    .properties_of(CommentTarget::Column(table.id, *id));
+                own.collation.unwrap_or(Collation::Default) != *collation
+            }
+            _ => false,
+        });
+        has_collation || index.options.classes.iter().any(Option::is_some)
     }
 
     /// Fails unless the indexes over a column can take another type.

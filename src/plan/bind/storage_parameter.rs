@@ -2,6 +2,7 @@
 //!
 //! Not handled: whether a parameter is meant for this kind of table or index.
 
+use crate::catalog::index_method::{IndexMethod, OperatorClass};
 use crate::error::{Error, Result, SqlState};
 
 /// The values that a parameter takes.
@@ -19,13 +20,25 @@ const BOOLEANS: [&str; 13] = [
 ];
 
 /// Fails with 22023 unless a column, or else a relation, can have this parameter.
-pub(super) fn check((name, value): &(String, String), is_of_column: bool) -> Result<()> {
-    let invalid = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+pub(super) fn check(parameter: &(String, String), is_of_column: bool) -> Result<()> {
+    let name = &parameter.0;
     let values = if is_of_column {
         of_column(name)
     } else {
         of_relation(name)
     };
+    check_value(parameter, values)
+}
+
+/// Fails with 22023 unless an operator class can have these parameters.
+pub(super) fn check_of_class(class: &OperatorClass, parameters: &[(String, String)]) -> Result<()> {
+    parameters
+        .iter()
+        .try_for_each(|it| check_value(it, of_class(class, &it.0)))
+}
+
+fn check_value((name, value): &(String, String), values: Option<Values>) -> Result<()> {
+    let invalid = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     let word = value.to_lowercase();
     match (values, word.trim().parse::<f64>()) {
         (None, _) => invalid(format!("unrecognized parameter \"{name}\"")),
@@ -37,6 +50,22 @@ pub(super) fn check((name, value): &(String, String), is_of_column: bool) -> Res
         (Some(Values::BooleanOrAuto), _) if word == "auto" => Ok(()),
         _ => invalid(format!("invalid value for option \"{name}\": {value}")),
     }
+}
+
+fn of_class(class: &OperatorClass, name: &str) -> Option<Values> {
+    let has_signatures = matches!(
+        class.name,
+        "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops"
+    );
+    let is_bloom = class.name.ends_with("_bloom_ops");
+    let (min, max) = match name {
+        "siglen" if has_signatures && class.method == IndexMethod::Gist => (1.0, 2024.0),
+        "n_distinct_per_range" if is_bloom => (-1.0, INTEGER_MAX),
+        "false_positive_rate" if is_bloom => (0.0001, 0.25),
+        "values_per_range" if class.name.ends_with("_minmax_multi_ops") => (8.0, 256.0),
+        _ => return None,
+    };
+    Some(Values::Number(min, max))
 }
 
 fn of_column(name: &str) -> Option<Values> {
