@@ -68,3 +68,14 @@ CREATE UNIQUE INDEX by_pattern ON item (name text_pattern_ops);
 CREATE UNIQUE INDEX by_bytes ON item (name COLLATE "C");
 ALTER TABLE item ADD UNIQUE USING INDEX by_pattern;
 ALTER TABLE item ADD UNIQUE USING INDEX by_bytes;
+
+-- Views.
+CREATE VIEW loud AS SELECT id, upper(name) AS name FROM item;
+INSERT INTO loud (id) VALUES (1);
+ALTER VIEW loud ALTER name SET DEFAULT 'NONE';
+INSERT INTO loud (id) VALUES (2);
+UPDATE loud SET id = 3;
+TABLE item;
+DROP VIEW loud;
+CREATE MATERIALIZED VIEW kept AS SELECT id FROM item;
+SELECT * FROM kept FOR KEY SHARE;

@@ -92,6 +92,13 @@ impl<'a> Binder<'a> {
         let Some(opened) = all.find(|it| it.0 == relation).map(|it| it.1.clone()) else {
             return Ok(false);
         };
+        let schema = self.binding.schema;
+        if let Some(table) = schema.table(opened.id)
+            && schema.views.contains_key(&table.id)
+        {
+            let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         self.need(&opened, Privileges::UPDATE)?;
         let Some((table, query)) = self.binding.schema.table(opened.id).zip(query) else {
             return Ok(false);

@@ -174,6 +174,11 @@ impl Binder<'_> {
             .rev()
         {
             column.expression = value;
+            // An INSERT would have to assign the default, even if it does not name the column.
+            if written.verb == "insert into" && own.default.is_some() && position(column).is_none()
+            {
+                return Err(not_updatable(written.verb, &own.name, &heading.name));
+            }
             if let Some(stored) = position(column).map(|at| &mut named.columns[at]) {
                 (stored.name, stored.hidden) = (own.name.clone(), false);
                 // Only an INSERT falls back on the default of the relation below.
@@ -282,12 +287,7 @@ impl Written {
     }
 
     fn computed(&self, column: &ItemColumn) -> Error {
-        let message = format!(
-            "cannot {} column \"{}\" of view \"{}\"",
-            self.verb, column.name, self.named.name
-        );
-        Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-            .detail("View columns that are not columns of their base relation are not updatable.")
+        not_updatable(self.verb, &column.name, &self.named.name)
     }
 
     /// Adds the conditions of the views to that of the statement.
@@ -313,4 +313,10 @@ fn position(column: &ItemColumn) -> Option<usize> {
         ExpressionKind::Column { column, .. } => Some(column),
         _ => None,
     }
+}
+
+fn not_updatable(verb: &str, column: &str, view: &str) -> Error {
+    let message = format!("cannot {verb} column \"{column}\" of view \"{view}\"");
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .detail("View columns that are not columns of their base relation are not updatable.")
 }
