@@ -9,7 +9,8 @@ use crate::catalog::rights::{DefaultGrants, Rights, RightsChange};
 use crate::catalog::schema::Namespace;
 use crate::error::{Error, Result, SqlState};
 use crate::plan::function::names;
-use crate::plan::syntax::{Grant, Objects, Path};
+use crate::plan::syntax::{Grant, Objects, Path, TypeName};
+use crate::types::Type;
 use crate::types::id::{ColumnId, ObjectId, TableId};
 
 /// What a statement grants or revokes on an object as a whole, or on one of its columns.
@@ -64,9 +65,10 @@ impl Definer<'_> {
             Objects::Routines(all) => all.iter().map(|it| Ok(self.routine(it)?.id.0)).collect(),
             Objects::Schemas(names) => names.iter().map(|it| self.granted_schema(it)).collect(),
             // Everybody may use all types, so there is nothing to record.
-            Objects::Types(names) => {
-                let find = |name| self.binder(None, Clause::Default, |it| it.type_name(name));
-                names.iter().try_for_each(|it| find(it).map(drop))?;
+            Objects::Types(names, is_domain) => {
+                names
+                    .iter()
+                    .try_for_each(|it| self.check_granted_type(it, *is_domain))?;
                 Ok(Vec::new())
             }
             Objects::AllIn(kind, routines, names) => {
@@ -104,6 +106,19 @@ impl Definer<'_> {
             }
             _ => (self.heading(path)?.map(|it| it.id.0)).ok_or_else(|| self.unknown_relation(path)),
         }
+    }
+
+    fn check_granted_type(&self, name: &TypeName, is_domain: bool) -> Result<()> {
+        let ty = self.binder(None, Clause::Default, |it| it.declared_type(name))?;
+        if matches!(ty, Type::Array(_)) {
+            let error = invalid("cannot set privileges of array types".to_owned());
+            return Err(error.hint("Set the privileges of the element type instead."));
+        }
+        if is_domain && !ty.is_domain() {
+            let message = format!("\"{}\" is not a domain", name.path.join("."));
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        Ok(())
     }
 
     fn granted_schema(&self, name: &str) -> Result<u32> {

@@ -158,7 +158,7 @@ impl Binder<'_> {
     pub(super) fn lock(&mut self, paths: &[Path], mode: LockMode, no_wait: bool) -> Outcome {
         let mut wanted = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
         match mode {
-            LockMode::AccessShare => wanted |= Privileges::SELECT | Privileges::INSERT,
+            LockMode::AccessShare => wanted = Privileges::SELECT,
             LockMode::RowExclusive => wanted |= Privileges::INSERT,
             LockMode::RowShare | LockMode::Share | LockMode::Exclusive => {}
         }

@@ -140,8 +140,12 @@ impl Parser<'_> {
             self.expect_keywords(&["in", "schema"])?;
             return Ok(Objects::AllIn(kind, routines, self.names()?));
         }
+        let is_domain = self.is_keyword("domain");
         if verb == "GRANT" && (self.take_kind("type") || self.take_kind("domain")) {
-            return self.list(Self::qualified_type_name).map(Objects::Types);
+            return Ok(Objects::Types(
+                self.list(Self::qualified_type_name)?,
+                is_domain,
+            ));
         }
         if OTHERS.into_iter().any(|it| self.take_kind(it)) {
             self.at -= 1;

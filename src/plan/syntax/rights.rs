@@ -44,7 +44,8 @@ pub enum Objects {
     Sequences(Vec<Path>),
     Routines(Vec<Signature>),
     Schemas(Vec<String>),
-    Types(Vec<super::TypeName>),
+    /// With whether they must be domains.
+    Types(Vec<super::TypeName>, bool),
     /// ALL TABLES IN SCHEMA and the like.
     AllIn(Kind, RoutineKind, Vec<String>),
 }
