@@ -108,6 +108,10 @@ pub struct Deferral {
     all: Option<bool>,
     /// Constraints that were named after the last SET CONSTRAINTS ALL.
     named: BTreeMap<ObjectId, bool>,
+    /// How many checks had been deferred when all constraints were last made immediate.
+    checked: usize,
+    /// The same for constraints that were named.
+    checked_by_name: BTreeMap<ObjectId, usize>,
 }
 
 impl Deferral {
@@ -120,6 +124,23 @@ impl Deferral {
             }
             Some(keys) => self.named.extend(keys.iter().map(|key| (*key, deferred))),
         }
+    }
+
+    /// Records that SET CONSTRAINTS runs those of the first `count` deferred checks that belong to
+    /// `keys`, or all of them.
+    pub fn note_checked(&mut self, keys: Option<&[ObjectId]>, count: usize) {
+        match keys {
+            None => self.checked = count,
+            Some(keys) => self
+                .checked_by_name
+                .extend(keys.iter().map(|key| (*key, count))),
+        }
+    }
+
+    /// Whether the deferred check at a position, which belongs to this key, has yet to run.
+    pub fn is_pending(&self, key: &ForeignKey, position: usize) -> bool {
+        let by_name = self.checked_by_name.get(&key.id).copied().unwrap_or(0);
+        self.is_deferred(key) && position >= self.checked.max(by_name)
     }
 
     pub fn is_deferred(&self, key: &ForeignKey) -> bool {

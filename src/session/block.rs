@@ -215,6 +215,9 @@ impl Block {
     pub(super) fn set_constraints(&mut self, keys: Option<&[ObjectId]>, deferred: bool) {
         self.deferral.set(keys, deferred);
         if let Some(transaction) = &mut self.transaction {
+            if !deferred {
+                self.deferral.note_checked(keys, transaction.deferred.len());
+            }
             transaction.deferral = self.deferral.clone();
         }
     }

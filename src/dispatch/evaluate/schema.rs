@@ -34,6 +34,7 @@ impl Evaluator<'_> {
         if !statement.is_temporary() {
             self.claim_schema(statement).await?;
         }
+        self.refuse_dropping_pending(&statement.changes)?;
         for check in &statement.checks {
             self.check_rows(check).await?;
         }

@@ -29,7 +29,7 @@ use crate::dispatch::read::{self, Question};
 use crate::endpoint::Level;
 use crate::error::{Error, Result, SqlState};
 use crate::leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
-use crate::leader::deferral::{Deferred, ForeignCheck};
+use crate::leader::deferral::{Deferred, End, ForeignCheck};
 use crate::leader::refused::Refused;
 use crate::plan::constraints::Rules;
 use crate::plan::evaluate::{RowScope, evaluate};
@@ -174,9 +174,41 @@ impl Evaluator<'_> {
             return Ok(());
         }
         let name = self.schema.table(table).map_or("", |table| &table.name);
-        let message =
-            format!("cannot ALTER TABLE \"{name}\" because it has pending trigger events");
-        Err(Error::new(SqlState::OBJECT_IN_USE, message))
+        Err(has_pending_events(name))
+    }
+
+    /// Fails if DROP CONSTRAINT would discard deferred checks of a foreign key. As in PostgreSQL,
+    /// the key may still be dropped along with another object.
+    pub(super) fn refuse_dropping_pending(&self, changes: &[SchemaChange]) -> Result<()> {
+        let mut dropped = Vec::new();
+        for change in changes {
+            match change {
+                SchemaChange::DropConstraint { table, constraint } => {
+                    let keys = self
+                        .schema
+                        .table(*table)
+                        .into_iter()
+                        .flat_map(|it| &it.foreign_keys);
+                    dropped.extend(keys.filter(|it| it.id == *constraint));
+                }
+                SchemaChange::PutPartitioning { .. } => {}
+                _ => return Ok(()),
+            }
+        }
+        let transaction = &self.transaction;
+        for (at, check) in transaction.deferred.iter().enumerate() {
+            if let Deferred::Foreign(ForeignCheck { reference, end, .. }) = check
+                && let Some(key) = dropped.iter().find(|it| it.id == reference.key.id)
+                && transaction.deferral.is_pending(key, at)
+                && !self.context.calling.is_replica
+            {
+                return Err(has_pending_events(match end {
+                    End::Child => &reference.child.name,
+                    End::Parent => &reference.parent.name,
+                }));
+            }
+        }
+        Ok(())
     }
 
     /// Loads and converts the rows of those tables whose row format was
@@ -332,4 +364,9 @@ fn laid_out(mut rows: Vec<Row>, conversions: &[Arc<TableConversion>]) -> Result<
         }
     }
     Ok(rows)
+}
+
+fn has_pending_events(table: &str) -> Error {
+    let message = format!("cannot ALTER TABLE \"{table}\" because it has pending trigger events");
+    Error::new(SqlState::OBJECT_IN_USE, message)
 }
