@@ -306,6 +306,8 @@ pub struct SchemaStatement {
     pub column_fills: Vec<ColumnFill>,
     /// Sequences that are restarted, with their next value.
     pub restarts: Vec<(ObjectId, i64)>,
+    /// Whether it has CONCURRENTLY, which is not allowed in a transaction block.
+    pub is_concurrent: bool,
 }
 
 impl SchemaStatement {

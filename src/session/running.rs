@@ -119,6 +119,12 @@ impl Session {
         if plan.concerns_followers {
             Box::pin(self.dispatch.gather_reads(self.cluster.id)).await;
         }
+        if let Statement::Schema(it) = &plan.statement
+            && it.is_concurrent
+            && self.in_explicit_block()
+        {
+            return Err(not_in_block(&format!("{} CONCURRENTLY", it.tag)).into());
+        }
         self.enter_transaction(&plan.statement, plan.locking || plan.needs_session)?;
         self.block.deferred.expect_none_for(&plan.statement)?;
         let restarts = matches!(
@@ -218,4 +224,9 @@ impl Session {
             Consistency::Strong => Level::Strong,
         })
     }
+}
+
+fn not_in_block(statement: &str) -> Error {
+    let message = format!("{statement} cannot run inside a transaction block");
+    Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
 }

@@ -33,6 +33,11 @@ impl Session {
         self.block.kind == Kind::Implicit
     }
 
+    /// Whether a transaction block is open that began with BEGIN.
+    pub(super) fn in_explicit_block(&self) -> bool {
+        self.block.kind == Kind::Explicit
+    }
+
     /// Ends an implicit transaction block: commits it unless a statement
     /// failed.
     pub async fn sync(&mut self) -> Result<()> {

@@ -60,6 +60,8 @@ pub(super) struct Definer<'a> {
     pub(super) names: Assigned,
     /// Whether the statement names its table with ONLY, and so leaves out the partitions.
     pub(super) is_only: bool,
+    /// See [`SchemaStatement::is_concurrent`].
+    pub(super) is_concurrent: bool,
     /// The routine that CREATE OR REPLACE has written anew, so that it loses its earlier authors.
     pub(super) replaced_routine: Option<ObjectId>,
 }
@@ -86,6 +88,7 @@ impl Binder<'_> {
             on_commit: None,
             names: Assigned::default(),
             is_only: false,
+            is_concurrent: false,
             replaced_routine: None,
             namespace: Namespace::Public,
         };
@@ -186,6 +189,7 @@ impl<'a> Definer<'a> {
             emptied: self.emptied,
             column_fills: self.column_fills,
             restarts: self.restarts,
+            is_concurrent: self.is_concurrent,
         })
     }
 

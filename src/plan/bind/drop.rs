@@ -190,6 +190,7 @@ impl Definer<'_> {
             return self.nothing_there("index", path, drop);
         };
         let table = self.current(table)?;
+        self.set_concurrent(drop.concurrently, &table)?;
         let name = super::dotted(path);
         let index = table.indexes.iter().find(|index| index.id == id);
         let Some(index) = index.filter(|index| !index.constraint) else {

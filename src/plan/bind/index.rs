@@ -32,6 +32,7 @@ impl Definer<'_> {
         };
         self.enter(table.namespace);
         self.is_only = create.only;
+        self.set_concurrent(create.concurrently, &table)?;
         let method = self.index_method(create)?;
         if let Some(name) = &create.name
             && self.is_taken(&name.text)
@@ -65,6 +66,19 @@ impl Definer<'_> {
             index,
         })?;
         Ok(TAG)
+    }
+
+    /// Handles CONCURRENTLY for an index of a table. Readers never wait for a schema change, so
+    /// it only adds PostgreSQL's conditions.
+    pub(super) fn set_concurrent(&mut self, concurrently: bool, table: &Table) -> Result<()> {
+        self.is_concurrent = concurrently;
+        if concurrently && self.schema.is_partitioned(table.id) {
+            let name = &table.name;
+            let message =
+                format!("cannot change the indexes of partitioned table \"{name}\" concurrently");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
     }
 
     /// Binds an index. Also returns its keys and its condition over the table.

@@ -195,6 +195,7 @@ impl Definer<'_> {
             let paths = alike.iter().map(|it| it.path(namespace)).collect();
             // Some may have gone with those before them.
             self.drop_relations(&Drop {
+                concurrently: false,
                 kind: alike[0].kind,
                 paths,
                 if_exists: true,

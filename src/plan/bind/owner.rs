@@ -225,6 +225,7 @@ impl Definer<'_> {
                 continue;
             };
             self.drop_relations(&Drop {
+                concurrently: false,
                 kind,
                 paths: objects.iter().map(|it| self.path_of(*it)).collect(),
                 if_exists: false,

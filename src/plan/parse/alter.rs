@@ -300,17 +300,19 @@ impl Parser<'_> {
 
     /// Parses the rest of DROP TABLE, INDEX or SEQUENCE.
     pub(super) fn drop_relations(&mut self, kind: DropKind) -> Result<Statement> {
-        if kind == DropKind::Index {
-            self.take_keyword("concurrently");
-        }
+        let concurrently = kind == DropKind::Index && self.take_keyword("concurrently");
         let if_exists = self.if_exists();
         let paths = self.paths()?;
         let cascade = self.cascade();
+        if concurrently && (cascade || paths.len() > 1) {
+            return self.unsupported("DROP INDEX CONCURRENTLY with CASCADE or several indexes");
+        }
         Ok(Statement::Drop(Drop {
             kind,
             paths,
             if_exists,
             cascade,
+            concurrently,
         }))
     }
 }

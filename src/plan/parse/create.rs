@@ -552,7 +552,7 @@ impl Parser<'_> {
 
     /// Parses the rest of CREATE \[UNIQUE\] INDEX.
     pub(super) fn create_index(&mut self, unique: bool) -> Result<Statement> {
-        self.take_keyword("concurrently");
+        let concurrently = self.take_keyword("concurrently");
         let if_not_exists = self.if_not_exists();
         let name = if self.is_keyword("on") && !if_not_exists {
             None
@@ -576,6 +576,7 @@ impl Parser<'_> {
             name,
             table,
             only,
+            concurrently,
             if_not_exists,
             unique,
             nulls_not_distinct,

@@ -25,6 +25,7 @@ impl Parser<'_> {
             name: None,
             table: Vec::new(),
             only: false,
+            concurrently: false,
             if_not_exists: false,
             unique: false,
             nulls_not_distinct: false,

@@ -8,6 +8,7 @@ pub struct Drop {
     pub paths: Vec<Path>,
     pub if_exists: bool,
     pub cascade: bool,
+    pub concurrently: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@ pub struct CreateIndex {
     pub name: Option<Name>,
     pub table: Path,
     pub only: bool,
+    pub concurrently: bool,
     pub if_not_exists: bool,
     pub unique: bool,
     pub nulls_not_distinct: bool,

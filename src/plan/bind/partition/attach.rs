@@ -207,6 +207,7 @@ impl Definer<'_> {
         if concurrently && !matches!(bound, Bound::Hash { .. }) {
             self.keep_bound_as_check(table)?;
         }
+        self.is_concurrent = concurrently;
         self.check_unreferenced(parent, table)?;
         self.drop_triggers(table.id, |it| own.inherited.contains_key(&it.id))?;
         self.is_only = false;
