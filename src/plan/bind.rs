@@ -48,6 +48,7 @@ mod listing_call;
 mod literal;
 mod lock;
 mod lone;
+mod maintenance;
 mod merge;
 mod named;
 mod named_object;
@@ -327,7 +328,7 @@ impl<'a> Binder<'a> {
             } => self.prepare(name, types, text, source),
             Statement::Admin(statement) => self.admin(statement),
             Statement::Call(call, place) => self.call_statement(call, *place),
-            Statement::Maintenance { tag, tables } => self.maintenance(tag, tables),
+            Statement::Maintenance(statement) => self.maintenance(statement),
             Statement::Nothing { tag } => Ok((Planned::Nothing { tag, notice: None }, Vec::new())),
             Statement::Empty => Ok((Planned::Empty, Vec::new())),
             _ => self.define(statement),

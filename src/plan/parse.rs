@@ -18,6 +18,7 @@ mod from;
 mod index;
 mod keywords;
 mod lexer;
+mod maintenance;
 mod merge;
 mod namespace;
 mod parameterize;

@@ -45,6 +45,8 @@ pub enum Statement {
     /// change no result.
     Maintenance {
         tag: &'static str,
+        /// Whether PostgreSQL refuses it in a transaction block.
+        needs_own_transaction: bool,
     },
     /// A statement with nothing to do, for example because of IF NOT EXISTS or
     /// IF EXISTS.

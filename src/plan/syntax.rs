@@ -10,6 +10,7 @@ mod clause;
 mod drop;
 mod extension;
 mod index;
+mod maintenance;
 mod namespace;
 mod operands;
 mod partition;
@@ -30,6 +31,7 @@ use crate::plan::query::{JoinKind, LockStrength, LockWait, SetOperator};
 pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use index::{CreateIndex, KeyOptions};
+pub use maintenance::{Maintained, Maintenance};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use rights::{
@@ -459,10 +461,7 @@ pub enum Statement {
     Admin(AdminStatement),
     /// CALL, with the place of the procedure's name.
     Call(Box<Call>, Place),
-    Maintenance {
-        tag: &'static str,
-        tables: Vec<Path>,
-    },
+    Maintenance(Box<Maintenance>),
     /// A statement that is accepted without effect.
     Nothing {
         tag: &'static str,

@@ -117,7 +117,6 @@ use parsed::ParsedSettings;
 use plans::Plans;
 use prepared::Prepared;
 pub use repeat::Recalled;
-use reply::done;
 pub use reply::{Notice, Reply, Tag, TransactionStatus};
 pub use trace::SPANS;
 use variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
@@ -520,11 +519,10 @@ impl Session {
                 self.end_part_of_request();
                 reply
             }
-            Statement::Maintenance { tag: "VACUUM" } if self.in_block() => {
-                let message = "VACUUM cannot run inside a transaction block";
-                Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
-            }
-            Statement::Maintenance { tag } => Ok(done(*tag)),
+            Statement::Maintenance {
+                tag,
+                needs_own_transaction,
+            } => self.maintain(tag, *needs_own_transaction),
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),

@@ -109,6 +109,16 @@ impl Session {
         Box::pin(self.run_restricted(owner, refresh)).await
     }
 
+    /// Answers VACUUM and similar statements, which have nothing to do.
+    pub(super) fn maintain(&self, tag: &'static str, needs_own_transaction: bool) -> Result<Reply> {
+        // PostgreSQL allows some of the others in a pipeline, which is an implicit block here.
+        let in_block = self.in_explicit_block() || tag == "VACUUM" && self.in_block();
+        if needs_own_transaction && in_block {
+            return Err(not_in_block(tag));
+        }
+        Ok(done(tag))
+    }
+
     /// Runs a plan that was made for this schema.
     async fn run_current(
         &mut self,

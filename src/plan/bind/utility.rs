@@ -127,7 +127,7 @@ impl Binder<'_> {
 
     /// Finds a table of a utility statement. If there is none, PostgreSQL's
     /// error has no position.
-    fn unplaced<'p>(
+    pub(super) fn unplaced<'p>(
         &mut self,
         path: &'p Path,
         find: impl FnOnce(&mut Self, &'p Path) -> Result<Arc<Table>>,
@@ -225,19 +225,6 @@ impl Binder<'_> {
 
     pub(super) fn admin(&mut self, statement: &AdminStatement) -> Outcome {
         Ok((PlannedStatement::Admin(statement.clone()), Vec::new()))
-    }
-
-    /// Binds VACUUM and similar statements. They have no effect, but their
-    /// tables must exist.
-    pub(super) fn maintenance(&mut self, tag: &'static str, paths: &[Path]) -> Outcome {
-        for path in paths {
-            if self.find_view(path)?.is_none() {
-                self.unplaced(path, Self::unchecked_table)?;
-            }
-        }
-        self.tables.clear();
-        self.system = false;
-        Ok((PlannedStatement::Maintenance { tag }, Vec::new()))
     }
 
     pub(super) fn copy(&mut self, copy: &Copy) -> Outcome {

@@ -1,9 +1,9 @@
-//! The start of a statement, which determines its kind; also administration and
-//! maintenance statements.
+//! The start of a statement, which determines its kind; also administration
+//! statements.
 
 use super::Parser;
 use super::keywords::Class;
-use super::lexer::Token;
+
 use crate::error::Result;
 use crate::plan::statement::{
     AdminStatement, ChannelStatement, ExplainFormat, SessionStatement, SettingValue,
@@ -394,78 +394,5 @@ impl Parser<'_> {
         };
         self.advance();
         self.drop_relations(kind)
-    }
-
-    /// Parses VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER. Of these, only
-    /// the table names are used.
-    fn maintenance(&mut self, word: &str) -> Result<Statement> {
-        self.advance();
-        let mut tables = Vec::new();
-        if self.is_mark("(") {
-            self.parenthesized(|parser| {
-                parser.label()?;
-                match parser.token(0) {
-                    Token::Integer(_)
-                    | Token::Decimal(_)
-                    | Token::String(_)
-                    | Token::Word { .. } => parser.advance(),
-                    _ => {}
-                }
-                Ok(())
-            })?;
-        }
-        let tag = match word {
-            "vacuum" => {
-                while self
-                    .take_one_of(&["full", "freeze", "verbose", "analyze", "analyse"])
-                    .is_some()
-                {}
-                "VACUUM"
-            }
-            "checkpoint" => return Ok(maintained("CHECKPOINT")),
-            "reindex" => {
-                let Some(kind) =
-                    self.take_one_of(&["index", "table", "schema", "database", "system"])
-                else {
-                    return self.unexpected();
-                };
-                self.take_keyword("concurrently");
-                if kind != "table" {
-                    if !self.at_end() {
-                        self.path()?;
-                    }
-                    return Ok(maintained("REINDEX"));
-                }
-                "REINDEX"
-            }
-            "cluster" => {
-                self.take_keyword("verbose");
-                "CLUSTER"
-            }
-            _ => {
-                self.take_keyword("verbose");
-                "ANALYZE"
-            }
-        };
-        if !self.at_end() {
-            tables = self.list(|parser| {
-                let path = parser.path()?;
-                if parser.is_mark("(") {
-                    parser.parenthesized(Self::name)?;
-                }
-                Ok(path)
-            })?;
-        }
-        if tag == "CLUSTER" && self.take_keyword("using") {
-            self.name()?;
-        }
-        Ok(Statement::Maintenance { tag, tables })
-    }
-}
-
-fn maintained(tag: &'static str) -> Statement {
-    Statement::Maintenance {
-        tag,
-        tables: Vec::new(),
     }
 }
