@@ -107,3 +107,9 @@ ALTER TABLE stock DROP CONSTRAINT of_item;
 ROLLBACK TO checked;
 ALTER TABLE stock DROP CONSTRAINT of_item;
 COMMIT;
+
+-- A trigger is switched in all partitions, even if it stays as it is in their parent.
+CREATE TRIGGER sold AFTER INSERT ON sale FOR EACH ROW EXECUTE FUNCTION nothing();
+ALTER TABLE sale_1_1 DISABLE TRIGGER sold;
+ALTER TABLE sale ENABLE TRIGGER sold;
+SELECT tgrelid::regclass::text, tgenabled FROM pg_trigger WHERE tgname = 'sold' ORDER BY 1;

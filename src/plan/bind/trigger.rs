@@ -187,11 +187,34 @@ impl Definer<'_> {
             Triggers::Named(name) => place_of(name, &all, table).map(|at| at..at + 1)?,
             _ => 0..all.len(),
         };
-        all[places].iter_mut().for_each(|it| it.enabled = enabled);
+        for trigger in &mut all[places] {
+            trigger.enabled = enabled;
+            if !self.is_only {
+                self.switch_in_partitions(table.id, trigger.id, enabled)?;
+            }
+        }
         if *which == Triggers::All {
             self.set_triggers(table, enabled != 'D')?;
         }
         self.put_triggers(table.id, all)
+    }
+
+    /// Switches the copies of a trigger, which may be in another state than the trigger itself.
+    fn switch_in_partitions(&mut self, parent: TableId, of: ObjectId, enabled: char) -> Result<()> {
+        let schema = &self.schema;
+        let partitions = schema.partitions_of(parent).into_iter();
+        let copies: Vec<_> = partitions
+            .filter_map(|(id, _)| Some((id, schema.heir(id, of)?)))
+            .collect();
+        for (table, own) in copies {
+            let mut all = self.triggers(table);
+            for trigger in all.iter_mut().filter(|it| it.id == own) {
+                trigger.enabled = enabled;
+            }
+            self.put_triggers(table, all)?;
+            self.switch_in_partitions(table, own, enabled)?;
+        }
+        Ok(())
     }
 
     /// Drops some triggers of a table, and returns their descriptions.
