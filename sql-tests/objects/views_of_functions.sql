@@ -39,3 +39,12 @@ ALTER TYPE size ALTER ATTRIBUTE height TYPE text;
 TABLE usual_height;
 TABLE given_height;
 DROP VIEW usual_height, given_height;
+
+-- So does a temporary view.
+CREATE TEMP VIEW weights AS SELECT weight FROM usual();
+ALTER TYPE size DROP ATTRIBUTE height;
+ALTER TYPE size ADD ATTRIBUTE depth_2 int;
+TABLE weights;
+CREATE TEMP VIEW crate_weights AS SELECT weight FROM crates();
+ALTER TABLE crate DROP tallness;
+TABLE crate_weights;

@@ -99,7 +99,7 @@ impl Schema {
         let has_names = view
             .names
             .as_ref()
-            .is_none_or(|it| *it == self.names_of(&view.uses));
+            .is_none_or(|it| *it == self.names_of(&view.uses, &view.attributes));
         has_types
             && has_names
             && view
@@ -111,8 +111,13 @@ impl Schema {
                 })
     }
 
-    /// The names of tables and views, each followed by those of some columns.
-    pub fn names_of(&self, uses: &BTreeMap<u32, BTreeSet<ColumnId>>) -> Vec<String> {
+    /// The names of tables and views, each followed by those of some columns. Then the positions
+    /// of some fields of composite types, by which the alias of a function names them.
+    pub fn names_of(
+        &self,
+        uses: &BTreeMap<u32, BTreeSet<ColumnId>>,
+        attributes: &BTreeSet<(u32, u16)>,
+    ) -> Vec<String> {
         let mut names = Vec::new();
         for (oid, columns) in uses {
             if let Some(table) = self.heading(TableId(*oid)) {
@@ -122,6 +127,12 @@ impl Schema {
                         .iter()
                         .filter_map(|id| Some(table.column(*id)?.name.clone())),
                 );
+            }
+        }
+        for (oid, number) in attributes {
+            if let Some(Type::Defined(ty)) = self.type_with(*oid) {
+                let position = ty.attributes().position(|it| it.0 == *number);
+                names.extend(position.map(|it| it.to_string()));
             }
         }
         names

@@ -138,11 +138,12 @@ impl Definer<'_> {
         let (rule, options) = old.unwrap_or_else(|| (self.object(), Vec::new()));
         let base = self.base_of(&query);
         let uses = query.notes.uses();
+        let attributes = query.notes.used_attributes();
         Ok(View {
             names: heading
                 .id
                 .is_temporary()
-                .then(|| self.schema.names_of(&uses)),
+                .then(|| self.schema.names_of(&uses, &attributes)),
             id: heading.id,
             rule,
             kind,
@@ -150,7 +151,7 @@ impl Definer<'_> {
             uses,
             types: query.notes.user_types(&self.schema),
             keys: query.notes.keys(),
-            attributes: query.notes.used_attributes(),
+            attributes,
             base: base.map_err(|which| format!("Views {which} are not automatically updatable.")),
             query: query.text,
         })
