@@ -64,6 +64,7 @@ COPY item TO STDOUT (FORMAT csv, NULL '"');
 CREATE INDEX ON item ((ROW(id, price)));
 CREATE INDEX ON item (price int4_ops (siglen = 8));
 CREATE INDEX ON item USING gist (to_tsvector('simple', name) tsvector_ops (siglen = 0));
+CREATE INDEX ON item USING gist (to_tsvector('simple', name) tsvector_ops (siglen = 8, siglen = 16));
 CREATE UNIQUE INDEX by_pattern ON item (name text_pattern_ops);
 CREATE UNIQUE INDEX by_bytes ON item (name COLLATE "C");
 ALTER TABLE item ADD UNIQUE USING INDEX by_pattern;

@@ -32,9 +32,15 @@ pub(super) fn check(parameter: &(String, String), is_of_column: bool) -> Result<
 
 /// Fails with 22023 unless an operator class can have these parameters.
 pub(super) fn check_of_class(class: &OperatorClass, parameters: &[(String, String)]) -> Result<()> {
-    parameters
-        .iter()
-        .try_for_each(|it| check_value(it, of_class(class, &it.0)))
+    for (at, parameter) in parameters.iter().enumerate() {
+        let name = &parameter.0;
+        check_value(parameter, of_class(class, name))?;
+        if parameters[..at].iter().any(|it| it.0 == *name) {
+            let message = format!("parameter \"{name}\" specified more than once");
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+    }
+    Ok(())
 }
 
 fn check_value((name, value): &(String, String), values: Option<Values>) -> Result<()> {
