@@ -27,6 +27,7 @@ pub(crate) async fn run(data: &Path) -> Vec<String> {
         .await;
     checks.databases().await;
     checks.definitions().await;
+    checks.point_writes().await;
     checks.storage().await;
     for number in 0..16 {
         checks.admin(&format!("CREATE DATABASE more{number}")).await;
@@ -94,6 +95,45 @@ impl Checks<'_> {
         }
         self.admin("CALL pyql.set_limit('definition_bytes_per_user', NULL)")
             .await;
+    }
+
+    /// Replicas compute the new row of an UPDATE by key, and must not run out of memory there.
+    async fn point_writes(&mut self) {
+        let eve = self.client("eve", "d3").await;
+        let columns =
+            |form: &str| Vec::from_iter((0..1000).map(|n| format!("c{n} {form}"))).join(", ");
+        let create = format!(
+            "CREATE TABLE wide (id int PRIMARY KEY, c text, {});
+             INSERT INTO wide (id, c) VALUES (1, repeat('\"', 1000000)), (2, repeat('x', 5000000));
+             CREATE TABLE checked (id int PRIMARY KEY, n int CHECK (repeat('x', n) <> ''));
+             INSERT INTO checked VALUES (1, 1)",
+            columns("text")
+        );
+        self.expect(&eve, &create, "").await;
+        let nested = format!("{}c{}", "ARRAY[".repeat(10), "]::text".repeat(10));
+        for too_large in [
+            &format!("UPDATE wide SET {} WHERE id = 1", columns("= c")),
+            &format!("UPDATE wide SET c = {nested} WHERE id = 1"),
+            "UPDATE wide SET c = c || c WHERE id = 2",
+            "UPDATE wide SET c = c || repeat('x', 4000000) WHERE id = 2",
+            "UPDATE wide SET c0 = repeat('x', 4000000) WHERE id = 2",
+            "UPDATE checked SET n = 1000000000 WHERE id = 1",
+            "ALTER TABLE wide ALTER c TYPE text USING repeat(c, 200)",
+        ] {
+            let state = eve
+                .batch_execute(too_large)
+                .await
+                .map_err(|it| state_of(&it));
+            if !matches!(
+                state.as_ref().map_err(String::as_str),
+                Err("53200" | "54000")
+            ) {
+                self.wrong.push(format!("{too_large:.80}: {state:?}"));
+            }
+        }
+        self.expect(&eve, "UPDATE wide SET c = c || 'x' WHERE id = 2", "")
+            .await;
+        self.admin("DROP DATABASE d3 WITH (FORCE)").await;
     }
 
     /// A table of 1.5 MB, with room for a few times as much.

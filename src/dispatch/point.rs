@@ -233,8 +233,8 @@ impl Caller<'_> {
         {
             return Ok(None);
         }
-        // Only replicas see the new row, and they have neither a clock nor settings.
-        if !rules.checks.iter().all(|it| is_immutable(&it.expression)) {
+        // Only replicas see the new row. They have no clock, no settings and no limit on memory.
+        if !rules.has_quick_checks || !rules.checks.iter().all(|it| is_immutable(&it.expression)) {
             return Ok(None);
         }
         let (mut set, mut total) = (Vec::with_capacity(update.set.len()), Total::default());
@@ -252,9 +252,8 @@ impl Caller<'_> {
                     crate::plan::constraints::outdated::check(&value, &expression.ty)?;
                     Assigned::Constant(value)
                 }
-                _ if !rules.has_quick_checks || expression.ty.element().shape().is_some() => {
-                    return Ok(None);
-                }
+                _ if expression.ty.element().shape().is_some() => return Ok(None),
+                _ if !pin::adds_only_parameters(&pinned.expression, *place) => return Ok(None),
                 _ => {
                     let row = Some((&*update.table, update.relation));
                     let text = deparse::expression(&pinned.expression, self.schema, row);

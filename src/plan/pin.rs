@@ -69,7 +69,9 @@ pub fn is_quick(expression: &Expression) -> bool {
                 let linear = function.operator.is_some_and(|it| LINEAR.contains(&it));
                 (linear, arguments.iter().map(|it| &it.ty).collect())
             }
-            ExpressionKind::Cast { operand, .. } => (true, vec![&operand.ty]),
+            ExpressionKind::Cast { operand, .. } => {
+                (keeps_size(&operand.ty, &part.ty), vec![&operand.ty])
+            }
             ExpressionKind::Checked { .. } => return false,
             _ => return true,
         };
@@ -78,6 +80,29 @@ pub fn is_quick(expression: &Expression) -> bool {
         }
         lengthy += 1;
         linear && lengthy <= LENGTHY_CALLS_MAX
+    })
+}
+
+/// Whether a cast cannot multiply the size of its operand. Printing an array or a record doubles
+/// each quote, so nested casts of these grow exponentially.
+fn keeps_size(from: &Type, to: &Type) -> bool {
+    let are_both = |is: fn(&Type) -> bool| is(from) && is(to);
+    from.same_base(to)
+        || from.has_fixed_size()
+        || to.has_fixed_size()
+        || to.is_number()
+        || are_both(Type::is_string)
+}
+
+/// Whether assigning a pinned expression to the column at `position` makes a row larger by no more
+/// than its parameters: it has no column of variable length but that one, and that at most once.
+pub fn adds_only_parameters(expression: &Expression, position: usize) -> bool {
+    let mut has_own = false;
+    walk::all(expression, &mut |part| match part.kind {
+        ExpressionKind::Column { column, .. } if !part.ty.has_fixed_size() => {
+            column == position && !std::mem::replace(&mut has_own, true)
+        }
+        _ => true,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Applies each kind of write, row by row.
 
 use std::sync::Arc;
+use std::{mem, slice};
 
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{CachedStatement, params_from_iter};
@@ -15,8 +16,13 @@ use crate::engine::sqlite::{stored_row, values};
 use crate::error::SqlState;
 use crate::types::encode::row_hash;
 use crate::types::id::TableId;
+use crate::types::value::estimated_bytes;
 use crate::types::write::{Assigned, Assignment, RowChange};
 use crate::types::{Row, Value};
+
+/// A point write cannot make a row larger than this. Other writes log the whole row, so the size
+/// of a log entry bounds them in the same way.
+const UPDATED_ROW_BYTES_MAX: usize = 8 << 20;
 
 impl Running<'_> {
     /// Inserts complete rows.
@@ -39,17 +45,30 @@ impl Running<'_> {
             return Ok(0);
         };
         let mut after = before.clone();
+        let mut bytes = estimated_bytes(&before);
+        let bytes_max = bytes.max(UPDATED_ROW_BYTES_MAX);
         for assignment in set {
             let place = usize::from(assignment.column);
             let Some(column) = table.table.columns.get(place) else {
                 return Err(Stop::Storage(format!("no column {place} to assign")));
             };
-            after[place] = match &assignment.value {
+            let value = match &assignment.value {
                 Assigned::Constant(value) => value.clone(),
                 Assigned::Expression { text, parameters } => table
                     .expression(text, self.tables.schema())?
                     .assign(&before, parameters, &column.ty)?,
             };
+            bytes += estimated_bytes(slice::from_ref(&value));
+            bytes -= estimated_bytes(&[mem::replace(&mut after[place], value)]);
+            // A later assignment may make the row smaller again, but not by more than it was.
+            if bytes > 2 * bytes_max {
+                break;
+            }
+        }
+        if bytes > bytes_max {
+            let message = format!("row is too big: maximum size {UPDATED_ROW_BYTES_MAX}");
+            let failure = failure(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
+            return Err(Stop::Refused(Box::new(failure)));
         }
         check_not_null(&table, &after)?;
         check_conditions(&table, &after)?;
