@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Client;
 
 use super::{Checks, state_of};
+use crate::backup::Tool;
 use crate::cluster::Sandbox;
 
 /// The time limit for the leader to measure a data cluster.
@@ -148,11 +149,20 @@ impl Checks<'_> {
         self.expect(&ida, &create, "").await;
         let indexes = |table: &str| format!("CREATE INDEX ON {table} (a); ").repeat(10);
         let table = "CREATE TABLE u (a text)";
+        let indexed = format!(
+            "CREATE TABLE indexed (a text); {}",
+            indexes("indexed").repeat(2)
+        );
+        self.expect(&ida, &indexed, "").await;
         for too_large in [
             "ALTER TABLE t ADD b text DEFAULT repeat('y', 10000)",
             "ALTER TABLE t ALTER a TYPE text USING repeat(a, 10)",
             "CREATE UNIQUE INDEX ON t (repeat(a, 10))",
             &indexes("t"),
+            &format!(
+                "{table}; CREATE UNIQUE INDEX ON u (repeat(a, 9999)); INSERT INTO u SELECT generate_series(1, 400)"
+            ),
+            "BEGIN; INSERT INTO indexed VALUES (repeat('x', 900000)); PREPARE TRANSACTION 'large'",
             &format!("{table}; INSERT INTO u {rows}; {}", indexes("u")),
             &format!("{table}; {} INSERT INTO u {rows}", indexes("u")),
         ] {
@@ -165,6 +175,16 @@ impl Checks<'_> {
         let small = "ALTER TABLE t ADD b int DEFAULT 1; ALTER TABLE t ALTER b TYPE bigint;
                      CREATE INDEX ON t (b); CREATE INDEX ON t (a)";
         self.expect(&ida, small, "").await;
+        for _ in 0..10 {
+            self.expect(&ida, "UPDATE t SET b = b + 1", "").await;
+        }
+        let tool = Tool::new(self.sandbox, "ida", "ida-one");
+        tool.run("backup --cluster grows --to here")
+            .expect("it is backed up");
+        self.admin("CALL pyql.set_limit('storage_bytes_per_user', 6000000, 'ida')")
+            .await;
+        let copied = tool.run("restore --from here --cluster copy");
+        assert!(copied.is_err_and(|said| said.contains("storage_bytes_per_user")));
         self.admin("DROP DATABASE grows WITH (FORCE)").await;
     }
 

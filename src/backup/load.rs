@@ -29,7 +29,6 @@ use crate::leader::claim::{ClaimKey, Contended, Mode};
 use crate::leader::cluster::DataCluster;
 use crate::leader::order::{Content, Order};
 use crate::leader::pieces::{ENTRY_BYTES_MAX, abandon, log_piece};
-use crate::leader::storage::growth_by_rows;
 use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
 use crate::log::command::{PieceList, SchemaEntry};
 use crate::plan::statement::Isolation;
@@ -47,12 +46,15 @@ pub(super) struct Staged {
     source: Arc<Mutex<Source>>,
     definitions: Definitions,
     rows: u64,
+    /// The size of the file, with its indexes.
+    bytes: u64,
 }
 
 impl Staged {
     pub(super) fn new(source: Source, definitions: Definitions) -> Result<Staged> {
         Ok(Staged {
             rows: source.count(&definitions.schema).map_err(failed)?,
+            bytes: source.bytes().map_err(failed)?,
             source: Arc::new(Mutex::new(source)),
             definitions,
         })
@@ -178,8 +180,8 @@ async fn replace(
     claim(ClaimKey::schema()).await?;
     let old = cluster.definition()?.schema.clone();
     let ids = Renumbering::new(schema, &old)?;
-    let new = ids.schema(schema);
-    let mut entry = entry(job, &cluster, &old, &new)?;
+    let mut entry = entry(job, &cluster, &old, &ids.schema(schema))?;
+    let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
         let pieces = log_rows(
@@ -220,10 +222,10 @@ async fn replace(
     let order = Order {
         id: entry.id,
         content: Content::Schema {
-            growth: growth_by_rows(&entry, &tables_in_pieces, &new),
             entry: Box::new(entry),
             tables_in_pieces,
         },
+        growth,
         user: None,
         schema: old,
         read: None,
@@ -231,6 +233,18 @@ async fn replace(
         receipt: None,
     };
     transaction.commit_order(order, &job.cancel).await
+}
+
+/// The bytes that a restore adds to a data cluster. Fails with 53400 if its owner lacks the room.
+async fn growth(job: &Job, cluster: &DataCluster, staged: &Staged) -> Result<u64> {
+    // A new data cluster has no allowance yet.
+    job.dispatch.measure_storage().await;
+    let storage = &cluster.sequencer.storage;
+    // The new tables take the pages of the old ones.
+    let measured = storage.measured();
+    let replaced = measured.file_bytes.saturating_sub(measured.free_bytes);
+    let growth = staged.bytes.saturating_sub(replaced);
+    storage.check(growth).map(|()| growth)
 }
 
 /// The entry that turns one schema into another, without its pieces.

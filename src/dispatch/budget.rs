@@ -60,7 +60,7 @@ impl Dispatch {
     }
 
     /// Tells each sequencer how much the data clusters of its owner have left.
-    async fn measure_storage(&self) {
+    pub async fn measure_storage(&self) {
         let catalog = self.catalog();
         let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
         for definition in catalog.clusters.values() {

@@ -40,6 +40,8 @@ const POINT_ROWS_MAX: usize = 1000;
 pub struct PointWrite {
     write: Write,
     claims: Vec<(ClaimKey, Mode)>,
+    /// The most bytes that it adds to a replica.
+    growth: u64,
     /// The rows for RETURNING.
     returning: Vec<Row>,
 }
@@ -121,6 +123,7 @@ impl Caller<'_> {
                 Ok(Some(PointWrite {
                     write,
                     claims,
+                    growth: 0,
                     returning: Vec::new(),
                 }))
             }
@@ -163,6 +166,7 @@ impl Caller<'_> {
         let mut claims = vec![(ClaimKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
         let (mut returned, mut total) = (Vec::<Row>::new(), Total::default());
+        let mut growth = 0;
         for row in rows {
             let mut row = row_of_values(insert, row, self.parameters, self.context)?;
             let leaf = named.route(&row, self.context)?;
@@ -190,6 +194,7 @@ impl Caller<'_> {
             }
             let bytes = row_bytes(&row) + returned.last().map_or(0, |it| row_bytes(it));
             total.add(bytes, self.context)?;
+            growth += rules.growth(None, &row)?;
             complete.push(row);
         }
         // A row may reference another row of the same statement, because
@@ -201,6 +206,7 @@ impl Caller<'_> {
         Ok(Some(PointWrite {
             write,
             claims,
+            growth,
             returning: returned,
         }))
     }
@@ -238,6 +244,7 @@ impl Caller<'_> {
             return Ok(None);
         }
         let (mut set, mut total) = (Vec::with_capacity(update.set.len()), Total::default());
+        let mut growth = 0;
         for (place, expression) in &update.set {
             if rules.guards.iter().any(|(guarded, _)| guarded == place) {
                 return Ok(None);
@@ -246,6 +253,7 @@ impl Caller<'_> {
                 return Ok(None);
             };
             total.add(row_bytes(&pinned.parameters), self.context)?;
+            growth += rules.footprint_at(*place, &pinned.parameters);
             let value = match pinned.expression.kind {
                 ExpressionKind::Parameter(0) => {
                     let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);
@@ -283,6 +291,7 @@ impl Caller<'_> {
         Ok(Some(PointWrite {
             write,
             claims,
+            growth,
             returning: Vec::new(),
         }))
     }
@@ -348,6 +357,7 @@ pub async fn run(
     let order = Order {
         id: caller.cluster.ids.next(),
         content: Content::Writes(vec![point.write]),
+        growth: point.growth,
         user: Some(caller.user),
         schema: caller.schema.stored().clone(),
         read: None,

@@ -14,6 +14,8 @@ use crate::types::write::Write;
 pub struct Order {
     pub id: TransactionId,
     pub content: Content,
+    /// The estimated bytes that it adds to a replica.
+    pub growth: u64,
     /// The user whose access rights are checked; `None` for the system itself.
     pub user: Option<UserId>,
     /// The schema that the transaction was planned against.
@@ -36,8 +38,6 @@ pub enum Content {
     Schema {
         entry: Box<SchemaEntry>,
         tables_in_pieces: BTreeSet<TableId>,
-        /// The estimated bytes that it adds to a replica.
-        growth: u64,
     },
 }
 

@@ -225,7 +225,6 @@ impl Worker {
                 Content::Schema {
                     entry: mut schema,
                     tables_in_pieces,
-                    ..
                 } => {
                     schema.receipts.extend(receipt.map(|it| (0, it)));
                     self.propose_batch(std::mem::take(&mut entry)).await;
@@ -324,10 +323,7 @@ impl Worker {
                 return Err(Refused::Replan);
             }
         }
-        // The promise to commit a prepared transaction outlasts the limit.
-        if order.receipt.as_ref().is_none_or(|it| it.phase.is_none()) {
-            self.storage.take(&order.content, &order.schema)?;
-        }
+        self.storage.take(order.growth)?;
         let Some(read) = &order.read else {
             return Ok(());
         };

@@ -3,20 +3,14 @@
 //! The leader measures its own replicas once a second. Between two measurements the sequencers
 //! subtract an estimate for each transaction that they admit.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::order::Content;
-use super::pieces::{self, ENTRY_BYTES_MAX};
 use crate::catalog::budget::Limit;
-use crate::catalog::schema::{IndexKey, Schema, Table};
 use crate::error::{Error, Result};
-use crate::log::command::{PieceList, SchemaEntry};
-use crate::types::id::{Index, TableId};
-use crate::types::write::Write;
+use crate::types::id::Index;
 
 /// What the data clusters of one owner leave of its limit. They share it.
 pub struct Allowance {
@@ -115,20 +109,11 @@ impl Storage {
         }
     }
 
-    /// Counts a transaction that was planned against `schema`. Fails with 53400 if it would add
-    /// more than is left.
-    pub(super) fn take(&self, content: &Content, schema: &Schema) -> Result<()> {
+    /// Counts a transaction that adds about so many bytes. Fails with 53400 if less is left.
+    pub(super) fn take(&self, bytes: u64) -> Result<()> {
         let mut state = self.0.lock();
         let Some(allowance) = &state.allowance else {
             return Ok(());
-        };
-        let bytes = match content {
-            Content::Writes(writes) => growth_by_writes(writes.iter(), schema),
-            Content::Pieced(completed) => {
-                growth_by_pieces(&completed.pieced, &completed.tables, schema)
-                    + growth_by_writes(completed.last.iter(), schema)
-            }
-            Content::Schema { growth, .. } => *growth,
         };
         let beyond_free = bytes.saturating_sub(state.free_bytes());
         let subtract = |left: u64| left.checked_sub(beyond_free);
@@ -139,67 +124,12 @@ impl Storage {
     }
 }
 
-/// The bytes that the rows of an entry may add. `after` is the schema after it.
-pub fn growth_by_rows(entry: &SchemaEntry, in_pieces: &BTreeSet<TableId>, after: &Schema) -> u64 {
-    let pieces = entry.pieces.as_ref();
-    pieces.map_or(0, |list| growth_by_pieces(list, in_pieces, after))
-        + growth_by_writes(entry.all_writes(), after)
-}
-
-/// What is in pieces is not looked at, and counts in full.
-fn growth_by_pieces(list: &PieceList, tables: &BTreeSet<TableId>, schema: &Schema) -> u64 {
-    (list.pieces.len() * ENTRY_BYTES_MAX) as u64 * most_copies(tables.iter(), schema)
-}
-
-fn growth_by_writes<'a>(writes: impl Iterator<Item = &'a Write>, schema: &Schema) -> u64 {
-    let growth = |write: &Write| match write {
-        Write::Delete { .. } | Write::Truncate { .. } | Write::EndOfStatement => 0,
-        Write::Rows { changes, .. } if changes.iter().all(|change| change.after.is_none()) => 0,
-        _ => {
-            let bytes = pieces::size_of(std::slice::from_ref(write)) as u64;
-            bytes * most_copies(write.tables().iter(), schema)
-        }
-    };
-    writes.map(growth).sum()
-}
-
-fn most_copies<'a>(tables: impl Iterator<Item = &'a TableId>, schema: &Schema) -> u64 {
-    let tables = tables.filter_map(|id| schema.table(*id));
-    tables.map(|table| copies(table)).max().unwrap_or(1)
-}
-
-/// How often the table and its indexes store the value that they store most often.
-fn copies(table: &Table) -> u64 {
-    if table.indexes.is_empty() {
-        return 1;
-    }
-    // Each index entry has the primary key, and an expression may have any column.
-    let key = table.key_positions();
-    let is_key_large = key.iter().any(|at| !table.columns[*at].ty.has_fixed_size());
-    let mut of_any = if is_key_large { table.indexes.len() } else { 0 };
-    let mut by_column = BTreeMap::new();
-    for part in table.indexes.iter().flat_map(|index| &index.columns) {
-        match part.key {
-            IndexKey::Column(id) => *by_column.entry(id).or_insert(0) += 1,
-            IndexKey::Expression(..) => of_any += 1,
-        }
-    }
-    (1 + of_any + by_column.into_values().max().unwrap_or(0)) as u64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Value;
 
-    /// Takes about 1,000 bytes.
     fn insert(storage: &Storage) -> bool {
-        let write = Write::Insert {
-            table: TableId(1),
-            rows: vec![vec![Value::text("x".repeat(950))]],
-        };
-        let content = Content::Writes(vec![write]);
-        storage.take(&content, &Schema::empty()).is_ok()
+        storage.take(1000).is_ok()
     }
 
     fn measured(at: u64, file_bytes: u64, free_bytes: u64) -> Measurement {

@@ -57,6 +57,7 @@ pub async fn prepare(
     if logged(&cluster, name).is_some() {
         return Err(name_in_use(name));
     }
+    cluster.sequencer.storage.take(transaction.growth)?;
     let prepared = Arc::new(PreparedTransaction {
         name: name.to_owned(),
         number,
@@ -170,6 +171,8 @@ async fn log(participant: Participant, step: Step, writes: Vec<Write>) -> Result
     let order = Order {
         id: cluster.ids.next(),
         content: Content::Writes(writes),
+        // It was counted when it was prepared, and the promise to commit outlasts the limit.
+        growth: 0,
         // The rights were checked when it was prepared, and the promise to commit outlasts them.
         user: matches!(step, Step::Prepare(_)).then_some(participant.user.id),
         // The claims keep the tables of the rows as they were.

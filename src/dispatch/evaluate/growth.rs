@@ -12,14 +12,12 @@ use super::evaluator::Evaluator;
 use super::found::Found;
 use super::queries::CHILD;
 use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{IndexKey, Schema, Table};
+use crate::catalog::schema::{IndexKey, Schema};
 use crate::dispatch::read;
 use crate::error::Result;
 use crate::leader::conversion::TableConversion;
 use crate::leader::refused::Refused;
-use crate::plan::constraints::{KeyPart, Rules};
 use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::types::Row;
 use crate::types::id::TableId;
 use crate::types::value::estimated_bytes;
 
@@ -57,10 +55,8 @@ impl Evaluator<'_> {
         let (after, conversions) = self.converted_by(changes)?;
         for new in tables.iter().filter_map(|id| after.table(*id)) {
             let old = self.table(new.id).await?;
-            let footprints = [
-                self.footprint(&self.schema, &old)?,
-                self.footprint(&after, new)?,
-            ];
+            let old_rules = self.rules(&old)?;
+            let new_rules = self.transaction.cluster.rules(&after, new, &self.context)?;
             let select = plain(whole_row(&old, CHILD), vec![from_table(&old, CHILD)], None);
             let mut question = self.question_now(Arc::new(of_select(select)), Arc::from([]));
             question.overlay = self.transaction.written.overlay()?;
@@ -71,9 +67,9 @@ impl Evaluator<'_> {
                 && !rows.is_empty()
             {
                 for row in rows {
-                    let before = footprints[0].of(&row)?;
+                    let before = old_rules.footprint(&row)?;
                     let row = own.iter().try_fold(row, |row, step| step.row(&row, 0))?;
-                    self.transaction.growth += footprints[1].of(&row)?.saturating_sub(before);
+                    self.transaction.growth += new_rules.footprint(&row)?.saturating_sub(before);
                 }
                 storage.check(self.transaction.growth)?;
             }
@@ -133,25 +129,6 @@ impl Evaluator<'_> {
         }
         Ok((schema, conversions))
     }
-
-    fn footprint(&self, schema: &Arc<Schema>, table: &Arc<Table>) -> Result<Footprint> {
-        let mut copies = vec![1; table.columns.len()];
-        let key = table.key_positions();
-        let mut has_expressions = false;
-        for index in &table.indexes {
-            let columns = index.columns.iter().filter_map(|part| match part.key {
-                IndexKey::Column(id) => table.position(id),
-                IndexKey::Expression(..) => None,
-            });
-            has_expressions |= index.unique && columns.clone().count() < index.columns.len();
-            for position in columns.chain(key.iter().copied()) {
-                copies[position] += 1;
-            }
-        }
-        let compile = || self.transaction.cluster.rules(schema, table, &self.context);
-        let rules = has_expressions.then(compile).transpose()?;
-        Ok(Footprint { copies, rules })
-    }
 }
 
 /// Whether a change may make the existing rows of its table take more space.
@@ -162,31 +139,5 @@ fn fills(change: &SchemaChange) -> bool {
         | SchemaChange::AddPrimaryKey { .. }
         | SchemaChange::SetType { .. } => true,
         _ => false,
-    }
-}
-
-/// Computes the bytes that a row takes in a table and its indexes.
-struct Footprint {
-    /// For each column, how often its value is stored.
-    copies: Vec<u64>,
-    /// Set if a unique index has expressions. The values of other expressions are not stored.
-    rules: Option<Arc<Rules>>,
-}
-
-impl Footprint {
-    fn of(&self, row: &Row) -> Result<u64> {
-        let mut bytes = 0;
-        for (value, copies) in row.iter().zip(&self.copies) {
-            bytes += estimated_bytes(slice::from_ref(value)) as u64 * copies;
-        }
-        if let Some(rules) = &self.rules {
-            for key in rules.unique_keys(row)? {
-                let mut parts = rules.unique(&key).parts.iter();
-                if parts.any(|part| matches!(part, KeyPart::Expression(..))) {
-                    bytes += estimated_bytes(&key.values) as u64;
-                }
-            }
-        }
-        Ok(bytes)
     }
 }

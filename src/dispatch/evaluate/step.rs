@@ -340,6 +340,7 @@ impl Evaluator<'_> {
                 if table.columns[place].not_null && filled[place].is_null() {
                     return Err(contains_nulls(&table.columns[place].name, &table).into());
                 }
+                self.transaction.growth += rules.growth(Some(&row), &filled)?;
                 let (key, written) = (rules.key_of(&row), &mut self.transaction.written);
                 written.put(&rules, key, Some(&row), Some(filled))?;
                 self.spill_if_large()

@@ -195,6 +195,14 @@ impl Source {
         super::copy::count_rows(&self.connection, schema)
     }
 
+    /// The bytes of the pages that are in use.
+    pub fn bytes(&self) -> Result<u64, StorageError> {
+        let sql = "SELECT (page_count - freelist_count) * page_size \
+                   FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+        let bytes: i64 = self.connection.query_row(sql, [], |row| row.get(0))?;
+        Ok(bytes.unsigned_abs())
+    }
+
     /// The name of a table with a row that violates a foreign key, if there is one.
     pub fn table_with_orphan(&self) -> Result<Option<String>, StorageError> {
         let mut statement = self.connection.prepare("PRAGMA foreign_key_check")?;

@@ -8,7 +8,6 @@ use crate::error::{Error, Result, SqlState};
 use crate::leader::claim::{ClaimKey, Held, Mode};
 use crate::leader::order::{Completed, Content, Order, ReadSet};
 use crate::leader::refused::Refused;
-use crate::leader::storage::growth_by_rows;
 use crate::leader::submit::submit;
 use crate::log::command::{PieceList, SchemaEntry};
 use crate::plan::statement::Isolation;
@@ -37,8 +36,7 @@ impl OpenTransaction {
         }
         let read = if logged { self.read_set() } else { None };
         self.mark_reads(read.as_ref());
-        let changed = self.schema.take();
-        let schema = match self.base.take().or_else(|| changed.clone()) {
+        let schema = match self.base.take().or(self.schema.take()) {
             Some(schema) => schema,
             None => self.cluster.definition()?.schema.clone(),
         };
@@ -63,9 +61,7 @@ impl OpenTransaction {
                     settled: None,
                     receipts: Vec::new(),
                 });
-                let after = changed.as_ref().unwrap_or(&schema);
                 Content::Schema {
-                    growth: self.growth + growth_by_rows(&entry, &tables_in_pieces, after),
                     entry,
                     tables_in_pieces,
                 }
@@ -75,6 +71,7 @@ impl OpenTransaction {
         let order = Order {
             id,
             content,
+            growth: self.growth,
             user: self.user,
             schema,
             read,

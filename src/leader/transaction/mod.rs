@@ -51,7 +51,7 @@ pub struct OpenTransaction {
     pub base: Option<Arc<Schema>>,
     /// The tables whose rows these changes convert, in order.
     pub conversions: Vec<Arc<TableConversion>>,
-    /// The estimated bytes that these changes add to the rows that existed before them.
+    /// The estimated bytes that these changes and the written rows add to a replica.
     pub growth: u64,
     /// What queries see instead of the written rows while a STABLE routine runs.
     pub frozen: Option<Arc<Overlay>>,

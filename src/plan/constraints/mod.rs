@@ -5,6 +5,7 @@
 
 pub(crate) mod entry_size;
 pub mod exclusion;
+mod footprint;
 pub mod generated;
 pub mod lookup;
 pub mod outdated;
@@ -61,6 +62,8 @@ pub struct Rules {
     /// `None` unless the table is partitioned.
     pub partitions: Option<Arc<Partitions>>,
     sizes: EntrySizes,
+    /// For each column, how often the table and its indexes store its value.
+    copies: Vec<u64>,
     context: Arc<Context>,
 }
 
@@ -210,6 +213,7 @@ impl Rules {
             parents: Reference::all_from(table, schema)?,
             children: Reference::all_to(table, schema)?,
             sizes: EntrySizes::new(table, has_entry_limit.clone()),
+            copies: copies(table),
             context: for_keys,
         })
     }
@@ -498,4 +502,21 @@ fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result
         deferrable: index.options.deferrable,
         initially_deferred: index.options.initially_deferred,
     })
+}
+
+/// For each column, how often a table and its indexes store its value.
+fn copies(table: &Table) -> Vec<u64> {
+    let mut copies = vec![1; table.columns.len()];
+    let key = table.key_positions();
+    for index in &table.indexes {
+        let columns = index.columns.iter().filter_map(|part| match part.key {
+            IndexKey::Column(id) => table.position(id),
+            IndexKey::Expression(..) => None,
+        });
+        // Each entry also has the primary key.
+        for position in columns.chain(key.iter().copied()) {
+            copies[position] += 1;
+        }
+    }
+    copies
 }

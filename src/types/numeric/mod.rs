@@ -114,6 +114,16 @@ impl Numeric {
         }
     }
 
+    /// The approximate length of the number as text.
+    pub fn text_bytes(&self) -> usize {
+        match self {
+            Numeric::Finite { digits, scale } => {
+                ((digits.bits() / 3) as usize).max(usize::from(*scale))
+            }
+            _ => 0,
+        }
+    }
+
     /// The smallest scale that represents the value exactly (SQL's
     /// `min_scale`).
     pub fn minimum_scale(&self) -> Option<u16> {
