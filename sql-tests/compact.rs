@@ -97,3 +97,25 @@ pub(crate) async fn the_log_is_compacted(data: &Path) -> Vec<String> {
     wrong.extend(replicas::differences(data));
     wrong
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_data_cluster_keeps_no_large_entries() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let sandbox = Sandbox::with(directory.path(), &["--replicas=1".to_owned()]);
+    let client = sandbox.client().await;
+    for sql in [
+        "CREATE DATABASE idle",
+        "CREATE TABLE large (id int PRIMARY KEY, filling text); INSERT INTO large VALUES (1)",
+    ] {
+        client.batch_execute(sql).await.expect(sql);
+    }
+    for _ in 0..20 {
+        let rewrite = "UPDATE large SET filling = repeat('x', 4000000) WHERE id = 1";
+        client.batch_execute(rewrite).await.expect(rewrite);
+    }
+    let deadline = Instant::now() + COMPACT_MAX;
+    while sandbox.metric("pyql_log_entries ").await.expect("a metric") >= 10 {
+        assert!(Instant::now() < deadline, "the log is not compacted");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}

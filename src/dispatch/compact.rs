@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Dispatch;
 use crate::catalog::ReplicaState;
 use crate::error::Result;
-use crate::leader::replica::floor::{AWAY_BYTES_MAX, Reach};
+use crate::leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
 use crate::types::id::Index;
 
 /// The interval between checks of the log's length.
@@ -60,23 +60,35 @@ impl Dispatch {
     async fn floor(&self) -> Result<Option<Index>> {
         let state = self.log.state();
         let mut clusters = state.catalog.clusters.values();
-        let someone_is_away = clusters.any(|cluster| {
+        let is_bounded = clusters.any(|cluster| {
             let mut replicas = cluster.replicas.values();
-            replicas.any(|replica| replica.state != ReplicaState::InSync)
+            replicas.any(|it| it.state != ReplicaState::InSync || it.place.is_remote())
         });
         let end = state.applied;
-        let bytes_after = match someone_is_away {
-            true => self.log.bytes_after(AWAY_BYTES_MAX).await?,
+        let bytes_after = match is_bounded {
+            true => {
+                self.log
+                    .bytes_after(AWAY_BYTES_MAX, AWAY_ENTRIES_MAX)
+                    .await?
+            }
             false => Index(0),
         };
         let reach = Reach { end, bytes_after };
+        // Few large entries fill the disk before idle replicas lag by many.
+        let old = self
+            .log
+            .bytes_after(WORTHWHILE.bytes, WORTHWHILE.entries)
+            .await?;
         let mut floor = end;
         for id in state.catalog.clusters.keys() {
             if Some(*id) == state.catalog.system_cluster {
                 continue;
             }
             let needs = self.clusters.get(id);
-            let needs = needs.and_then(|cluster| cluster.replicas.floor(reach));
+            let needs = needs.and_then(|cluster| {
+                cluster.replicas.advance_past(old);
+                cluster.replicas.floor(reach)
+            });
             let Some(needs) = needs else {
                 return Ok(None);
             };

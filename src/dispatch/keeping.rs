@@ -71,7 +71,7 @@ impl Keeping {
         }
         let age = i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX);
         let old = last_before(log, runtime.unix_micros().saturating_sub(age)).await?;
-        let index = old.max(log.bytes_after(self.wanted.bytes).await?);
+        let index = old.max(log.bytes_after(self.wanted.bytes, u64::MAX).await?);
         *self.found.lock() = Some((now, index));
         Ok(index)
     }

@@ -343,10 +343,11 @@ impl Log {
         Index(self.machine.store().first())
     }
 
-    /// The last index after which the entries take at most this many bytes.
-    pub async fn bytes_after(&self, bytes: u64) -> Result<Index> {
-        let store = self.machine.store();
-        store.bytes_after(bytes).await.map(Index).map_err(fatal)
+    /// The last index after which the entries take at most this many bytes. It is 0 unless the last
+    /// `entries` take more, since only these are looked at.
+    pub async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<Index> {
+        let found = self.machine.store().bytes_after(bytes, entries).await;
+        found.map(Index).map_err(fatal)
     }
 
     /// The size in bytes of the readable entries up to `to`.

@@ -295,6 +295,7 @@ impl Replicas {
         let voids = definition.iter().filter_map(|it| it.void_spans.last());
         let must_reach = joined
             .chain(voids.map(|span| span.end))
+            .chain([Index(self.to_pass.load(Ordering::Relaxed))])
             .fold(opening.max(replica.since), Index::max);
         let idle = entries.is_empty()
             && position.applied >= must_reach
@@ -322,7 +323,7 @@ impl Replicas {
         #[cfg(test)]
         let heard = heard.filter(|_| !crate::runtime::Rule::Repeat.is_off());
         let heard = heard.filter(|(incarnation, index)| {
-            let is_kept = index.0 + 1 >= self.log.first_index().0;
+            let is_kept = index.0.saturating_add(1) >= self.log.first_index().0;
             *incarnation == position.incarnation && is_kept
         });
         let votes = || {

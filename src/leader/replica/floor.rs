@@ -3,16 +3,19 @@
 //! The log keeps the entries after the durable index of each in-sync replica,
 //! to which it may fall back, and those after the index of a copy in progress.
 //! For a replica that is not reachable, it keeps a limited number of entries
-//! and bytes; if that is not enough, the replica is copied. Deliveries raise
+//! and bytes; if that is not enough, the replica is copied. The same bound holds
+//! for the durable index of a joined database, if a node has a replica in sync. Deliveries raise
 //! the applied indexes of replicas in idle data clusters, so that these do not
 //! hold up the log.
+
+use std::sync::atomic::Ordering;
 
 use super::{Member, Replicas};
 use crate::catalog::{Replica, ReplicaState};
 use crate::types::id::Index;
 
 /// The number of entries that are kept for replicas that are not reachable.
-const AWAY_ENTRIES_MAX: u64 = 16_384;
+pub(crate) const AWAY_ENTRIES_MAX: u64 = 16_384;
 
 /// The bytes of the log that are kept for them. Replaying more takes longer
 /// than a copy.
@@ -36,6 +39,11 @@ impl Reach {
 }
 
 impl Replicas {
+    /// Lets idle replicas that have not reached an entry advance, so that it can be removed.
+    pub(crate) fn advance_past(&self, index: Index) {
+        self.to_pass.fetch_max(index.0, Ordering::Relaxed);
+    }
+
     /// The index up to which no replica needs the log. `None` while the
     /// position of an in-sync replica is unknown. `reach` must be read from the
     /// log before the call.
@@ -44,10 +52,11 @@ impl Replicas {
         let Some(definition) = self.definition() else {
             return Some(end);
         };
+        let can_be_copied = definition.in_sync().any(|it| !it.place.is_remote());
         let mut floor = end;
         for replica in definition.replicas.values() {
             let needs = match self.member(replica.id) {
-                Some(member) => needs_after(&member, replica, reach)?,
+                Some(member) => needs_after(&member, replica, reach, can_be_copied)?,
                 // A replica of another node: keep the entries for which that
                 // node may ask.
                 None => reach.away(),
@@ -58,13 +67,21 @@ impl Replicas {
     }
 }
 
-fn needs_after(member: &Member, replica: &Replica, reach: Reach) -> Option<Index> {
+fn needs_after(
+    member: &Member,
+    replica: &Replica,
+    reach: Reach,
+    can_be_copied: bool,
+) -> Option<Index> {
     let status = member.status();
     let away = status.last_reported.unwrap_or(Index(0)).max(reach.away());
     match replica.state {
         ReplicaState::InSync => {
             let position = status.position?;
-            Some(position.durable.min(position.applied))
+            // Any user's program can say that nothing is durable.
+            let is_bounded = can_be_copied && replica.place.is_remote();
+            let oldest = if is_bounded { reach.away() } else { Index(0) };
+            Some(position.durable.max(oldest).min(position.applied))
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
             let stands = status.position.map(|position| position.durable);

@@ -72,6 +72,8 @@ pub struct Replicas {
     /// Whether the last in-sync replica fails. No new write may enter the log
     /// then.
     stalled: watch::Sender<bool>,
+    /// The index that idle replicas must reach, so that the log before it can be removed.
+    to_pass: AtomicU64,
     /// The error of the last in-sync replica.
     stall_reason: Mutex<Option<String>>,
     /// What an operator can do if the data cluster is lost.
@@ -240,6 +242,7 @@ impl Replicas {
             comparison: Recurring::default(),
             rest: rest::Rest::default(),
             stalled: watch::Sender::new(false),
+            to_pass: 0.into(),
             stall_reason: Mutex::default(),
             advice: Mutex::default(),
             tasks,

@@ -277,10 +277,14 @@ pub(super) fn entries(
 
 /// The last index after which the entries take at most this many bytes. Reads
 /// only the lengths of the entries.
-pub(super) fn bytes_after(connection: &Connection, bytes: u64) -> rusqlite::Result<u64> {
-    let mut statement =
-        connection.prepare_cached("SELECT idx, length(data) FROM entries ORDER BY idx DESC")?;
-    let mut rows = statement.query([])?;
+pub(super) fn bytes_after(
+    connection: &Connection,
+    bytes: u64,
+    entries: u64,
+) -> rusqlite::Result<u64> {
+    let mut statement = connection
+        .prepare_cached("SELECT idx, length(data) FROM entries ORDER BY idx DESC LIMIT ?1")?;
+    let mut rows = statement.query([i64::try_from(entries).unwrap_or(i64::MAX)])?;
     let mut sum = 0_u64;
     while let Some(row) = rows.next()? {
         let length: i64 = row.get(1)?;

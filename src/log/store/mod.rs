@@ -241,9 +241,9 @@ impl Store {
     }
 
     /// The last index after which the entries take at most this many bytes.
-    pub(super) async fn bytes_after(&self, bytes: u64) -> Result<u64, String> {
+    pub(super) async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<u64, String> {
         let reader = self.0.reader.clone();
-        let read = move || reading(|| database::bytes_after(&reader.lock(), bytes));
+        let read = move || reading(|| database::bytes_after(&reader.lock(), bytes, entries));
         let found = self.0.runtime.blocking(read).await;
         found.map_err(|error| format!("the log cannot be read: {error}"))
     }
