@@ -57,6 +57,9 @@ const HASH_MAX: Duration = Duration::from_secs(60);
 /// The disk space that a fetched copy must leave free, above all for the log.
 const COPY_LEAVES: u64 = 48 << 20;
 
+/// The memory for the differing rows of one program. Its own file has all of them.
+const KEPT_BYTES_MAX: usize = 256 << 10;
+
 /// What the catalog says about the copies that a program may send.
 pub struct ExpectedCopy {
     pub schema: Arc<Schema>,
@@ -124,6 +127,21 @@ impl Remote {
             expectation: Some(expectation),
             ..self
         }
+    }
+
+    /// Remembers the rows that the replica keeps: of a program only the last ones.
+    fn keep(&self, mut rows: Vec<Difference>) {
+        if self.expectation.is_some() {
+            let mut bytes = 0;
+            let too_many = rows.iter().rposition(|row| {
+                let texts = [&row.held, &row.agreed].into_iter().flatten();
+                bytes += size_of::<Difference>() + row.table.len();
+                bytes += texts.map(String::len).sum::<usize>();
+                bytes > KEPT_BYTES_MAX
+            });
+            rows = rows.split_off(too_many.map_or(0, |at| at + 1));
+        }
+        *self.kept.lock() = Some(rows);
     }
 
     fn expected(&self) -> Option<ExpectedCopy> {
@@ -340,7 +358,7 @@ impl Endpoint for Remote {
         if !asked
             && let Answer::Kept { rows, .. } = self.ask_within(SHORT_MAX, Request::Kept).await?
         {
-            *self.kept.lock() = Some(rows);
+            self.keep(rows);
         }
         match self.ask_within(SHORT_MAX, Request::Position).await? {
             Answer::Position(position) => Ok(position),
@@ -468,7 +486,7 @@ impl Endpoint for Remote {
         let head = self.send(source).await?;
         match self.ask(Request::KeepDifferences(head, since)).await? {
             Answer::Kept { rows, added } => {
-                *self.kept.lock() = Some(rows);
+                self.keep(rows);
                 Ok(added)
             }
             _ => unexpected(),
