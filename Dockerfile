@@ -1,15 +1,21 @@
 # The program `pyql`, for nodes and for `pyql rest`. docker-compose.yml uses it.
 
+# The manifests of the workspace, with empty crates.
+FROM rust:1.95-slim-bookworm AS manifests
+COPY src /src
+RUN find /src -type f ! -name Cargo.toml -delete && find /src -type d -empty -delete \
+    && for crate in /src /src/*/; do touch "$crate/lib.rs"; done && echo 'fn main() {}' > /src/main.rs
+
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /pyql
 COPY .cargo .cargo
 COPY Cargo.toml Cargo.lock ./
 # Libraries have a layer of their own, which is used again when the source changes.
-RUN mkdir src && echo 'fn main() {}' > src/main.rs && touch src/lib.rs \
-    && cargo build --release --locked --features otel
+COPY --from=manifests /src src
+RUN cargo build --release --locked --features otel
 COPY src src
 # Cargo compares the times of files, and those of the source may be older.
-RUN touch src/main.rs src/lib.rs && cargo build --release --locked --features otel \
+RUN touch src/*.rs src/*/lib.rs && cargo build --release --locked --features otel \
     && strip target/release/pyql
 
 FROM debian:bookworm-slim

@@ -91,7 +91,7 @@ const FILES: [File; 6] = [
 
 macro_rules! functions {
     ($($name:literal)*) => {
-        [$(($name, include_str!(concat!("../src/plan/function/cases/", $name, ".txt")))),*]
+        [$(($name, include_str!(concat!("../src/expression/function/cases/", $name, ".txt")))),*]
     };
 }
 

@@ -16,7 +16,7 @@ pub(crate) mod signals;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use pyql::sandbox::{ROWS, TABLES};
+use pyql_node::sandbox::{ROWS, TABLES};
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::SqlState;
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use pyql::types::settings::{Io, Settings};
-use pyql::types::{Type, binary, text};
+use pyql_types::settings::{Io, Settings};
+use pyql_types::{Type, binary, text};
 use sqllogictest::{AsyncDB, DBOutput, DefaultColumnType};
 use tokio_postgres::types::FromSql;
 use tokio_postgres::{Client, SimpleQueryMessage};

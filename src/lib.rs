@@ -5,58 +5,64 @@
 //!
 //! `UPDATE stocks SET qty = qty + 1 WHERE order_num = 2` from psql:
 //!
-//! 1. [`frontend::pg`] decodes the message and passes the text to its
-//!    [`session`].
-//! 2. [`plan::parse`] builds a syntax tree. [`plan::bind`] resolves names and
+//! 1. `frontend-pg` decodes the message and passes the text to its
+//!    `session`.
+//! 2. `parser::parse` builds a syntax tree. `planner::bind` resolves names and
 //!    types against the schema of the data cluster. The result is a
-//!    [`plan::Plan`], which is data without behaviour.
+//!    `planner::Plan`, which is data without behaviour.
 //! 3. The session adds the values on which the result may depend
-//!    ([`plan::context`]: time, settings, random numbers) and passes the plan
-//!    to [`dispatch`], where a single `match` selects how to execute it.
+//!    (`expression::context`: time, settings, random numbers) and passes the plan
+//!    to `dispatch`, where a single `match` selects how to execute it.
 //! 4. An update by the full primary key is a *point write*
-//!    ([`dispatch::point`]): expressions that do not depend on the row are
+//!    (`dispatch::point`): expressions that do not depend on the row are
 //!    replaced by constants, and the key is claimed in a mode that is
 //!    compatible with other point writes. Other writes are evaluated
-//!    ([`dispatch::evaluate`]): as a query on one replica, after which their
+//!    (`dispatch::evaluate`): as a query on one replica, after which their
 //!    keys are claimed, their constraints are checked, and their rows are kept
 //!    in the transaction until COMMIT.
-//! 5. The sequencer ([`leader::sequencer`]) combines waiting transactions into
-//!    one entry and proposes it to the [`log`], with one fsync for the batch.
+//! 5. The sequencer (`leader::sequencer`) combines waiting transactions into
+//!    one entry and proposes it to the `log`, with one fsync for the batch.
 //! 6. When the entry is committed, the deliverer of each replica
-//!    ([`leader::replica::deliver`]) sends it to the replica's [`endpoint`]. The
-//!    endpoint applies it through its [`engine`], in one database transaction
+//!    (`leader::replica::deliver`) sends it to the replica's `endpoint`. The
+//!    endpoint applies it through its engine, in one database transaction
 //!    together with the applied index, the chain and the outcomes. It has
 //!    usually *prepared* the entry while the log was writing it, and then only
 //!    commits.
-//! 7. [`leader::replica::tally`] compares the results of the replicas. When all
+//! 7. `leader::replica::tally` compares the results of the replicas. When all
 //!    replicas in sync have applied the entry with the same result, the claims
 //!    are released and the client receives its answer.
 //!
-//! A SELECT is sent by [`dispatch::read`] to a replica that is in sync and has
+//! A SELECT is sent by `dispatch::read` to a replica that is in sync and has
 //! a lease. Its rows are returned once all other replicas in sync have applied
 //! the same changes to the tables that it reads. A replica in a PostgreSQL
 //! database runs no queries: the rows that they need are fetched, and the same
-//! code runs on these ([`endpoint`]).
+//! code runs on these (`endpoint`).
 //!
-//! # Layers
+//! # Crates
 //!
-//! Modules may import only from layers to their right; `tidy.rs` tests this.
-//! Files within a layer must not import each other in a circle, except for
-//! those listed in `tidy/circles.rs`:
+//! Each directory of `src` is a crate, `pyql-` and its name. A crate depends only on those in rows
+//! below its own, and on those to its right. Its `lib.rs` says what it is for and what it never knows.
 //!
-//! `cli → sandbox → node → rest → frontend → backup → session → dispatch →
-//! leader → host → log → endpoint → system → engine → plan → auth → peer → catalog → types →
-//! limits → error → tls, metrics, runtime`
+//! | | |
+//! |---|---|
+//! | `cli`, `node`, `rest` | the commands, and what each starts and stops |
+//! | `frontend-pg`, `frontend-http`, `frontend` | the protocols of clients |
+//! | `backup`, `session` | backups and restores; a client's settings, cursors and transaction |
+//! | `dispatch` | runs a plan; manages the nodes and replicas |
+//! | `leader` | claims, the order of writes, their delivery, and repairs |
+//! | `host`, `endpoint` | a node's own replicas; one replica, in this process or in another |
+//! | `system` | `pg_catalog`, `information_schema` and the schema `pyql` |
+//! | `postgres`, `mysql`, `db-server`, `sqlite` | the engines, which apply writes |
+//! | `existing` | the description of tables that other programs have made |
+//! | `executor` | runs queries, on SQLite |
+//! | `planner`, `expression`, `parser` | from SQL or JSON to a plan; functions and the evaluator |
+//! | `log`, `vfs` | Raft and its state machine; SQLite's file operations |
+//! | `peer`, `auth` | connections between nodes; passwords and tokens |
+//! | `catalog`, `types` | schemas, users and replicas as data; values |
+//! | `base` | errors, limits, metrics, TLS, and the runtime that `simulation` replaces |
 //!
-//! The following always holds:
-//!
-//! - `plan`, `auth` and `catalog` do no I/O.
-//! - Front ends do not use endpoints or engines.
-//! - The layers after `session` do not know whether a plan came from SQL or
-//!   JSON.
-//! - The state machine of the log uses no endpoint, clock or random numbers.
-//!   Applying an entry to it cannot fail; only its delivery to a replica can.
-//! - Only `frontend::pg` uses pgwire, and only `log` uses openraft.
+//! Within a crate, files must not import each other in a circle, except for those listed in
+//! `tidy/circles.rs`.
 //!
 //! # Glossary
 //!
@@ -112,37 +118,7 @@
 //!   whose result differs from the majority's is taken out of sync and
 //!   repaired.
 
-// The futures of statements that run other statements are deeply nested.
-#![recursion_limit = "256"]
+pub use pyql_cli::run;
 
-pub mod auth;
-pub mod backup;
-pub mod catalog;
-pub mod cli;
-pub mod dispatch;
-pub mod endpoint;
-pub mod engine;
-pub mod error;
-pub mod frontend;
-pub mod host;
-pub mod leader;
-pub mod limits;
-pub mod log;
-pub mod metrics;
-pub mod node;
-pub mod peer;
-pub mod plan;
-pub mod rest;
-pub mod runtime;
-pub mod sandbox;
-pub mod session;
-pub mod system;
-pub mod tls;
-pub mod types;
-
-pub use cli::run;
-
-#[cfg(test)]
-mod simulation;
 #[cfg(test)]
 mod tidy;

@@ -1,6 +1,6 @@
 //! The `pyql` program.
 
-use pyql::limits::memory::Counting;
+use pyql_base::limits::memory::Counting;
 
 /// Values are often created on one thread and dropped on another, for which the
 /// C library's allocator is slow. The allocator also counts what it hands out,

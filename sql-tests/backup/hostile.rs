@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use pyql::backup::format::{Definitions, Header, Kind, Part};
-use pyql::catalog::partition::Bound;
-use pyql::catalog::privilege::Role;
-use pyql::catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
-use pyql::types::Type;
-use pyql::types::id::{ColumnId, ObjectId, UserId};
+use pyql_backup::format::{Definitions, Header, Kind, Part};
+use pyql_catalog::partition::Bound;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::{IndexKey, Namespace, PrimaryKey, Schema, Table, View};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, UserId};
 use rand::{Rng, SeedableRng};
 
 use super::{BANK, Tool, databases, dumped};

@@ -67,8 +67,8 @@ impl Served {
     /// proxy can tell one call from another.
     pub(super) fn use_earlier_token(&mut self, place: &Place, name: &str) {
         let key = std::fs::read(place.directory.path().join(name).join("token_key"));
-        let service = pyql::types::id::UserId(uuid::Uuid::nil());
-        self.token = pyql::auth::token::service_token(&key.expect("it has a key"), service)
+        let service = pyql_types::id::UserId(uuid::Uuid::nil());
+        self.token = pyql_auth::token::service_token(&key.expect("it has a key"), service)
             .expect("it is signed");
     }
 

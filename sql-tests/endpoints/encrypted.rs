@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Instant;
 
-use pyql::auth::token;
-use pyql::peer::joining::tls_client;
-use pyql::peer::keys::{Caller, Expected, Key};
+use pyql_auth::token;
+use pyql_peer::joining::tls_client;
+use pyql_peer::keys::{Caller, Expected, Key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::alone::consists_of;
@@ -257,7 +257,7 @@ async fn requests_to_join_are_hidden() {
 /// Nodes keep tokens across upgrades. The expected keys were computed with OpenSSL.
 #[test]
 fn derived_keys_never_change() {
-    let (secret, service) = ([7; 32], pyql::types::id::UserId(uuid::Uuid::nil()));
+    let (secret, service) = ([7; 32], pyql_types::id::UserId(uuid::Uuid::nil()));
     let public = Key::of_server(&secret).unwrap().public();
     let token = token::with_public_key(
         &secret,

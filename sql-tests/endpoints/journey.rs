@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use pyql::sandbox::{ROWS, TABLES};
+use pyql_node::sandbox::{ROWS, TABLES};
 use serde_json::{Value, json};
 
 use super::files::value;

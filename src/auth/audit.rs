@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use crate::error::{Error, Kind};
+use pyql_base::error::{Error, Kind};
 
 /// The target of the lines, for `RUST_LOG`.
 pub const TARGET: &str = "pyql::audit";

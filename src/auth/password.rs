@@ -8,12 +8,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
+use pyql_catalog::ScramVerifier;
+use pyql_types::id::UserId;
 use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 
 use super::same_secret;
-use crate::catalog::ScramVerifier;
-use crate::types::id::UserId;
 
 /// The iterations of PBKDF2; the same as in PostgreSQL.
 pub const SCRAM_ITERATIONS: u32 = 4096;

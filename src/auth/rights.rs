@@ -1,7 +1,7 @@
 //! Access rights of users.
 
-use crate::catalog::{Catalog, User, UserKind};
-use crate::types::id::UserId;
+use pyql_catalog::{Catalog, User, UserKind};
+use pyql_types::id::UserId;
 
 /// Whether the user is an admin, who passes the level `pyql` of REST routes.
 pub fn is_admin(user: &User) -> bool {

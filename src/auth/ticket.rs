@@ -8,13 +8,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use pyql_types::id::UserId;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::password::keyed_hash;
 use super::same_secret;
 use super::token::TokenError;
-use crate::types::id::UserId;
 
 /// The text `USER.END.NONCE`, which is not verified yet.
 pub struct Ticket(pub String);

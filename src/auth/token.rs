@@ -9,14 +9,14 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use pyql_catalog::ScramVerifier;
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::password::keyed_hash;
 use super::signature;
-use crate::catalog::ScramVerifier;
-use crate::types::id::UserId;
 
 /// The lifetime of a user token.
 pub const USER_TOKEN_SECONDS: f64 = 3600.0;
@@ -66,7 +66,7 @@ struct Claims {
     expiration: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     create_time: Option<f64>,
-    /// The public key of the issuer; see [`crate::peer::keys`].
+    /// The public key of the issuer; see `pyql_peer::keys`.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<String>,
     /// The id under which the catalog lists a join token.
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn a_new_password_is_a_new_key() {
         let keys = ["a", "b"].map(|salt| {
-            let verifier = crate::auth::password::verifier("abcd1234", salt.as_bytes());
+            let verifier = crate::password::verifier("abcd1234", salt.as_bytes());
             key_of(KEY, &verifier)
         });
         let token = user_token(&keys[0], user(), NOW).unwrap();

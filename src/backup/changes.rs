@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::catalog::change::{Remark, SchemaChange};
-use crate::catalog::partition::Partitioning;
-use crate::catalog::properties::Properties;
-use crate::catalog::rights::RightsChange;
-use crate::catalog::schema::{Namespace, Schema, Table};
+use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::partition::Partitioning;
+use pyql_catalog::properties::Properties;
+use pyql_catalog::rights::RightsChange;
+use pyql_catalog::schema::{Namespace, Schema, Table};
 
 /// The changes after which a schema is like that of a new data cluster.
 pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {

@@ -6,6 +6,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::defaults::Sessions;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Catalog, Cluster, Counters, Place, Replica, ReplicaState};
+use pyql_endpoint::CopySource;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::dropped;
+use pyql_sqlite::copy::discard;
+use pyql_sqlite::transfer::Source;
+use pyql_types::Row;
+use pyql_types::id::{Index, UserId};
 use uuid::Uuid;
 
 use super::check::checked;
@@ -14,18 +26,6 @@ use super::history;
 use super::job::{Call, Calls, Job, wrong_call};
 use super::rights::check_reader;
 use super::rows::{self, failed, key_of};
-use crate::catalog::defaults::Sessions;
-use crate::catalog::privilege::Role;
-use crate::catalog::schema::{Schema, Table};
-use crate::catalog::{Catalog, Cluster, Counters, Place, Replica, ReplicaState};
-use crate::endpoint::CopySource;
-use crate::engine::sqlite::copy::discard;
-use crate::engine::sqlite::transfer::Source;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::cluster::DataCluster;
-use crate::leader::refused::dropped;
-use crate::types::Row;
-use crate::types::id::{Index, UserId};
 
 /// The size of the rows in a part before compression. The last page may exceed it.
 const PART_BYTES: usize = 4 << 20;

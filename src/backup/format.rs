@@ -22,19 +22,18 @@ use std::sync::Arc;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Counters;
+use pyql_catalog::privilege::Privileges;
+use pyql_catalog::schema::Schema;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::id::{ClusterId, Index, UserId};
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, text};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
-
-use crate::catalog::Counters;
-use crate::catalog::privilege::Privileges;
-use crate::catalog::schema::Schema;
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::id::{ClusterId, Index, UserId};
-use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
 
 /// The state of the errors for backups that cannot be used.
 pub const DAMAGED: SqlState = SqlState::DATA_CORRUPTED;
@@ -78,7 +77,7 @@ pub struct Part<'a> {
 /// What a backup is of.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Head {
-    /// The format of the nodes that made it; see [`crate::catalog::group`].
+    /// The format of the nodes that made it; see [`pyql_catalog::group`].
     pub format: u32,
     pub group: Uuid,
     /// The number of recoveries of the group.

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Counter;
+use pyql_endpoint::Delivery;
+use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
+use pyql_log::command::Command;
+use pyql_log::{Log, LogEntry};
+use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
+
 use super::format::{Head, shown_time};
-use crate::catalog::Counter;
-use crate::endpoint::Delivery;
-use crate::error::{Error, Result, SqlState};
-use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
-use crate::log::command::Command;
-use crate::log::{Log, LogEntry};
-use crate::types::id::{ClusterId, Index, ObjectId, TransactionId};
 
 /// The entries that lead from a backup to a later moment.
 pub(super) struct History {

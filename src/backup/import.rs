@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_catalog::Counters;
+use pyql_dispatch::keeping::LogHold;
 
 use super::check::checked;
 use super::format::{Definitions, Head, Kind, Part};
@@ -13,9 +16,6 @@ use super::message::{Failure, Restore};
 use super::reader::Reader;
 use super::rights::{Target, check_new_owner, with_own_roles};
 use super::stage::Stage;
-use crate::catalog::Counters;
-use crate::dispatch::keeping::LogHold;
-use crate::error::Result;
 
 type Shared = Arc<Mutex<Stage>>;
 

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Limits;
+use pyql_base::runtime::Instant;
+use pyql_catalog::User;
+use pyql_dispatch::Dispatch;
+use pyql_endpoint::Copied;
+use pyql_types::id::UserId;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::message::{Failure, NO_JOB, Progress, Request, State};
-use crate::auth::rights::is_admin;
-use crate::catalog::User;
-use crate::dispatch::Dispatch;
-use crate::endpoint::Copied;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::Limits;
-use crate::runtime::Instant;
-use crate::types::id::UserId;
 
 /// A job that waits for its client ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);

@@ -1,8 +1,7 @@
 //! What clients and the leader tell each other about backups and restores, as JSON.
 
+use pyql_base::error::{Error, SqlState};
 use serde::{Deserialize, Serialize};
-
-use crate::error::{Error, SqlState};
 
 /// The state of the error for a job that the leader does not have, or no longer has.
 pub const NO_JOB: SqlState = SqlState::UNDEFINED_FILE;

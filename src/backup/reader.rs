@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::Version;
+use pyql_catalog::schema::Schema;
 use uuid::Uuid;
 
 use super::check::checked;
 use super::format::{Definitions, Head, Header, Kind, Part, damaged};
 use super::rows::{self, Add};
-use crate::catalog::group::Version;
-use crate::catalog::schema::Schema;
-use crate::error::{Error, Result, SqlState};
 
 pub struct Reader {
     pub head: Head,

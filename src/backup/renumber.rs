@@ -6,15 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::partition::Partitioning;
+use pyql_catalog::properties::Properties;
+use pyql_catalog::rights::Rights;
+use pyql_catalog::routine::Routine;
+use pyql_catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table, View, ViewKind};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
 use super::changes::owned;
 use super::check::IDS_END;
-use crate::catalog::partition::Partitioning;
-use crate::catalog::properties::Properties;
-use crate::catalog::rights::Rights;
-use crate::catalog::routine::Routine;
-use crate::catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table, View, ViewKind};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ColumnId, ObjectId, TableId};
 
 /// The new ids of relations, constraints and row types by their old ones.
 pub(super) struct Renumbering(BTreeMap<u32, u32>);

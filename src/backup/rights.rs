@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::{Actor, Roles, denied, memberships};
+use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_catalog::rights::Rights;
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Catalog, SYSTEM_CLUSTER, User, UserKind};
+use pyql_dispatch::restoring::is_restoring;
+use pyql_leader::refused::{ambiguous, no_access};
+use pyql_types::id::{ClusterId, UserId};
+use pyql_types::name::quote;
+
 use super::format::{Definitions, Head};
 use super::message::Restore;
-use crate::auth::rights::is_admin;
-use crate::catalog::actor::{Actor, Roles, denied, memberships};
-use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
-use crate::catalog::rights::Rights;
-use crate::catalog::schema::Schema;
-use crate::catalog::{Catalog, SYSTEM_CLUSTER, User, UserKind};
-use crate::dispatch::restoring::is_restoring;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::{ambiguous, no_access};
-use crate::types::id::{ClusterId, UserId};
-use crate::types::name::quote;
 
 /// The maximum length of a data cluster's name in bytes.
 const NAME_BYTES_MAX: usize = 63;

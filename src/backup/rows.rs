@@ -3,15 +3,16 @@
 //! Each value is its length in four bytes and the text that PostgreSQL prints for it. So it is
 //! restored by the same code that reads the values of clients, and is valid for its type.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::scope;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::transfer::READ_BYTES;
+use pyql_types::id::TableId;
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value, row_bytes, text};
+
 use super::format::{cut_off, damaged, take};
-use crate::catalog::schema::{Schema, Table};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::transfer::READ_BYTES;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::scope;
-use crate::types::id::TableId;
-use crate::types::settings::Io;
-use crate::types::{Row, Type, Value, row_bytes, text};
 
 /// The length that stands for NULL.
 const NULL: u32 = u32::MAX;

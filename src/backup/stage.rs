@@ -6,21 +6,22 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Limits, TemporaryFile};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Table;
+use pyql_endpoint::{Delivery, portion};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::transfer::{Builder, Source};
+use pyql_sqlite::writer::{Portion, Writer};
+use pyql_types::Row;
+use pyql_types::id::{Index, Term};
+
 use super::format::{Definitions, Kind, Part, damaged};
 use super::job::wrong_call;
 use super::reader::Reader;
 use super::rows::failed;
-use crate::catalog::schema::Table;
-use crate::endpoint::{Delivery, portion};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::position::LogPosition;
-use crate::engine::sqlite::transfer::{Builder, Source};
-use crate::engine::sqlite::writer::{Portion, Writer};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{Limits, TemporaryFile};
-use crate::runtime::Runtime;
-use crate::types::Row;
-use crate::types::id::{Index, Term};
 
 pub(super) struct Stage {
     pub(super) reader: Reader,

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::{ClusterId, ColumnId, TableId, UserId};
+
 use super::privilege::{Grants, Kind, Privileges, Role};
 use super::role::{READ_ALL, WRITE_ALL};
 use super::schema::{Namespace, Schema};
 use super::{Catalog, Cluster, User, UserKind};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, ColumnId, TableId, UserId};
 
 type Users = BTreeMap<UserId, Arc<User>>;
 

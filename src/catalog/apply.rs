@@ -12,11 +12,12 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
 use super::change::{Remark, SchemaChange};
 use super::properties::Properties;
 use super::schema::{Column, CommentTarget, Index, Namespace, PrimaryKey, Schema, Sequence, Table};
-use crate::error::{Error, Result};
-use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Schema {
     /// Returns the schema after a list of changes. The version increases by
@@ -450,11 +451,12 @@ fn mismatch(what: &str, id: u32) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::{Type, Value};
+
     use super::*;
-    use crate::catalog::privilege::Role;
-    use crate::catalog::rights::{Rights, RightsChange};
-    use crate::catalog::schema::{Check, IndexColumn, IndexKey};
-    use crate::types::{Type, Value};
+    use crate::privilege::Role;
+    use crate::rights::{Rights, RightsChange};
+    use crate::schema::{Check, IndexColumn, IndexKey};
 
     const TABLE: TableId = TableId(16384);
 

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_types::id::{ObjectId, TableId};
 use uuid::Uuid;
 
 use super::change::SchemaChange;
 use super::schema::{Arrival, PrimaryKey, Schema, Sequence, Table};
-use crate::types::id::{ObjectId, TableId};
 
 /// Names of tables, indexes and sequences.
 pub type Names = BTreeMap<ObjectId, String>;

@@ -1,13 +1,14 @@
 //! Finds the [authors](super::authors) of the objects of a schema, and checks their rights.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::{ObjectId, TableId};
+
 use super::actor::Roles;
 use super::authors::Authors;
 use super::privilege::Role;
 use super::routine::called_in;
 use super::schema::Schema;
 use super::{Catalog, User};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ObjectId, TableId};
 
 impl Schema {
     /// Whether an object is a routine or a view, a table with a trigger or a policy, or a table or

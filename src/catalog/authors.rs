@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::UserId;
 
 /// A set of users. It is empty for a statement that involves no stored code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

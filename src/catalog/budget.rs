@@ -1,8 +1,7 @@
 //! The limits on what users can make all nodes keep.
 
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::UserId;
 
 /// What a limit counts, and whether for all users together or for the data clusters of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::UserId;
+
 use super::budget::{Limit, Setting};
 use super::{Catalog, Cluster, User, UserKind};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::UserId;
 
 /// The memory that is planned for each replica: an empty one takes about a third of it.
 const REPLICA_BYTES: u64 = 4 << 20;

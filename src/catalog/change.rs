@@ -1,5 +1,8 @@
 //! Schema changes: the steps from one schema version to the next.
 
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::write::Write;
+use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::extension::Extension;
@@ -13,9 +16,6 @@ use super::schema::{
 };
 use super::trigger::Trigger;
 use super::user_type::UserType;
-use crate::types::id::{ColumnId, ObjectId, TableId};
-use crate::types::write::Write;
-use crate::types::{Type, Value};
 
 /// Schema changes, and the rows that the transaction wrote after them and
 /// before the next changes.
@@ -277,7 +277,7 @@ impl SchemaChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::properties::Collation;
+    use crate::properties::Collation;
 
     fn read_back(written: &impl Serialize) -> SchemaChange {
         rmp_serde::from_slice(&rmp_serde::to_vec_named(written).unwrap()).unwrap()

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::{ClusterId, UserId};
+
 use super::Catalog;
 use super::defaults::{DefaultChange, Defaults, Sessions};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, UserId};
 
 /// The maximum number of settings for the same sessions.
 const SETTINGS_MAX: usize = 100;

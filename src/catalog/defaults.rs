@@ -1,8 +1,7 @@
 //! The settings with which sessions start, by ALTER DATABASE and ALTER ROLE.
 
+use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::{ClusterId, UserId};
 
 /// The sessions of a user in a data cluster. `None` stands for all.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

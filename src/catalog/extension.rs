@@ -1,9 +1,9 @@
 //! Extensions. Their code is built in; CREATE EXTENSION only makes their names known.
 
+use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
-use crate::types::id::ObjectId;
 
 /// An extension that a data cluster has created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! The versions of the nodes, their ids, and the epoch of their group.
 
+use pyql_types::id::{Index, NodeId, Term};
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::{Index, NodeId, Term};
 
 /// The format from which on the log can remove nodes and begin epochs.
 pub const FORMAT_REMOVAL: u32 = 1;
@@ -25,7 +24,7 @@ pub const FORMAT_PARTITIONS: u32 = 5;
 /// The format from which on schemas can have aggregates.
 pub const FORMAT_AGGREGATES: u32 = 5;
 
-/// The format from which on schemas can use the types of [`crate::types::packed`].
+/// The format from which on schemas can use the types of [`pyql_types::packed`].
 pub const FORMAT_PACKED_TYPES: u32 = 5;
 
 /// The format from which on views can have WITH TIES, TABLESAMPLE, SEARCH and CYCLE.

@@ -6,10 +6,9 @@
 
 use std::sync::LazyLock;
 
+use pyql_types::Type;
+use pyql_types::packed::Kind;
 use serde::{Deserialize, Serialize};
-
-use crate::types::Type;
-use crate::types::packed::Kind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexMethod {

@@ -7,10 +7,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
+use pyql_types::id::{ObjectId, TableId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::shared_map::SharedMap;
-use crate::types::id::{ObjectId, TableId};
 
 /// Something by which objects are found.
 #[derive(Clone, Copy, Hash)]

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::UserId;
 
 /// The maximum number of join tokens of one user that have not expired.
 const TOKENS_MAX: usize = 100;

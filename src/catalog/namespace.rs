@@ -4,9 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
-
-use crate::types::name::quote;
 
 /// The maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;

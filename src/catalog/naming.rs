@@ -8,9 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_types::id::{ClusterId, UserId};
+
 use super::actor::memberships;
 use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
-use crate::types::id::{ClusterId, UserId};
 
 /// For each owner, the number of names that stay bound after their data clusters are gone.
 const RETIRED_NAMES_MAX: usize = 100;

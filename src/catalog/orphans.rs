@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
 use super::change::SchemaChange;
 use super::rights::{Rights, RightsChange};
 use super::schema::{CommentTarget, Schema};
 use super::shared_map::SharedMap;
-use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Schema {
     /// The oids of the objects that changes may drop, or whose columns, comments or rights they

@@ -6,11 +6,10 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use pyql_types::compare::{compare, is_equal};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
-
-use crate::types::compare::{compare, is_equal};
-use crate::types::id::{ColumnId, ObjectId, TableId};
-use crate::types::{Type, Value};
 
 /// The part that a table plays. In the middle of several levels, it has a key and a parent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

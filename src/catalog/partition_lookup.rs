@@ -3,10 +3,11 @@
 use std::iter::successors;
 use std::sync::Arc;
 
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
 use super::partition::{Bound, KeyPart, PartitionKey, Partitioning};
 use super::schema::{Column, ForeignKey, PrimaryKey, Schema, Table};
-use crate::types::Type;
-use crate::types::id::{ColumnId, ObjectId, TableId};
 
 /// No stored table can have a column of this name.
 const PARTITION_COLUMN: &str = "tableoid";

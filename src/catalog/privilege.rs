@@ -2,9 +2,8 @@
 
 use std::ops::{BitAnd, BitOr, BitOrAssign, Sub};
 
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::UserId;
 
 /// The letter and the keyword of each privilege, in the order of their bits.
 pub const PRIVILEGES: [(char, &str); 14] = [

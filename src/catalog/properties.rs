@@ -1,10 +1,10 @@
 //! What definitions say about an object without changing any result. It is kept for the
 //! catalogs and for dumps, like a comment. Replicas do not act on it.
 
+use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
 
 use super::index_method::Parameters;
-use crate::types::id::ObjectId;
 
 /// The properties of a relation, column or domain. `None` stands for the default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::authors::Authors;
 use super::privilege::{Grants, Kind, Privileges, Role};
-use crate::types::id::{ColumnId, ObjectId};
 
 /// The rights on a table, view, sequence, routine, type or namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

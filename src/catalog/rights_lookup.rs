@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
+use pyql_types::id::{ObjectId, TableId};
+
 use super::privilege::{Grant, Kind, Privileges, Role};
 use super::rights::{Rights, RightsChange};
 use super::schema::{Namespace, Schema};
-use crate::types::id::{ObjectId, TableId};
 
 static USUAL: LazyLock<Rights> = LazyLock::new(Rights::default);
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 
 use super::privilege::Privileges;
-use crate::types::id::{ClusterId, UserId};
 
 /// The predefined roles that may read or write all data. Each is created when it is first granted.
 pub const READ_ALL: UserId = UserId(uuid::Uuid::from_u128(6181));

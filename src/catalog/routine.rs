@@ -1,11 +1,11 @@
 //! The functions that users define. They are called routines here, to tell them from the
 //! built-in ones. Nodes run them; the databases of replicas never get them.
 
+use pyql_types::Type;
+use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
-use crate::types::Type;
-use crate::types::id::ObjectId;
 
 /// Stored texts call a routine by this prefix and its id, which no renaming changes.
 const STORED_PREFIX: &str = "_pyql_routine_";

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_types::id::{ObjectId, TableId};
+
 use super::routine::Routine;
 use super::schema::{Namespace, Schema, Table};
 use super::trigger::{Event, Trigger};
-use crate::types::id::{ObjectId, TableId};
 
 impl Schema {
     /// The name of the function that a stored text calls by this one.

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use pyql_types::Type;
+use pyql_types::id::{TEMPORARY_IDS, TableId};
+use pyql_types::ty::{Defined, Shape};
+
 use super::schema::{Namespace, Schema, Table};
-use crate::types::Type;
-use crate::types::id::{TEMPORARY_IDS, TableId};
-use crate::types::ty::{Defined, Shape};
 
 /// The first oid of row types. Each relation has two, the second for the array type.
 const FIRST_OID: u32 = 1 << 28;

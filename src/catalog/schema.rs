@@ -7,6 +7,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_types::Type;
+use pyql_types::digest::Digest;
+use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::authors::Authors;
@@ -21,9 +24,6 @@ use super::routine::Routine;
 use super::shared_map::SharedMap;
 use super::trigger::Trigger;
 use super::user_type::UserType;
-use crate::types::Type;
-use crate::types::digest::Digest;
-use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 /// The first oid of user objects; lower ones belong to the system.
 pub const FIRST_USER_OID: u32 = 16384;

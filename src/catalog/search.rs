@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use pyql_types::id::{ObjectId, TableId};
+
 use super::indexed::{SearchKey, Searchable};
 use super::schema::{
     ForeignKey, Index, IndexKey, Namespace, PrimaryKey, Relation, Schema, Sequence, Table,
 };
-use crate::types::id::{ObjectId, TableId};
 
 /// The end of a constant that names a relation, in a stored text.
 const REGCLASS: &str = "'::regclass";

@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
+
 use super::change::SchemaChange;
 use super::rights::RightsChange;
 use super::routine::called_in;
 use super::schema::{CommentTarget, Namespace, Schema, Table, View};
-use crate::error::{Error, Result};
-use crate::types::Type;
-use crate::types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 /// What happens to a temporary table at the end of each transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use pyql_types::id::{ColumnId, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::extension::MODDATETIME;
-use crate::types::id::{ColumnId, ObjectId};
 
 pub const UPDATE_VECTOR: ObjectId = ObjectId(3752);
 pub const SUPPRESS_REDUNDANT: ObjectId = ObjectId(1291);

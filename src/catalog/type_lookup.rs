@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::{Type, hstore};
+
 use super::schema::{Column, Namespace, PrimaryKey, Relation, Schema, Table};
 use super::user_type::UserType;
-use crate::types::Type;
-use crate::types::hstore;
-use crate::types::id::{ColumnId, ObjectId, TableId};
 
 impl Schema {
     /// The definition of a type, if the schema defines it.

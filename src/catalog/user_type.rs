@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use pyql_types::Type;
+use pyql_types::id::ObjectId;
+use pyql_types::ty::Defined;
 use serde::{Deserialize, Serialize};
 
 use super::namespace::Namespace;
-use crate::types::Type;
-use crate::types::id::ObjectId;
-use crate::types::ty::Defined;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserType {

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, text};
+
 use super::schema::{Namespace, Schema, Table, View, ViewKind};
-use crate::types::id::{ColumnId, ObjectId, TableId};
-use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
 
 impl View {
     /// The name and columns of a view that is not materialized.

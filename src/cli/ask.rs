@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::client::Roots;
+use pyql_peer::joining::{cause, node_client, reason, with_scheme};
+use pyql_peer::keys::tls_error;
 use reqwest::{Client, StatusCode};
-
-use crate::error::{Error, Result, SqlState};
-use crate::peer::joining::{cause, node_client, reason, with_scheme};
-use crate::peer::keys::tls_error;
-use crate::runtime::Runtime;
-use crate::tls::client::Roots;
 
 /// The REST address of a node on this machine, unless it was told another.
 pub(super) const URL: &str = "http://127.0.0.1:8080";

@@ -9,18 +9,18 @@ mod replicas;
 use std::io::Write;
 
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::user_database::room_needed;
+use pyql_existing::{Existing, Table};
+use pyql_rest::Place;
+use pyql_sqlite::StorageError;
 
 use super::ask::{Nodes, URL};
 use super::original::variable;
 use super::secret::Login;
 use super::tls::ClientFlags;
-use crate::catalog::schema::Schema;
-use crate::endpoint::user_database::room_needed;
-use crate::engine::existing::{Existing, Table};
-use crate::engine::sqlite::StorageError;
-use crate::error::{Error, Result, SqlState};
-use crate::rest::Place;
-use crate::runtime::Runtime;
 
 const EXAMPLES: &str = "\
 Examples:

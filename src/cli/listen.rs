@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::keeping::{KEPT_BYTES, KeptLog};
+use pyql_frontend_pg::RESERVED_SESSIONS;
+use pyql_leader::cluster::TRANSACTION_BYTES;
+use pyql_node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
+use pyql_session::LoggedStatements;
 
 use super::times::duration;
 use super::tls::ServerFlags;
-use crate::dispatch::keeping::{KEPT_BYTES, KeptLog};
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::pg::RESERVED_SESSIONS;
-use crate::leader::cluster::TRANSACTION_BYTES;
-use crate::node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
-use crate::session::LoggedStatements;
 
 #[derive(Args)]
 pub(super) struct Listen {

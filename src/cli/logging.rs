@@ -6,13 +6,13 @@ mod otlp;
 use std::io::{IsTerminal, Write};
 
 use clap::ValueEnum;
+use pyql_auth::audit;
+use pyql_session::LOGGED_STATEMENTS;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
 use super::original::variable;
-use crate::auth::audit;
-use crate::session::LOGGED_STATEMENTS;
 
 /// The target of what a command tells about its progress. Unless the log takes it, it is printed.
 pub(super) const PROGRESS: &str = "pyql::progress";

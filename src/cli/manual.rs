@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::builder::Resettable;
 use clap::{Args, Command};
 use clap_complete::Shell;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::run::print;
-use crate::error::{Error, Result, SqlState};
 
 const COMPLETIONS_EXAMPLES: &str = "\
 Examples:

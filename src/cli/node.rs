@@ -6,17 +6,17 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::UserKind;
+use pyql_dispatch::serving::Role;
+use pyql_node::{GroupConfig, Joining, Node as Running};
+use pyql_peer::joining::Login;
 
 use super::listen::{Listen, address};
 use super::run::{print, until_stopped, wait_for_signal};
 use super::secret::secret;
 use super::tls::{ClientFlags, Hangups};
-use crate::catalog::UserKind;
-use crate::dispatch::serving::Role;
-use crate::error::{Error, Result, SqlState};
-use crate::node::{GroupConfig, Joining, Node as Running};
-use crate::peer::joining::Login;
-use crate::runtime::Runtime;
 
 /// The interval at which a node that has started warns that it knows no leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);

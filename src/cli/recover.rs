@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use pyql_base::error::Result;
+use pyql_base::runtime::Runtime;
+use pyql_node::recover::{Recovery, Source, recover};
 
 use super::run::print;
-use crate::error::Result;
-use crate::node::recover::{Recovery, Source, recover};
-use crate::runtime::Runtime;
 
 const COSTS: &str = "
 What this may cost:

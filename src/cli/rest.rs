@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_peer::joining::Login;
+use pyql_rest::{Brought, Config, Joining, Place, Program};
 
 use super::listen::address;
 use super::run::{print, wait_for_signal};
 use super::secret::{Login as User, secret};
 use super::tls::{ClientFlags, Hangups, ServerFlags};
-use crate::error::{Error, Result, SqlState};
-use crate::peer::joining::Login;
-use crate::rest::{Brought, Config, Joining, Place, Program};
-use crate::runtime::Runtime;
 
 /// The address for clients if neither --http nor PYQL_PORT is set.
 const HTTP: &str = "127.0.0.1:8080";

@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
+use pyql_base::error::{Error, Result};
+use pyql_node::Node;
+
 use super::tls::Hangups;
-use crate::error::{Error, Result};
-use crate::node::Node;
 
 /// Prints to standard output, whoever reads it.
 pub(super) fn print(text: &str) {

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_node::sandbox::{ADMIN, CLUSTER, DEMO};
+use pyql_node::{Node, sandbox};
 
 use super::listen::Listen;
 use super::run::{print, until_stopped};
 use super::tls::Hangups;
-use crate::error::{Error, Result, SqlState};
-use crate::node::Node;
-use crate::runtime::Runtime;
-use crate::sandbox::{self, ADMIN, CLUSTER, DEMO};
 
 /// The maximum number of replicas of a sandbox.
 const REPLICAS_MAX: u32 = 9;

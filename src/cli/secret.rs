@@ -4,8 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-
-use crate::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState};
 
 /// The user on whose behalf a command works.
 #[derive(Args)]

@@ -6,13 +6,13 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
 
 use super::ask::{Nodes, URL};
 use super::run::print;
 use super::secret::Login;
 use super::tls::ClientFlags;
-use crate::error::{Error, Result};
-use crate::runtime::Runtime;
 
 /// Clears the terminal and goes to its first line.
 const CLEAR: &str = "\x1b[H\x1b[2J";

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, text};
 
 /// Parses a positive interval, such as `90s`, `6h` or `2 days`.
 pub(super) fn duration(given: &str) -> Result<Duration, String> {

@@ -4,12 +4,11 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
+use pyql_auth::audit;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::tls::client::Roots;
+use pyql_base::tls::{TlsConfig, TlsError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::auth::audit;
-use crate::error::{Error, Result, SqlState};
-use crate::tls::client::Roots;
-use crate::tls::{TlsConfig, TlsError};
 
 /// The flags of a command that serves clients.
 #[derive(Args)]

@@ -4,20 +4,21 @@
 
 use std::time::Duration;
 
+use pyql_auth as auth;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_catalog::group::{FORMAT_DEFAULTS, FORMAT_PREDEFINED_ROLES, FORMAT_RIGHTS};
+use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
+use pyql_catalog::{Place, ScramVerifier, UserKind};
+use pyql_leader::replica::lease::LEASE_MAX;
+use pyql_log::command::Command;
+use pyql_types::datetime::format::write_date;
+use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
+use pyql_types::id::{ClusterId, Index, UserId};
+use pyql_types::receipt::Relayed;
+use pyql_types::settings::Settings;
+
 use super::Dispatch;
-use crate::auth;
-use crate::catalog::defaults::{DefaultChange, Sessions};
-use crate::catalog::group::{FORMAT_DEFAULTS, FORMAT_PREDEFINED_ROLES, FORMAT_RIGHTS};
-use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
-use crate::catalog::{Place, ScramVerifier, UserKind};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::replica::lease::LEASE_MAX;
-use crate::log::command::Command;
-use crate::types::datetime::format::write_date;
-use crate::types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
-use crate::types::id::{ClusterId, Index, UserId};
-use crate::types::receipt::Relayed;
-use crate::types::settings::Settings;
 
 /// The maximum time until a new data cluster is usable.
 const CLUSTER_READY_MAX: Duration = Duration::from_secs(10);

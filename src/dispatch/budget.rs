@@ -1,20 +1,21 @@
-//! Sets and shows the [limits](crate::catalog::budget), and measures the storage that they bound.
+//! Sets and shows the [limits](pyql_catalog::budget), and measures the storage that they bound.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::Result;
+use pyql_catalog::budget::Limit;
+use pyql_catalog::group::FORMAT_BUDGETS;
+use pyql_catalog::{Catalog, Cluster};
+use pyql_expression::monitor::Stored;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::storage::{Allowance, Measurement};
+use pyql_log::command::Command;
+use pyql_log::encoded_size;
+use pyql_types::id::UserId;
+
 use super::Dispatch;
-use crate::catalog::budget::Limit;
-use crate::catalog::group::FORMAT_BUDGETS;
-use crate::catalog::{Catalog, Cluster};
-use crate::error::Result;
-use crate::leader::cluster::DataCluster;
-use crate::leader::storage::{Allowance, Measurement};
-use crate::log::command::Command;
-use crate::log::encoded_size;
-use crate::plan::monitor::Stored;
-use crate::types::id::UserId;
 
 /// The interval at which the data clusters with new writes are measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::Result;
+use pyql_catalog::ReplicaState;
+use pyql_leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
+use pyql_types::id::Index;
+
 use super::Dispatch;
-use crate::catalog::ReplicaState;
-use crate::error::Result;
-use crate::leader::replica::floor::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, Reach};
-use crate::types::id::Index;
 
 /// The interval between checks of the log's length.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

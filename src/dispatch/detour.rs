@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_catalog::Place;
+pub use pyql_endpoint::line::DETOUR;
+use pyql_endpoint::line::Detoured;
+use pyql_endpoint::{Endpoint, message};
 
 use super::Dispatch;
-use crate::catalog::Place;
-use crate::endpoint::line::Detoured;
-use crate::endpoint::{Endpoint, message};
-
-pub use crate::endpoint::line::DETOUR;
 
 /// The interval at which the routes are checked.
 const CHOOSE_EVERY: Duration = Duration::from_millis(500);

@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_expression::query::Query;
+use pyql_leader::chosen::Chosen;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::OpenTransaction;
+use pyql_planner::statement::{Compound, Statement};
+use pyql_planner::{Plan, evaluation};
+
 use super::partitions::for_replicas;
-use super::read;
 use super::run::{Call, RunResult};
-use super::{Dispatch, point};
-use crate::error::{Error, Result};
-use crate::leader::chosen::Chosen;
-use crate::leader::cluster::DataCluster;
-use crate::leader::refused::Refused;
-use crate::leader::transaction::OpenTransaction;
-use crate::plan::Plan;
-use crate::plan::evaluation;
-use crate::plan::query::Query;
-use crate::plan::statement::{Compound, Statement};
+use super::{Dispatch, point, read};
 
 impl Dispatch {
     /// Describes how a plan would be executed: as which kind of statement, on

@@ -6,18 +6,18 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_catalog::group::{FORMAT_FOLLOWER_READS, Version};
+use pyql_expression::monitor::Interrupt;
+use pyql_leader::claim::Owner;
+use pyql_leader::statistics::Event;
+use pyql_peer::READS;
+use pyql_system::statistics::StatementCounts;
+use pyql_system::work::Activity;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
-use crate::catalog::group::{FORMAT_FOLLOWER_READS, Version};
-use crate::leader::claim::Owner;
-use crate::leader::statistics::Event;
-use crate::peer::READS;
-use crate::plan::monitor::Interrupt;
-use crate::system::statistics::StatementCounts;
-use crate::system::work::Activity;
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::id::{ClusterId, NodeId};
 
 /// The time for which the leader waits for a node. After that, its reads are not shown.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

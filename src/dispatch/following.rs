@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
+use pyql_catalog::Place;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::replica::lease::Leadership;
+use pyql_types::id::ClusterId;
+
 use super::{Dispatch, NodeParts};
-use crate::catalog::Place;
-use crate::leader::cluster::DataCluster;
-use crate::leader::replica::lease::Leadership;
-use crate::types::id::ClusterId;
 
 impl Dispatch {
     /// Returns the services of a node that does not lead.

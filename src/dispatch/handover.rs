@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_catalog::{Catalog, Cluster, Place};
+use pyql_types::id::NodeId;
 
 use super::Dispatch;
 use super::members::keeps_replicas;
-use crate::catalog::{Catalog, Cluster, Place};
-use crate::types::id::NodeId;
 
 /// The interval at which the replicas are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_leader::cluster::DataCluster;
+use pyql_system::ReplicaView;
+use pyql_system::work::{JobView, QuorumView};
+
 use super::Dispatch;
-use crate::leader::cluster::DataCluster;
-use crate::system::ReplicaView;
-use crate::system::work::{JobView, QuorumView};
 
 impl Dispatch {
     /// The group as this node sees it, without asking anybody.

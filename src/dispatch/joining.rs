@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::Entry;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::group::FORMAT_JOINS;
+use pyql_catalog::joins::JoinChange;
+use pyql_catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
+use pyql_endpoint::line::{CONNECT_MAX, Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
+use pyql_endpoint::message::Description;
+use pyql_endpoint::remote::{Expectation, ExpectedCopy, Remote};
+use pyql_endpoint::{Endpoint, Fault};
+use pyql_log::command::Command;
+use pyql_types::id::{ClusterId, ReplicaId, UserId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::seed::{Seed, cannot_join};
 use super::{Dispatch, NO_REPLICA};
-use crate::catalog::budget::Limit;
-use crate::catalog::group::FORMAT_JOINS;
-use crate::catalog::joins::JoinChange;
-use crate::catalog::{Cluster, Counters, EngineKind, Place, Program, Replica};
-use crate::endpoint::line::{CONNECT_MAX, Detour, Line, PAIRED_ELSEWHERE, ProgramLine, is_address};
-use crate::endpoint::message::Description;
-use crate::endpoint::remote::{Expectation, ExpectedCopy, Remote};
-use crate::endpoint::{Endpoint, Fault};
-use crate::error::{Error, Result, SqlState};
-use crate::log::command::Command;
-use crate::types::id::{ClusterId, ReplicaId, UserId};
 
 /// A program that asks to serve a replica, or for which a user asks.
 pub struct Applicant {

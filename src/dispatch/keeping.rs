@@ -5,11 +5,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::error::Result;
-use crate::log::Log;
-use crate::runtime::{Instant, Runtime};
-use crate::types::id::Index;
+use pyql_base::error::Result;
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_log::Log;
+use pyql_types::id::Index;
 
 /// The default for [`KeptLog::bytes`]. A node that joins receives all kept entries at once.
 pub const KEPT_BYTES: u64 = 1 << 30;

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_catalog::budget::Limit;
+use pyql_catalog::{Cluster, User};
+use pyql_expression::context::Context;
+use pyql_expression::monitor::Stored;
+use pyql_leader::cluster::DataCluster;
+use pyql_system::statistics::{DatabaseCounts, StatementCounts};
+use pyql_system::work::{JobView, QuorumView, TransactionView};
+use pyql_system::{Live, LockView, NodeView, ReplicaView, SessionView};
+use pyql_types::difference::Difference;
+use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
+use pyql_types::two_phase::PreparedTransaction;
+
 use super::{Dispatch, transactions};
-use crate::catalog::budget::Limit;
-use crate::catalog::{Cluster, User};
-use crate::leader::cluster::DataCluster;
-use crate::plan::context::Context;
-use crate::plan::monitor::Stored;
-use crate::system::statistics::{DatabaseCounts, StatementCounts};
-use crate::system::work::{JobView, QuorumView, TransactionView};
-use crate::system::{Live, LockView, NodeView, ReplicaView, SessionView};
-use crate::types::difference::Difference;
-use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId, UserId};
-use crate::types::two_phase::PreparedTransaction;
 
 /// The node as one statement sees it.
 pub(super) struct Viewpoint {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::{FORMAT_REMOVAL, Version};
+use pyql_catalog::{Catalog, Cluster, KnownNode, Node, PeerAddress, Place, Replica};
+use pyql_log::command::Command;
+use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use super::Dispatch;
-use crate::catalog::group::{FORMAT_REMOVAL, Version};
-use crate::catalog::{Catalog, Cluster, KnownNode, Node, PeerAddress, Place, Replica};
-use crate::error::{Error, Result, SqlState};
-use crate::log::command::Command;
-use crate::types::id::{ClusterId, NodeId, ReplicaId};
 
 /// The interval at which the catalog is compared with what there is.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use pyql_log::Follower;
+use pyql_system::NodeView;
+use pyql_types::id::NodeId;
+
 use super::Dispatch;
 use super::voters::VOTERS_MAX;
-use crate::log::Follower;
-use crate::system::NodeView;
-use crate::types::id::NodeId;
 
 /// A node that answers nothing for this time is missing. A healthy one answers
 /// several times in a second, unless its disk is slow.

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::catalog::schema::Table;
-use crate::engine::sqlite::dialect::tables;
-use crate::error::Result;
-use crate::leader::cluster::DataCluster;
-use crate::leader::refused::Refused;
-use crate::plan::context::Context;
-use crate::plan::partition::expand::{Expanded, expand};
-use crate::plan::query::Query;
-use crate::types::Value;
+use pyql_base::error::Result;
+use pyql_catalog::schema::Table;
+use pyql_executor::dialect::tables;
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::Refused;
+use pyql_planner::partition::expand::{Expanded, expand};
+use pyql_types::Value;
 
 /// Returns the query itself if it names no partitioned table.
 pub(super) fn for_replicas(

@@ -8,36 +8,37 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::routine::has_calls;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::temporary::names_temporary;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::{deparse, pin, visit};
+use pyql_leader::claim::{ClaimKey, Contended, Held, Mode};
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::order::{Content, Order};
+use pyql_leader::refused::Refused;
+use pyql_leader::submit::submit;
+use pyql_leader::transaction::{OpenTransaction, ReadState, WaitLimits};
+use pyql_parser::command::Isolation;
+use pyql_planner::constraints::Rules;
+use pyql_planner::point;
+use pyql_planner::point::Point;
+use pyql_planner::statement::{Insert, InsertSource, Returning, Statement, Update};
+use pyql_types::id::{TableId, UserId};
+use pyql_types::receipt::{Receipt, Relayed, WriteResult};
+use pyql_types::write::{Assigned, Assignment, Write};
+use pyql_types::{Row, Value, row_bytes};
+
 use super::evaluate::{Done, Relations, row_of_values};
-use crate::catalog::routine::has_calls;
-use crate::catalog::schema::{Schema, Table};
-use crate::catalog::temporary::names_temporary;
-use crate::error::Result;
-use crate::leader::claim::{ClaimKey, Contended, Held, Mode};
-use crate::leader::cluster::DataCluster;
-use crate::leader::order::{Content, Order};
-use crate::leader::refused::Refused;
-use crate::leader::submit::submit;
-use crate::leader::transaction::{OpenTransaction, ReadState, WaitLimits};
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::deparse;
-use crate::plan::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::pin;
-use crate::plan::point::{self, Point};
-use crate::plan::statement::{Insert, InsertSource, Isolation, Returning, Statement, Update};
-use crate::plan::visit;
-use crate::types::id::{TableId, UserId};
-use crate::types::receipt::{Receipt, Relayed, WriteResult};
-use crate::types::write::{Assigned, Assignment, Write};
-use crate::types::{Row, Value, row_bytes};
 
 /// The maximum number of rows of an INSERT that is run as a point write.
 const POINT_ROWS_MAX: usize = 1000;
 
 /// A point write that can be sent to the sequencer.
-pub struct PointWrite {
+pub(crate) struct PointWrite {
     write: Write,
     claims: Vec<(ClaimKey, Mode)>,
     /// The most bytes that it adds to a replica.
@@ -47,12 +48,12 @@ pub struct PointWrite {
 }
 
 impl PointWrite {
-    pub fn fits_receipt(&self) -> bool {
+    pub(crate) fn fits_receipt(&self) -> bool {
         WriteResult::fits(0, &self.returning)
     }
 
     /// Describes the logged write for EXPLAIN.
-    pub fn describe(&self) -> Vec<String> {
+    pub(crate) fn describe(&self) -> Vec<String> {
         match &self.write {
             Write::Insert { rows, .. } => vec![format!("{} rows of constants", rows.len())],
             Write::Update { set, .. } => set
@@ -70,7 +71,7 @@ impl PointWrite {
 }
 
 /// The context of a statement that may be a point write.
-pub struct Caller<'a> {
+pub(crate) struct Caller<'a> {
     pub cluster: &'a Arc<DataCluster>,
     pub schema: &'a Arc<Schema>,
     pub context: &'a Arc<Context>,
@@ -80,7 +81,7 @@ pub struct Caller<'a> {
 
 impl Caller<'_> {
     /// Converts the statement into a point write if possible.
-    pub fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
+    pub(crate) fn recognise(&self, statement: &Statement) -> Result<Option<PointWrite>> {
         let has_triggers = |table: &Table| self.schema.triggers.contains_key(&table.id);
         let calls = |table: &Table| table.checks.iter().any(|it| has_calls(&it.expression));
         match statement {
@@ -257,7 +258,7 @@ impl Caller<'_> {
             let value = match pinned.expression.kind {
                 ExpressionKind::Parameter(0) => {
                     let value = pinned.parameters.into_iter().next().unwrap_or(Value::Null);
-                    crate::plan::constraints::outdated::check(&value, &expression.ty)?;
+                    pyql_planner::constraints::outdated::check(&value, &expression.ty)?;
                     Assigned::Constant(value)
                 }
                 _ if expression.ty.element().shape().is_some() => return Ok(None),
@@ -339,7 +340,7 @@ fn concerns_key(rules: &Rules, place: usize) -> bool {
 /// Submits a point write and waits for its outcome. `drew` says whether it used
 /// values of a sequence. Returns `None` if it did and has to wait for another
 /// transaction, because that one may restart the sequence.
-pub async fn run(
+pub(crate) async fn run(
     caller: &Caller<'_>,
     point: PointWrite,
     used_sequence: bool,

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
-
-use crate::plan::monitor::Interrupt;
-use crate::system::SessionView;
-use crate::system::work::{Activity, Client};
-use crate::types::id::NodeId;
+use pyql_expression::monitor::Interrupt;
+use pyql_system::SessionView;
+use pyql_system::work::{Activity, Client};
+use pyql_types::id::NodeId;
 
 /// The sessions of this node by process id.
 pub struct Presences {

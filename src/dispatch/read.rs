@@ -14,28 +14,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Limits;
+use pyql_base::runtime::Instant;
+use pyql_catalog::Cluster;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{Level, Overlay, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId};
+use pyql_executor::dialect::tables;
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_expression::visit::is_volatile_query;
+use pyql_leader::chosen::Chosen;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::{Refused, cancelled};
+use pyql_leader::replica::lease::LEASE;
+use pyql_leader::replica::{Member, Replicas};
+use pyql_leader::transaction::{HeldSnapshot, OpenTransaction};
+use pyql_parser::command::Isolation;
+use pyql_types::id::{Index, SchemaVersion, TableId, UserId};
+use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
 use super::partitions::for_replicas;
-use crate::catalog::Cluster;
-use crate::catalog::schema::Schema;
-use crate::endpoint::{Level, Overlay, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId};
-use crate::engine::sqlite::dialect::tables;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::chosen::Chosen;
-use crate::leader::cluster::DataCluster;
-use crate::leader::refused::{Refused, cancelled};
-use crate::leader::replica::lease::LEASE;
-use crate::leader::replica::{Member, Replicas};
-use crate::leader::transaction::{HeldSnapshot, OpenTransaction};
-use crate::limits::Limits;
-use crate::plan::context::Context;
-use crate::plan::query::Query;
-use crate::plan::statement::Isolation;
-use crate::plan::visit::is_volatile_query;
-use crate::runtime::Instant;
-use crate::types::id::{Index, SchemaVersion, TableId, UserId};
-use crate::types::{Row, Value, row_bytes};
 
 /// The maximum time that a read waits for a replica that can answer.
 const READ_WAIT_MAX: Duration = Duration::from_secs(5);

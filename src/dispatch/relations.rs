@@ -4,21 +4,22 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Arrival;
+use pyql_catalog::{Cluster, Place, Replica, ReplicaState};
+use pyql_endpoint::RowStream;
+use pyql_expression::query::Query;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::Refused;
+use pyql_leader::replica::lease::LEASE;
+use pyql_peer::keys::Expected;
+use pyql_planner::statement::Statement;
+use pyql_planner::{Derived, Plan};
+use pyql_system::{CatalogView, ReplicaView};
+
 use super::Dispatch;
 use super::live::Viewpoint;
 use super::run::{Call, RunResult};
-use crate::catalog::schema::Arrival;
-use crate::catalog::{Cluster, Place, Replica, ReplicaState};
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result};
-use crate::leader::cluster::DataCluster;
-use crate::leader::refused::Refused;
-use crate::leader::replica::lease::LEASE;
-use crate::peer::keys::Expected;
-use crate::plan::query::Query;
-use crate::plan::statement::Statement;
-use crate::plan::{Derived, Plan};
-use crate::system::{CatalogView, ReplicaView};
 
 /// The state shown for the last replica in sync if it lacks log entries that no
 /// longer exist, so that an operator has to act.

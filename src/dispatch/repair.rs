@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::ReplicaState;
+use pyql_log::command::Command;
+use pyql_types::id::{ClusterId, ReplicaId};
+
 use super::Dispatch;
-use crate::catalog::ReplicaState;
-use crate::error::{Error, Result, SqlState};
-use crate::log::command::Command;
-use crate::types::id::{ClusterId, ReplicaId};
 
 /// The maximum time for comparing the replicas before one of them is replaced
 /// by a new copy.

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_types::id::Index;
+
 use super::Dispatch;
 use super::keeping::LogHold;
-use crate::types::id::Index;
 
 /// The beginning of the name that a new data cluster has until its restore is complete.
 const RESTORING: &str = "_pyql_restoring_";

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::catalog::Program;
-use crate::catalog::schema::Schema;
-use crate::endpoint::Fault;
-use crate::endpoint::message::{Answer, SeedId, SeedPage, SeedRequest, SeedTables};
-use crate::endpoint::remote::Remote;
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::{Instant, Runtime};
-use crate::system::ReplicaView;
-use crate::types::digest::Digest;
-use crate::types::id::ClusterId;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::Program;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::Fault;
+use pyql_endpoint::message::{Answer, SeedId, SeedPage, SeedRequest, SeedTables};
+use pyql_endpoint::remote::Remote;
+use pyql_system::ReplicaView;
+use pyql_types::digest::Digest;
+use pyql_types::id::ClusterId;
 
 /// The interval at which the program is told to keep the tables locked.
 const HOLD_EVERY: Duration = Duration::from_secs(5);

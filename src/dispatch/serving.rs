@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result};
+use pyql_log::Leadership;
+use pyql_types::id::NodeId;
 use tokio::sync::watch;
 
 use super::{Dispatch, NodeParts};
-use crate::error::{Error, Result};
-use crate::log::Leadership;
-use crate::types::id::NodeId;
 
 /// The maximum time that a client waits until a leader is elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::leader::claim::{ClaimKey, Claimant, Owner, Wait};
-use crate::leader::cluster::DataCluster;
-use crate::system::work::{Awaited, SessionView, TransactionView};
-use crate::types::datetime::UNIX_EPOCH;
+use pyql_leader::claim::{ClaimKey, Claimant, Owner, Wait};
+use pyql_leader::cluster::DataCluster;
+use pyql_system::work::{Awaited, SessionView, TransactionView};
+use pyql_types::datetime::UNIX_EPOCH;
 
 /// The sessions of these data clusters that are in a transaction, hold locks or wait.
 pub fn views(clusters: &[Arc<DataCluster>], sessions: &[SessionView]) -> Vec<TransactionView> {

@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use futures::future::select_ok;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Place;
+use pyql_catalog::group::{FORMAT_REMOVAL, Version};
+use pyql_log::command::Command;
+use pyql_types::id::NodeId;
 
 use super::Dispatch;
-use crate::catalog::Place;
-use crate::catalog::group::{FORMAT_REMOVAL, Version};
-use crate::error::{Error, Result, SqlState};
-use crate::log::command::Command;
-use crate::types::id::NodeId;
 
 /// Further nodes are learners: more voters would only make commits slower.
 pub(super) const VOTERS_MAX: usize = 5;

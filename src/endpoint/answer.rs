@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_base::runtime::Runtime;
+use pyql_sqlite::copy::{copy_path, remove_leftovers};
+use pyql_types::id::Term;
+
 use super::message::{Answer, CopyHead, CopyId, Outcome, PART_BYTES, Request};
 use super::{Copied, CopySource, Endpoint, Fault};
-use crate::engine::sqlite::copy::{copy_path, remove_leftovers};
-use crate::runtime::Runtime;
-use crate::types::id::Term;
 
 /// A replica that the leader calls.
 pub struct Called<'a> {

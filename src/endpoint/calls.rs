@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use pyql_base::limits::network::transfer_max;
+use pyql_base::runtime::Runtime;
+use pyql_types::id::{ClusterId, ReplicaId, Term};
+
 use super::line::Line;
 use super::message::{self, Answer, Call, CallId, Outcome, PART_BYTES, Request};
 use super::{Copied, Fault};
-use crate::limits::network::transfer_max;
-use crate::runtime::Runtime;
-use crate::types::id::{ClusterId, ReplicaId, Term};
 
 /// The interval at which the process is asked about a call that has no answer yet.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);

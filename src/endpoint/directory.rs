@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::{DirectoryLock, Runtime, Unprotected};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::{DirectoryLock, Runtime, Unprotected};
 
 /// Creates or checks a directory for secrets, and locks it against other
 /// processes.

@@ -23,8 +23,32 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use idle::Idle;
+use job::{Job, Pin, Reply};
 use parking_lot::Mutex;
+use pyql_base::runtime::{Next, Runtime, SharedWorker, Worker};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Counters, EngineKind};
+use pyql_db_server::recent::Recent;
+use pyql_executor::dialect::Overlaid;
+use pyql_executor::read::now::ImmediateRead;
+use pyql_executor::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
+use pyql_executor::sizes::Size;
+use pyql_executor::{dialect, sizes};
+use pyql_expression::monitor::Stored;
+use pyql_expression::query::Query;
+use pyql_sqlite::background::{Background, Pace};
+use pyql_sqlite::checkpoint::Checkpointer;
+use pyql_sqlite::file::beside;
+use pyql_sqlite::hash::{Waiting, outcomes};
+use pyql_sqlite::{StorageError, copy, difference, hash, transfer};
+use pyql_types::Row;
+use pyql_types::difference::{Difference, Written};
+use pyql_types::id::{ClusterId, Incarnation, Index, SchemaVersion, Term, UserId};
+use pyql_vfs::wal_index;
+use source::File;
 use tokio::sync::oneshot;
+use writer_thread::{Shared, WriterThread};
 
 use super::gate::Gate;
 use super::kept::Kept;
@@ -33,28 +57,6 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
     Queries, Read, ReadError, ReadNow, RowStream, Rows, SnapshotId, Stamp, Subject, TableHash,
 };
-use crate::catalog::schema::Schema;
-use crate::catalog::{Counters, EngineKind};
-use crate::engine::recent::Recent;
-use crate::engine::sqlite::background::{Background, Pace};
-use crate::engine::sqlite::checkpoint::Checkpointer;
-use crate::engine::sqlite::dialect::Overlaid;
-use crate::engine::sqlite::file::beside;
-use crate::engine::sqlite::hash::{Waiting, outcomes};
-use crate::engine::sqlite::read::now::ImmediateRead;
-use crate::engine::sqlite::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
-use crate::engine::sqlite::sizes::{self, Size};
-use crate::engine::sqlite::{StorageError, copy, dialect, difference, hash, transfer, wal_index};
-use crate::plan::monitor::Stored;
-use crate::plan::query::Query;
-use crate::runtime::{Next, Runtime, SharedWorker, Worker};
-use crate::types::Row;
-use crate::types::difference::{Difference, Written};
-use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, Term, UserId};
-use idle::Idle;
-use job::{Job, Pin, Reply};
-use source::File;
-use writer_thread::{Shared, WriterThread};
 
 /// The interval at which commits are synced to disk and the size of the
 /// write-ahead log is checked.
@@ -93,7 +95,7 @@ pub struct EmbeddedConfig {
     /// cluster.
     pub born: Index,
     /// Set if the file is a database of a user, see
-    /// [`user_file`](crate::engine::sqlite::user_file). The files of copies are then
+    /// [`user_file`](pyql_sqlite::user_file). The files of copies are then
     /// named after this one, otherwise after that of the replica.
     pub user_copies: Option<PathBuf>,
 }
@@ -320,7 +322,7 @@ impl Endpoint for Embedded {
         EngineKind::Sqlite
     }
 
-    async fn explain(&self, query: &Query) -> crate::error::Result<String> {
+    async fn explain(&self, query: &Query) -> pyql_base::error::Result<String> {
         Ok(dialect::render(query, &Overlaid::new())?.sql)
     }
 
@@ -371,8 +373,8 @@ impl Endpoint for Embedded {
     fn stable_at(&self, stable: Index) {
         // If the others have passed it, it is not in sync, and its last entries may be voided.
         let counts = stable <= self.gate.applied();
-        #[cfg(test)]
-        let counts = counts || crate::runtime::Rule::Passed.is_off();
+        #[cfg(any(test, feature = "testing"))]
+        let counts = counts || pyql_base::runtime::Rule::Passed.is_off();
         if counts {
             self.gate.stable_at(stable);
         }
@@ -419,7 +421,7 @@ impl Endpoint for Embedded {
         })
     }
 
-    fn measure(&self, schema: &Schema, stored: Stored) -> Option<crate::error::Result<Size>> {
+    fn measure(&self, schema: &Schema, stored: Stored) -> Option<pyql_base::error::Result<Size>> {
         Some(sizes::measure(self.reader.connections(), schema, stored))
     }
 

@@ -6,21 +6,21 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use pyql_base::error::Result;
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_executor::sizes::Size;
+use pyql_expression::monitor::Stored;
+use pyql_expression::query::Query;
+use pyql_types::Row;
+use pyql_types::difference::{Difference, Written};
+use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 
 use super::embedded::Embedded;
 use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Level, Position,
     Queries, Read, ReadError, ReadNow, Rows, SnapshotId, Stamp, TableHash,
 };
-use crate::catalog::EngineKind;
-use crate::catalog::schema::Schema;
-use crate::engine::sqlite::sizes::Size;
-use crate::error::Result;
-use crate::plan::monitor::Stored;
-use crate::plan::query::Query;
-use crate::types::Row;
-use crate::types::difference::{Difference, Written};
-use crate::types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
 
 const DEPOSED: ReadError = ReadError::CannotServe("a later leader has called it");
 

@@ -22,28 +22,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use contents::Contents;
 use parking_lot::Mutex;
+use pyql_base::error::Error;
+use pyql_base::limits::{Limits, NodeLimits, TemporaryFile};
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::schema::Schema;
+use pyql_executor::dialect;
+use pyql_executor::read::{Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads};
+use pyql_planner::needs::{Joined, Needed, VALUES_MAX, needs};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::row_cache::RowCache;
+use pyql_sqlite::writer::Change;
+use pyql_types::fetch::{Outdated, Wanted, Which};
+use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
+use pyql_types::{Row, Value};
+use pyql_vfs::wal_index;
+use queue::Queue;
 
 use super::calls::{Calls, unexpected};
 use super::gate::Gate;
 use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
 use super::{Fault, Level, Read, ReadError, Rows, SnapshotId};
-use crate::catalog::schema::Schema;
-use crate::engine::sqlite::read::{
-    Admit, Answer as Selected, HeldId, ReadFailure, ReadRequest, SlowReads,
-};
-use crate::engine::sqlite::row_cache::RowCache;
-use crate::engine::sqlite::writer::Change;
-use crate::engine::sqlite::{StorageError, dialect, wal_index};
-use crate::error::Error;
-use crate::limits::{Limits, NodeLimits, TemporaryFile};
-use crate::plan::needs::{Joined, Needed, VALUES_MAX, needs};
-use crate::runtime::{Instant, Runtime};
-use crate::types::fetch::{Outdated, Wanted, Which};
-use crate::types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
-use crate::types::{Row, Value};
-use contents::Contents;
-use queue::Queue;
 
 /// The time limit for the replica to return some rows.
 const FETCH_MAX: Duration = Duration::from_secs(60);

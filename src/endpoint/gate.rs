@@ -12,15 +12,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use pyql_base::runtime::Runtime;
+use pyql_executor::connections::Snapshot;
+use pyql_executor::read::{Admit, ReadFailure};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::writer::Change;
+use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
-use crate::endpoint::shared_index::SharedIndex;
-use crate::endpoint::{Apply, Attempt, Fault, Grant, Level, ReadNow, Stamp};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::connections::Snapshot;
-use crate::engine::sqlite::read::{Admit, ReadFailure};
-use crate::engine::sqlite::writer::Change;
-use crate::runtime::Runtime;
-use crate::types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
+use crate::shared_index::SharedIndex;
+use crate::{Apply, Attempt, Fault, Grant, Level, ReadNow, Stamp};
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
@@ -159,8 +159,8 @@ impl Gate {
 
     /// Notes a delivery that is about to be applied. Fails if a later one came first.
     pub(super) fn check_attempt(&self, request: &Apply) -> Result<(), Fault> {
-        #[cfg(test)]
-        if crate::runtime::Rule::Attempt.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::Attempt.is_off() {
             return Ok(());
         }
         let Some(own) = request.attempt.map(|it| (request.term, it)) else {
@@ -223,8 +223,8 @@ impl Gate {
         let revoked = self.revoked.lock();
         // The database may have gone back since the leader last heard of its position.
         let is_own = grant.incarnation.is_none_or(|it| it == self.incarnation());
-        #[cfg(test)]
-        let is_own = is_own || crate::runtime::Rule::Incarnation.is_off();
+        #[cfg(any(test, feature = "testing"))]
+        let is_own = is_own || pyql_base::runtime::Rule::Incarnation.is_off();
         // The lease was requested before the last call of `revoke`.
         if grant.asked > *revoked && is_own {
             self.log_at_grant.fetch_max(grant.log.0, Ordering::AcqRel);

@@ -5,11 +5,10 @@ use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::difference::Found;
-use crate::engine::sqlite::file::beside;
-use crate::types::difference::Difference;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::difference::Found;
+use pyql_sqlite::file::beside;
+use pyql_types::difference::Difference;
 
 /// The number of rows that are kept in memory; older ones remain in the file.
 const ROWS_MAX: usize = 2000;

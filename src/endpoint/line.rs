@@ -7,15 +7,15 @@ mod resolver;
 
 use std::sync::Arc;
 
+pub use detour::{DETOUR, Detour, Detoured};
+pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
+use pyql_peer::Peers;
+use pyql_types::id::NodeId;
 use uuid::Uuid;
 
 use super::Fault;
 use super::message::{self, Answer, Call, Outcome, PATH, Request};
 use super::reads::Reads;
-use crate::peer::Peers;
-use crate::types::id::NodeId;
-pub use detour::{DETOUR, Detour, Detoured};
-pub use program::{CONNECT_MAX, PAIRED_ELSEWHERE, ProgramLine, is_address};
 
 /// The connection to the process that serves a replica.
 pub enum Line {
@@ -43,9 +43,9 @@ impl Line {
 
     /// Sends a call and returns the answer.
     pub async fn call(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if let Some(answer) =
-            crate::runtime::scheduler::carrier().map(|it| it(&self.place(), bytes.clone()))
+            pyql_base::runtime::scheduler::carrier().map(|it| it(&self.place(), bytes.clone()))
         {
             return answer
                 .await

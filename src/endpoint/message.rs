@@ -9,24 +9,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_catalog::group::Version;
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Counters, EngineKind};
+use pyql_log::command::{Batch, SchemaEntry};
+use pyql_types::Row;
+use pyql_types::difference::{Difference, Written};
+use pyql_types::digest::Digest;
+use pyql_types::fetch::{Found, Outdated, Wanted};
+use pyql_types::id::{
+    ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Applied, Apply, Attempt, Delivery, Fault, Grant, HashRequest, Level, Position, SnapshotId,
     Stamp, TableHash,
-};
-use crate::catalog::Counters;
-use crate::catalog::EngineKind;
-use crate::catalog::group::Version;
-use crate::catalog::schema::Schema;
-use crate::log::command::{Batch, SchemaEntry};
-use crate::types::Row;
-use crate::types::difference::{Difference, Written};
-use crate::types::digest::Digest;
-use crate::types::fetch::{Found, Outdated, Wanted};
-use crate::types::id::{
-    ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
 };
 
 /// The path of the calls in the HTTP interfaces between nodes and of the program

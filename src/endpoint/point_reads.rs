@@ -7,17 +7,17 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_planner::needs::by_key;
+use pyql_types::Row;
+use pyql_types::compare::is_equal;
+use pyql_types::fetch::{Wanted, Which};
+use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId};
 use tokio::sync::{Semaphore, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::calls::Calls;
 use super::message::{Answer, Fetch, Fetched, FetchedSnapshot, Request};
 use super::{Level, Read, RowStream, Rows};
-use crate::plan::needs::by_key;
-use crate::types::Row;
-use crate::types::compare::is_equal;
-use crate::types::fetch::{Wanted, Which};
-use crate::types::id::{Incarnation, Index, SchemaVersion, TableId};
 
 /// The number of requests that are under way at once, each for other tables. With two for
 /// one table, each would carry half as many keys and cost as much.

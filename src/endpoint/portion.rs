@@ -1,13 +1,14 @@
 //! Converts deliveries to the type that the engines use, and counts the failures
 //! of a transaction.
 
+use pyql_log::command::{Batch, SchemaEntry};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::{Content, Entry};
+use pyql_sqlite::writer::Portion;
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::piece::Pieces;
+
 use super::{Apply, Delivery, DeliveryContent, Fault};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::apply::{Content, Entry};
-use crate::engine::sqlite::writer::Portion;
-use crate::log::command::{Batch, SchemaEntry};
-use crate::types::id::{Index, TransactionId};
-use crate::types::piece::Pieces;
 
 /// The number of consecutive failures of one transaction after which it is
 /// reported as poisoned.
@@ -101,9 +102,9 @@ fn schema_change<'a>(
 }
 
 /// Fails at the first new transaction if the simulation lets the databases of this process fail.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub(super) fn fail_in_simulation(request: &Apply, applied: Index) -> Result<(), StorageError> {
-    let fails = crate::runtime::scheduler::Pid::current().is_failing();
+    let fails = pyql_base::runtime::scheduler::Pid::current().is_failing();
     for entry in request
         .entries
         .iter()

@@ -12,6 +12,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pyql_base::error::{Error, Result as ErrorResult, SqlState};
+use pyql_base::runtime::{Disk, Runtime, TaskSet};
+use pyql_catalog::Counters;
+use pyql_catalog::group::Version;
+use pyql_log::command::PieceList;
+use pyql_sqlite::{StorageError, copy};
+use pyql_types::id::{ClusterId, Index};
+use pyql_types::piece;
+use pyql_types::piece::Pieces;
+use pyql_types::write::Write;
+use seed::Bringing;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use super::answer::Called;
@@ -24,16 +35,6 @@ use super::message::{
 use super::running::Running;
 use super::user_database::{Opened, UserDatabase};
 use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
-use crate::catalog::Counters;
-use crate::catalog::group::Version;
-use crate::engine::sqlite::{StorageError, copy};
-use crate::error::{Error, Result as ErrorResult, SqlState};
-use crate::log::command::PieceList;
-use crate::runtime::{Disk, Runtime, TaskSet};
-use crate::types::id::{ClusterId, Index};
-use crate::types::piece::{self, Pieces};
-use crate::types::write::Write;
-use seed::Bringing;
 
 /// The maximum number of calls that run or wait. The leader has few at a time,
 /// and gives up waiting when the database does not respond.
@@ -417,10 +418,11 @@ impl Pieces for StoredPieces {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::id::ReplicaId;
+
     use super::*;
-    use crate::endpoint::message::CopyId;
-    use crate::endpoint::user_database::SqliteFile;
-    use crate::types::id::ReplicaId;
+    use crate::message::CopyId;
+    use crate::user_database::SqliteFile;
 
     #[tokio::test]
     async fn copies_of_an_earlier_process_are_removed() {

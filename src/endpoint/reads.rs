@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::schema::Schema;
+use pyql_db_server::recent::Recent;
+use pyql_executor::connections::Snapshot as Reached;
+use pyql_executor::read::{Admit, ReadFailure};
+use pyql_sqlite::StorageError;
+use pyql_types::fetch::{Found, Outdated, Wanted, Which};
+use pyql_types::id::{Index, TableId};
 
 use super::gate::Gate;
 use super::message::{Answer, Fetch, Fetched, FetchedMore, FetchedSnapshot, Outcome, Request};
 use super::portion::failed;
 use super::{Fault, SnapshotId};
-use crate::catalog::schema::Schema;
-use crate::engine::recent::Recent;
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::connections::Snapshot as Reached;
-use crate::engine::sqlite::read::{Admit, ReadFailure};
-use crate::runtime::{Instant, Runtime};
-use crate::types::fetch::{Found, Outdated, Wanted, Which};
-use crate::types::id::{Index, TableId};
 
 /// The maximum number of snapshots with rows that the leader has not fetched yet.
 const OPEN_MAX: usize = 16;

@@ -10,6 +10,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Counters, EngineKind, Program};
+use pyql_executor::dialect::{Overlaid, render};
+use pyql_executor::read::cancelled;
+use pyql_expression::query::Query;
+use pyql_sqlite::{copy, untrusted};
+use pyql_types::difference::{Difference, Written};
+use pyql_types::id::{
+    ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, Term, UserId,
+};
+use pyql_types::piece;
+use pyql_types::piece::Pieces;
 use tokio::sync::Notify;
 
 use super::calls::{Calls, unexpected};
@@ -24,20 +39,6 @@ use super::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Endpoint, Fault, Grant, HashRequest,
     Level, Position, Queries, Read, ReadError, Rows, SnapshotId, Stamp, TableHash,
 };
-use crate::catalog::schema::Schema;
-use crate::catalog::{Counters, EngineKind, Program};
-use crate::engine::sqlite::dialect::{Overlaid, render};
-use crate::engine::sqlite::read::cancelled;
-use crate::engine::sqlite::{copy, untrusted};
-use crate::error::Result;
-use crate::limits::NodeLimits;
-use crate::plan::query::Query;
-use crate::runtime::Runtime;
-use crate::types::difference::{Difference, Written};
-use crate::types::id::{
-    ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, Term, UserId,
-};
-use crate::types::piece::{self, Pieces};
 
 /// The time limit for calls that the replica answers from memory.
 const SHORT_MAX: Duration = Duration::from_secs(2);

@@ -15,6 +15,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::{Counters, EngineKind};
+use pyql_db_server::connection::Server;
+use pyql_db_server::snapshot::{Snapshot, Waiting};
+use pyql_db_server::writer::Writer;
+use pyql_sqlite::hash::Piece;
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::writer::Portion;
+use pyql_sqlite::{StorageError, copy, difference};
+use pyql_types::difference::{Difference, Written};
+use pyql_types::id::{ClusterId, Index, Term};
+use pyql_types::write::Outcome;
+use source::Readers;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 
 use super::gate::Gate;
@@ -25,19 +38,6 @@ use super::{
     Applied, Apply, Copied, CopySource, Endpoint, Fault, Grant, HashRequest, Position, Stamp,
     Subject, TableHash,
 };
-use crate::catalog::{Counters, EngineKind};
-use crate::engine::server::connection::Server;
-use crate::engine::server::snapshot::{Snapshot, Waiting};
-use crate::engine::server::writer::Writer;
-use crate::engine::sqlite::hash::Piece;
-use crate::engine::sqlite::position::LogPosition;
-use crate::engine::sqlite::writer::Portion;
-use crate::engine::sqlite::{StorageError, copy, difference};
-use crate::runtime::{Instant, Runtime};
-use crate::types::difference::{Difference, Written};
-use crate::types::id::{ClusterId, Index, Term};
-use crate::types::write::Outcome;
-use source::Readers;
 
 /// The interval at which the server is asked how much of its log is on disk.
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ const BUSY_MAX: Duration = Duration::from_secs(2);
 const RELEASE_TRIES: u32 = 15;
 
 /// An endpoint for a replica in a database server.
-pub struct InServer {
+pub(crate) struct InServer {
     runtime: Runtime,
     server: Arc<dyn Server>,
     cluster: ClusterId,
@@ -93,7 +93,7 @@ struct Pin {
 
 impl InServer {
     /// The files of copies are named after `copies`.
-    pub fn new(
+    pub(crate) fn new(
         server: Arc<dyn Server>,
         cluster: ClusterId,
         copies: PathBuf,

@@ -2,9 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pyql_types::id::Index;
 use tokio::sync::watch;
-
-use crate::types::id::Index;
 
 /// An index in shared memory. Reading it takes no lock, unlike
 /// [`watch::Sender::borrow`].

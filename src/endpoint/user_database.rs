@@ -6,22 +6,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use pyql_base::runtime::{FileLock, Runtime};
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Server;
+use pyql_existing::Existing;
+use pyql_mysql as mysql;
+use pyql_mysql::existing::Examined;
+use pyql_postgres as postgres;
+use pyql_postgres::Config;
+use pyql_postgres::session::Session;
+use pyql_sqlite::{StorageError, user_file};
+use pyql_types::Row;
+use pyql_types::id::{ClusterId, Index};
 
 use super::embedded::{Embedded, EmbeddedConfig};
 use super::reads::Reads;
 use super::server::InServer;
 use super::{Endpoint, Fault};
-use crate::catalog::EngineKind;
-use crate::catalog::schema::Schema;
-use crate::engine::existing::Existing;
-use crate::engine::mysql::{self, existing::Examined};
-use crate::engine::postgres::session::Session;
-use crate::engine::postgres::{self, Config};
-use crate::engine::server::connection::Server;
-use crate::engine::sqlite::{StorageError, user_file};
-use crate::runtime::{FileLock, Runtime};
-use crate::types::Row;
-use crate::types::id::{ClusterId, Index};
 
 /// A database of a user, which may have tables that are not the replica's.
 #[async_trait]

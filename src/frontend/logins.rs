@@ -13,11 +13,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
 use quick_cache::unsync::Cache;
 use tokio::sync::Semaphore;
 
 use super::waiting::network;
-use crate::error::{Error, Result, SqlState};
 
 /// The pause after the first failure of a name. It doubles up to [`PAUSE_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
 /// The limited connections of a listener.
-pub(super) struct Connections {
+pub struct Connections {
     max: usize,
     state: Mutex<State>,
     /// Notified when a connection ends or becomes idle.
@@ -42,17 +42,17 @@ struct Open {
 }
 
 /// The place of a connection, which becomes free when this is dropped.
-pub(super) struct Place {
+pub struct Place {
     connections: Arc<Connections>,
     number: u64,
     dropped: CancellationToken,
 }
 
 /// Prevents the connection from being closed until this is dropped.
-pub(super) struct Busy(Arc<Place>);
+pub struct Busy(Arc<Place>);
 
 impl Connections {
-    pub(super) fn new(max: usize) -> Arc<Connections> {
+    pub fn new(max: usize) -> Arc<Connections> {
         Arc::new(Connections {
             max,
             state: Mutex::default(),
@@ -62,7 +62,7 @@ impl Connections {
 
     /// Returns a place for a new connection. If the limit is reached, waits
     /// until some client has been idle for [`SILENCE_MIN`].
-    pub(super) async fn place(self: &Arc<Connections>, address: IpAddr) -> Arc<Place> {
+    pub async fn place(self: &Arc<Connections>, address: IpAddr) -> Arc<Place> {
         loop {
             let changed = self.changed.notified();
             if let Some(place) = self.try_place(address) {
@@ -126,18 +126,18 @@ pub(super) fn network(address: IpAddr) -> IpAddr {
 
 impl Place {
     /// Completes when the place is given to another connection.
-    pub(super) async fn dropped(&self) {
+    pub async fn dropped(&self) {
         self.dropped.cancelled().await;
     }
 
     /// Restarts the idle time after the client has sent a message.
-    pub(super) fn heard(&self) {
+    pub fn heard(&self) {
         self.set_silent_since(Some(Instant::now()));
     }
 
     /// Marks the connection as busy, so that it is not closed until the
     /// response was sent.
-    pub(super) fn busy(self: &Arc<Place>) -> Busy {
+    pub fn busy(self: &Arc<Place>) -> Busy {
         self.set_silent_since(None);
         Busy(self.clone())
     }

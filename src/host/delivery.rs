@@ -1,9 +1,9 @@
 //! Converts log entries to what a replica applies.
 
-use crate::endpoint::{Delivery, DeliveryContent};
-use crate::log::command::Command;
-use crate::log::{Log, LogEntry};
-use crate::types::id::ClusterId;
+use pyql_endpoint::{Delivery, DeliveryContent};
+use pyql_log::command::Command;
+use pyql_log::{Log, LogEntry};
+use pyql_types::id::ClusterId;
 
 /// The maximum size of the entries in a delivery, as bytes in the log.
 pub const DELIVERY_BYTES_MAX: usize = 4 << 20;

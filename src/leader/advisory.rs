@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::effects::AdvisoryLock;
+use pyql_system::LockView;
+use pyql_types::Value;
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::signal::HeldLock;
 
 use super::claim::{ClaimKey, Claims, Contended, Held, Mode, Owner};
-use crate::error::{Error, Result, SqlState};
-use crate::plan::effects::AdvisoryLock;
-use crate::system::LockView;
-use crate::types::Value;
-use crate::types::id::{ObjectId, TableId};
-use crate::types::signal::HeldLock;
 
 /// The maximum number of different locks of a session. PostgreSQL has by default room
 /// for about as many in all sessions together.

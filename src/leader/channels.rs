@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::signal::Notification;
 use tokio::sync::Notify;
 
 use super::claim::Owner;
-use crate::error::{Error, Result, SqlState};
-use crate::types::signal::Notification;
 
 /// The maximum size of the notifications that wait for one listener, and of those that
 /// wait for a commit.

@@ -1,10 +1,9 @@
 //! The replica that a session has chosen for its reads.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::{Cluster, Replica, ReplicaState};
+use pyql_types::id::ReplicaId;
 use uuid::Uuid;
-
-use crate::catalog::{Cluster, Replica, ReplicaState};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::ReplicaId;
 
 const HINT: &str = "SELECT id, endpoint, state FROM pyql.replicas shows the replicas. After RESET \
                     pyql.replica, any of them answers.";

@@ -7,6 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Cluster, EngineKind, SYSTEM_CLUSTER};
+use pyql_expression::context::Context;
+use pyql_log::Log;
+use pyql_peer::Peers;
+use pyql_planner::Plan;
+use pyql_planner::constraints::Rules;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, TransactionId};
 
 use super::advisory::AdvisoryLocks;
 use super::channels::Channels;
@@ -16,19 +28,7 @@ use super::refused::{Refused, dropped};
 use super::sequence::Counters;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
-use crate::catalog::schema::{Schema, Table};
-use crate::catalog::{Cluster, EngineKind, SYSTEM_CLUSTER};
-use crate::error::Result;
-use crate::leader::replica::Replicas;
-use crate::limits::NodeLimits;
-use crate::log::Log;
-use crate::peer::Peers;
-use crate::plan::Plan;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::runtime::{Runtime, TaskSet};
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, TransactionId};
+use crate::replica::Replicas;
 
 /// The default for the approximate number of bytes that an open transaction
 /// keeps in memory.

@@ -7,13 +7,13 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{PrimaryKey, Schema, Table};
-use crate::engine::sqlite::apply::Conversion;
-use crate::error::{Error, Result};
-use crate::plan::constraints::Rules;
-use crate::types::id::TableId;
-use crate::types::{Row, Value, compare};
+use pyql_base::error::{Error, Result};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_planner::constraints::Rules;
+use pyql_sqlite::apply::Conversion;
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value, compare};
 
 /// A table whose columns or keys change, and the conversion of its rows.
 pub struct TableConversion {
@@ -65,7 +65,7 @@ impl TableConversion {
         let (Some(from), Some(to)) = (before.table(table), after.table(table)) else {
             return Err(Error::internal("a changed table is not there"));
         };
-        let source = |column: &crate::catalog::schema::Column| {
+        let source = |column: &pyql_catalog::schema::Column| {
             let place = from.position(column.id);
             Ok(match (change, place) {
                 (

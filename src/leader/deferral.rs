@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use crate::catalog::schema::ForeignKey;
-use crate::catalog::trigger::Trigger;
-use crate::plan::constraints::{Reference, Rules, Unique, UniqueKey};
-use crate::types::id::ObjectId;
-use crate::types::{Value, encode};
+use pyql_catalog::schema::ForeignKey;
+use pyql_catalog::trigger::Trigger;
+use pyql_planner::constraints::{Reference, Rules, Unique, UniqueKey};
+use pyql_types::id::ObjectId;
+use pyql_types::{Value, encode};
 
 /// A key to be checked later.
 #[derive(Clone)]

@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
+use pyql_base::runtime::{Instant, Runtime};
 use tokio::sync::mpsc;
-
-use crate::runtime::{Instant, Runtime};
 
 /// The time after an entry within which its clients must return.
 const RETURN_MAX: Duration = Duration::from_millis(1);

@@ -8,13 +8,14 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::Result;
+use pyql_parser::command::Isolation;
+use pyql_types::receipt::Receipt;
+use pyql_types::signal::{HeldLock, Signal};
+
 use super::claim::Owner;
 use super::cluster::DataCluster;
 use super::transaction::OpenTransaction;
-use crate::error::Result;
-use crate::plan::statement::Isolation;
-use crate::types::receipt::Receipt;
-use crate::types::signal::{HeldLock, Signal};
 
 /// The time for which a new leader keeps the locks of a session that does not come.
 const ABSENT_MAX: Duration = Duration::from_secs(3);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::Counter;
-use crate::catalog::schema::Schema;
-use crate::log::command::{PieceList, SchemaEntry};
-use crate::types::id::{Index, ObjectId, TableId, TransactionId, UserId};
-use crate::types::receipt::Receipt;
-use crate::types::write::Write;
+use pyql_catalog::Counter;
+use pyql_catalog::schema::Schema;
+use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_types::id::{Index, ObjectId, TableId, TransactionId, UserId};
+use pyql_types::receipt::Receipt;
+use pyql_types::write::Write;
 
 /// A request to the sequencer to log a transaction.
 pub struct Order {

@@ -4,13 +4,14 @@
 use std::slice;
 use std::sync::Arc;
 
-use crate::error::Result;
-use crate::log::Log;
-use crate::log::command::{Command, PieceEntry};
-use crate::types::id::{ClusterId, TransactionId};
-use crate::types::piece::{self, Piece};
-use crate::types::value::estimated_bytes;
-use crate::types::write::{Assigned, Assignment, RowChange, Write};
+use pyql_base::error::Result;
+use pyql_log::Log;
+use pyql_log::command::{Command, PieceEntry};
+use pyql_types::id::{ClusterId, TransactionId};
+use pyql_types::piece;
+use pyql_types::piece::Piece;
+use pyql_types::value::estimated_bytes;
+use pyql_types::write::{Assigned, Assignment, RowChange, Write};
 
 /// The approximate maximum size of an entry. Larger transactions are split into
 /// pieces.
@@ -146,10 +147,11 @@ fn cut<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::id::TableId;
+    use pyql_types::write::RowHash;
+    use pyql_types::{Array, Type, Value};
+
     use super::*;
-    use crate::types::id::TableId;
-    use crate::types::write::RowHash;
-    use crate::types::{Array, Type, Value};
 
     const LARGE: usize = 2 * ENTRY_BYTES_MAX;
 

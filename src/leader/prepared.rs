@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::claim::Owner;
-use crate::error::{Error, Result, SqlState};
 
 /// `max_prepared_transactions`, for each data cluster.
 const PREPARED_MAX: usize = 100;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::runtime::Instant;
-use crate::system::work::JobView;
+use pyql_base::runtime::Instant;
+use pyql_system::work::JobView;
 
 /// A job that has at most one run at a time.
 #[derive(Default)]

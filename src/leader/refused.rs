@@ -1,6 +1,6 @@
 //! Reasons why a statement was not run.
 
-use crate::error::{Error, SqlState};
+use pyql_base::error::{Error, SqlState};
 
 /// The reason why a statement was not run. Callers can handle some of them.
 #[derive(Debug)]

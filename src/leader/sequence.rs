@@ -12,12 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-
-use crate::catalog::Counter;
-use crate::catalog::schema::{Schema, Sequence};
-use crate::error::{Error, Result, SqlState};
-use crate::plan::draws::Sequences;
-use crate::types::id::ObjectId;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Counter;
+use pyql_catalog::schema::{Schema, Sequence};
+use pyql_expression::draws::Sequences;
+use pyql_types::id::ObjectId;
 
 /// The leader's sequence counters of a data cluster.
 #[derive(Default)]
@@ -32,7 +31,7 @@ struct State {
 }
 
 impl Counters {
-    pub fn new(values: &crate::catalog::Counters) -> Counters {
+    pub fn new(values: &pyql_catalog::Counters) -> Counters {
         Counters {
             state: Mutex::new(State {
                 values: values.iter().map(|(id, it)| (*id, *it)).collect(),
@@ -340,8 +339,9 @@ impl Sequences for SessionSequences {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::Type;
+
     use super::*;
-    use crate::types::Type;
 
     fn sequence(min: i64, max: i64, increment: i64, cycle: bool) -> Sequence {
         Sequence {

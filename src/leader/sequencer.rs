@@ -9,6 +9,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::{Instant, TaskSet};
+use pyql_catalog::change::SchemaChange;
+use pyql_log::Log;
+use pyql_log::command::{Batch, Command, PieceList, SchemaEntry};
+use pyql_types::id::{ClusterId, Index, TableId, TransactionId};
+use pyql_types::receipt::Receipt;
+use pyql_types::write::{Transaction, Write};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -18,15 +26,7 @@ use super::pieces::{self, ENTRY_BYTES_MAX, abandon, log_piece};
 use super::refused::{Refused, cancelled, dropped, no_access};
 use super::sequence::Counters;
 use super::storage::Storage;
-use crate::catalog::change::SchemaChange;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::replica::{Decided, Replicas};
-use crate::log::Log;
-use crate::log::command::{Batch, Command, PieceList, SchemaEntry};
-use crate::runtime::{Instant, TaskSet};
-use crate::types::id::{ClusterId, Index, TableId, TransactionId};
-use crate::types::receipt::Receipt;
-use crate::types::write::{Transaction, Write};
+use crate::replica::{Decided, Replicas};
 
 /// The maximum number of transactions in the queue. If it is full, submitting
 /// waits.

@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::runtime::Instant;
+use pyql_executor::sizes::Size;
+use pyql_expression::monitor::Stored;
+use pyql_system::statistics::{DatabaseCounts, RowCounts};
+use pyql_types::id::TableId;
+use pyql_types::write::Write;
+pub use statements::Statements;
 
 use super::claim::Owner;
 use super::replica::Replicas;
-use crate::engine::sqlite::sizes::Size;
-use crate::error::Result;
-use crate::plan::monitor::Stored;
-use crate::runtime::Instant;
-use crate::system::statistics::{DatabaseCounts, RowCounts};
-use crate::types::id::TableId;
-use crate::types::write::Write;
-pub use statements::Statements;
 
 /// Sessions count in so many places, so that they seldom share one.
 const SHARDS: usize = 16;

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-
-use crate::catalog::budget::Limit;
-use crate::error::{Error, Result};
-use crate::types::id::Index;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::budget::Limit;
+use pyql_types::id::Index;
 
 /// What the data clusters of one owner leave of its limit. They share it.
 pub struct Allowance {

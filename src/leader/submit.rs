@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::Index;
+use pyql_types::write::{Failure, Outcome};
 use tokio_util::sync::CancellationToken;
 
 use super::claim::Held;
@@ -11,9 +14,6 @@ use super::order::{Content, Order};
 use super::refused::Refused;
 use super::replica::Decided;
 use super::successor;
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::Index;
-use crate::types::write::{Failure, Outcome};
 
 /// Submits writes and releases their claims, `held`, once the outcome is known.
 /// The claims are also released if the caller stops waiting.

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_log::Log;
+use pyql_log::command::Command;
+use pyql_peer::{OUTCOME, Peers};
+use pyql_types::id::{ClusterId, Index, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use super::replica::{Decided, Replicas, Stored};
-use crate::error::{Error, Result, SqlState};
-use crate::log::Log;
-use crate::log::command::Command;
-use crate::peer::{OUTCOME, Peers};
-use crate::types::id::{ClusterId, Index, TransactionId};
 
 /// The time limit for an election and the answer of its winner.
 const ANSWER_MAX: Duration = Duration::from_secs(5);

@@ -6,6 +6,14 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_catalog::budget::Limit;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::id::{Index, UserId};
+use pyql_types::receipt::Receipt;
+use pyql_types::two_phase::{Phase, PreparedTransaction, Step};
+use pyql_types::write::Write;
 use tokio::sync::oneshot;
 
 use super::claim::{ClaimKey, Held, Mode, Owner};
@@ -16,14 +24,6 @@ use super::prepared::name_in_use;
 use super::refused::Refused;
 use super::submit::submit;
 use super::transaction::OpenTransaction;
-use crate::catalog::User;
-use crate::catalog::budget::Limit;
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::id::{Index, UserId};
-use crate::types::receipt::Receipt;
-use crate::types::two_phase::{Phase, PreparedTransaction, Step};
-use crate::types::write::Write;
 
 /// The maximum size of a prepared transaction, which every node keeps in memory.
 const BYTES_MAX: usize = pieces::ENTRY_BYTES_MAX;

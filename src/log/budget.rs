@@ -1,4 +1,4 @@
-//! Checks a command against the [limits](crate::catalog::budget) before it is proposed.
+//! Checks a command against the [limits](pyql_catalog::budget) before it is proposed.
 //!
 //! Only the leader checks. The state machine accepts whatever is in the log, so a node whose state
 //! exceeds the limits still starts, and commands that make the state smaller always pass.
@@ -6,15 +6,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::defaults::DefaultChange;
+use pyql_catalog::{Catalog, Cluster};
+use pyql_types::id::{ClusterId, SchemaVersion};
 use serde::Serialize;
 
 use super::apply::preview;
 use super::command::{Command, SchemaEntry};
-use crate::catalog::budget::Limit;
-use crate::catalog::defaults::DefaultChange;
-use crate::catalog::{Catalog, Cluster};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, SchemaVersion};
 
 /// The maximum encoded size of a command that describes a user, a data cluster or a replica.
 const RECORD_BYTES_MAX: usize = 16 << 10;

@@ -85,9 +85,10 @@ fn append<T: Serialize>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError
 
 #[cfg(test)]
 mod tests {
+    use pyql_catalog::Settled;
+    use pyql_types::id::Index;
+
     use super::*;
-    use crate::catalog::Settled;
-    use crate::types::id::Index;
 
     #[test]
     fn only_intact_data_of_this_version_are_decoded() {

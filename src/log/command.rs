@@ -3,25 +3,24 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use crate::catalog::budget::Limit;
-use crate::catalog::change::{SchemaChange, SchemaStep};
-use crate::catalog::defaults::{DefaultChange, Sessions};
-use crate::catalog::group::Version;
-use crate::catalog::joins::JoinChange;
-use crate::catalog::role::{Attributes, RoleChange, RoleOptions};
-use crate::catalog::{
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::change::{SchemaChange, SchemaStep};
+use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_catalog::group::Version;
+use pyql_catalog::joins::JoinChange;
+use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
+use pyql_catalog::{
     Counter, PeerAddress, Place, ReplicaState, ScramVerifier, Settled, TokenKey, UserKind,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{
+use pyql_types::id::{
     Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
     UserId,
 };
-use crate::types::piece::Piece;
-use crate::types::receipt::{Receipt, Relayed};
-use crate::types::write::{Transaction, Write};
+use pyql_types::piece::Piece;
+use pyql_types::receipt::{Receipt, Relayed};
+use pyql_types::write::{Transaction, Write};
+use serde::{Deserialize, Serialize};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

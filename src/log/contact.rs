@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
-
-use crate::runtime::Instant;
+use pyql_base::runtime::Instant;
 
 /// The last contacts with other nodes.
 #[derive(Default)]

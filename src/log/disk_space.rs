@@ -18,9 +18,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::error::{Error, SqlState};
-use crate::runtime::Disk;
+use pyql_base::error::{Error, SqlState};
+use pyql_base::runtime::Disk;
 
 /// Writes of clients are refused while less than this is free.
 pub(super) const FREE_MIN: u64 = 16 << 20;
@@ -177,8 +176,9 @@ const LIMITED: &str = "the log has reached the limit of file sizes of this proce
 
 #[cfg(test)]
 mod tests {
+    use pyql_base::runtime::Runtime;
+
     use super::*;
-    use crate::runtime::Runtime;
 
     #[test]
     fn the_reserve_is_released_in_parts_and_entries_use_up_the_free_space() {

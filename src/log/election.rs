@@ -15,13 +15,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use openraft::Raft;
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_types::id::NodeId;
 use tokio::sync::watch;
 
 use super::leadership::{ELECTION, Leadership};
 use super::raft::Group;
-use crate::error::{Error, Result};
-use crate::runtime::{Instant, Runtime, TaskSet};
-use crate::types::id::NodeId;
 
 /// The time for which a node trusts that a leader is there after its last
 /// message. It is the time for which openraft refuses votes.
@@ -118,8 +118,8 @@ impl Hearing {
 
     fn yields(&self) -> bool {
         let outrun = *self.outrun.lock();
-        #[cfg(test)]
-        let outrun = outrun.filter(|_| !crate::runtime::Rule::Yield.is_off());
+        #[cfg(any(test, feature = "testing"))]
+        let outrun = outrun.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
         outrun.is_some_and(|at| self.runtime.now().since(at) < YIELD_FOR)
     }
 

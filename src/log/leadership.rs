@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, Raft, ServerState};
+use pyql_base::runtime::TaskSet;
+use pyql_types::id::{NodeId, Term};
 use tokio::sync::watch;
 
 use super::raft::Group;
-use crate::runtime::TaskSet;
-use crate::types::id::{NodeId, Term};
 
 /// openraft's range of election time-outs. Its nodes refuse to vote for another
 /// leader until the maximum has passed since the last message of the leader. See

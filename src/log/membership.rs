@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::{BasicNode, ChangeMembers};
+use pyql_base::error::{Error, Result};
+use pyql_types::id::NodeId;
 
 use super::Log;
-use crate::error::{Error, Result};
-use crate::types::id::NodeId;
 
 /// A new node becomes a voter when it has received the entries that were added
 /// since the last look in less than this time.

@@ -22,6 +22,8 @@ use openraft::raft::{
 };
 use openraft::{AnyError, BasicNode, Raft};
 use parking_lot::Mutex;
+use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_types::id::{Boot, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -31,8 +33,6 @@ use super::election::{Hearing, Pulse};
 use super::raft::{Group, SnapshotMeta, Vote};
 use super::store::Identity;
 use super::witness::{Report, Witness};
-use crate::runtime::{Runtime, TaskSet};
-use crate::types::id::{Boot, NodeId};
 
 /// The time limit for a short call to be answered. It is longer than the time for
 /// which openraft waits.
@@ -149,8 +149,8 @@ pub(super) async fn receive(
         Response::Misdirected
     };
     let since_support = matches!(response, Response::Vote(_)).then(|| hearing.since_support());
-    #[cfg(test)]
-    let since_support = if crate::runtime::Rule::SupportInVotes.is_off() {
+    #[cfg(any(test, feature = "testing"))]
+    let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
         Some(Duration::from_secs(3600))
     } else {
         since_support

@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
+use pyql_types::piece;
+use pyql_types::piece::{Piece, Pieces};
+use pyql_types::write::Write;
+
 use super::command::{Command, PieceList};
 use super::state_machine;
 use super::store::Store;
-use crate::types::piece::{self, Piece, Pieces};
-use crate::types::write::Write;
 
 /// Reads the pieces that a last entry names.
 pub(super) struct LogPieces {

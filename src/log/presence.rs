@@ -10,14 +10,14 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result};
+use pyql_types::id::NodeId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Log;
 use super::election::Pulse;
 use super::network::Network;
-use crate::error::{Error, Result};
-use crate::types::id::NodeId;
 
 const ROUND: Duration = Duration::from_millis(100);
 

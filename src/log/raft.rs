@@ -4,18 +4,19 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io::Cursor;
+use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, BasicNode, OptionalSend};
+use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
+use pyql_types::id::Index;
+use pyql_types::receipt::Relayed;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
 use super::command::{Answer, Command};
-use crate::runtime::{Elapsed, Instant, Runtime, Sleep, Timeout};
-use crate::types::id::Index;
-use crate::types::receipt::Relayed;
 
 openraft::declare_raft_types!(
     /// The Raft group of all nodes.
@@ -141,7 +142,7 @@ impl AsyncRuntime for RaftRuntime {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
     type Sleep = Sleep;
-    type Instant = Instant;
+    type Instant = RaftInstant;
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = RaftRng;
@@ -155,8 +156,8 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        #[cfg(test)]
-        let future = crate::runtime::scheduler::scheduled("openraft", Box::pin(future));
+        #[cfg(any(test, feature = "testing"))]
+        let future = pyql_base::runtime::scheduler::scheduled("openraft", Box::pin(future));
         tokio::spawn(future)
     }
 
@@ -164,8 +165,8 @@ impl AsyncRuntime for RaftRuntime {
         Runtime::current().sleep(duration)
     }
 
-    fn sleep_until(deadline: Instant) -> Sleep {
-        Runtime::current().sleep_until(deadline)
+    fn sleep_until(deadline: RaftInstant) -> Sleep {
+        Runtime::current().sleep_until(deadline.0)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -176,10 +177,10 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: Instant,
+        deadline: RaftInstant,
         future: F,
     ) -> Timeout<F> {
-        Runtime::current().timeout_at(deadline, future)
+        Runtime::current().timeout_at(deadline.0, future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {
@@ -196,9 +197,46 @@ impl AsyncRuntime for RaftRuntime {
     }
 }
 
-impl openraft::Instant for Instant {
-    fn now() -> Instant {
-        Instant::current()
+/// The runtime's clock, with the operators that openraft requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RaftInstant(Instant);
+
+impl openraft::Instant for RaftInstant {
+    fn now() -> RaftInstant {
+        RaftInstant(Instant::current())
+    }
+}
+
+impl Add<Duration> for RaftInstant {
+    type Output = RaftInstant;
+    fn add(self, duration: Duration) -> RaftInstant {
+        RaftInstant(self.0 + duration)
+    }
+}
+
+impl AddAssign<Duration> for RaftInstant {
+    fn add_assign(&mut self, duration: Duration) {
+        self.0 += duration;
+    }
+}
+
+impl Sub<Duration> for RaftInstant {
+    type Output = RaftInstant;
+    fn sub(self, duration: Duration) -> RaftInstant {
+        RaftInstant(self.0 - duration)
+    }
+}
+
+impl SubAssign<Duration> for RaftInstant {
+    fn sub_assign(&mut self, duration: Duration) {
+        self.0 -= duration;
+    }
+}
+
+impl Sub for RaftInstant {
+    type Output = Duration;
+    fn sub(self, earlier: RaftInstant) -> Duration {
+        self.0.since(earlier.0)
     }
 }
 

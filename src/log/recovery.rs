@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+use pyql_base::error::Result;
+use pyql_base::runtime::Runtime;
+use pyql_types::id::{ClusterId, Index, NodeId};
 
 use super::apply::State;
 use super::command::Command;
@@ -14,9 +17,6 @@ use super::raft::{Entry, LogId, Proposal, Vote};
 use super::state_machine::StateMachine;
 use super::store::{Identity, Store};
 use super::witness::Record;
-use crate::error::Result;
-use crate::runtime::Runtime;
-use crate::types::id::{ClusterId, Index, NodeId};
 
 /// The terms that a recovery skips. Joined databases refuse lower terms than they have seen, and so
 /// the lost nodes, if these return.

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result};
+use pyql_types::id::NodeId;
+
 use super::Log;
-use crate::error::{Error, Result};
-use crate::types::id::NodeId;
 
 /// The interval at which the progress of other nodes is stored, if it has changed.
 const SAVE_EVERY: Duration = Duration::from_millis(200);

@@ -15,10 +15,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use pyql_base::runtime::Runtime;
 
 use super::network::{Connection, Failure, Network, Pending, Piece, Request, Response};
 use super::raft::{Group, LogId};
-use crate::runtime::Runtime;
 
 /// The pause before the next call to a node that could not be reached. It is
 /// short, so that the node hears from its leader again before it starts an

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
+use pyql_base::error::{Error, Result};
+use pyql_types::id::{Index, NodeId};
 
 use super::leadership::ELECTION;
 use super::network::Transport;
 use super::store::Identity;
-use crate::error::{Error, Result};
-use crate::types::id::{Index, NodeId};
 
 /// The interval of the leader's heartbeats, and the time after which openraft
 /// gives up a message. See [`super::sender`] for entries that take longer.
@@ -40,10 +40,10 @@ pub struct LogConfig {
     pub transport: Transport,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl LogConfig {
     /// The configuration of a single node.
-    pub(crate) fn alone(directory: &std::path::Path) -> LogConfig {
+    pub fn alone(directory: &std::path::Path) -> LogConfig {
         LogConfig {
             directory: directory.to_owned(),
             node: NodeId(1),

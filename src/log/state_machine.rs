@@ -12,6 +12,8 @@ use arc_swap::ArcSwap;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, Snapshot, StorageIOError};
 use parking_lot::Mutex;
+use pyql_base::runtime::Runtime;
+use pyql_types::id::{Index, Term, TransactionId};
 use tokio::sync::watch;
 
 use super::apply::{Machine, Receipts, State};
@@ -19,8 +21,6 @@ use super::codec;
 use super::command::{Answer, Command};
 use super::raft::{Entry, Group, LogId, Membership, SnapshotMeta, StorageError};
 use super::store::Store;
-use crate::runtime::Runtime;
-use crate::types::id::{Index, Term, TransactionId};
 
 /// A handle to the replicated state. Cheap to clone.
 #[derive(Clone)]

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Instant;
+use pyql_types::id::{Index, Term};
+
 use super::Log;
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Instant;
-use crate::types::id::{Index, Term};
 
 /// The time limit for a proof of leadership.
 const PROOF_LIMIT: Duration = Duration::from_secs(1);
@@ -75,8 +76,8 @@ impl Log {
     /// A proof needs a majority, and so one of the nodes that have elected this one. Each of
     /// them has told with its vote when it last supported a leader.
     pub fn earlier_proofs_end(&self) -> Option<Instant> {
-        #[cfg(test)]
-        if crate::runtime::Rule::EarlierProofs.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::EarlierProofs.is_off() {
             return Some(self.runtime.now() - Duration::from_secs(3600));
         }
         self.tenure.as_ref()?.earlier_proofs_end

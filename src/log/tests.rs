@@ -6,26 +6,26 @@ mod single;
 
 use std::path::Path;
 
-use super::*;
-use crate::types::write::{Transaction, Write};
+use pyql_types::write::{Transaction, Write};
 
-const CLUSTER: crate::types::id::ClusterId =
-    crate::types::id::ClusterId(uuid::Uuid::from_u128(100));
+use super::*;
+
+const CLUSTER: pyql_types::id::ClusterId = pyql_types::id::ClusterId(uuid::Uuid::from_u128(100));
 
 /// Creates a data cluster for batches to write to, and its owner.
 async fn make_cluster(log: &Log) -> Result<()> {
-    let owner = crate::types::id::UserId(uuid::Uuid::from_u128(1));
+    let owner = pyql_types::id::UserId(uuid::Uuid::from_u128(1));
     let user = Command::CreateUser {
         id: owner,
-        service: crate::types::id::UserId(uuid::Uuid::from_u128(2)),
+        service: pyql_types::id::UserId(uuid::Uuid::from_u128(2)),
         name: "owner".to_owned(),
         email: None,
-        kind: crate::catalog::UserKind::User,
+        kind: pyql_catalog::UserKind::User,
         verifier: None,
         options: Default::default(),
     };
     log.propose(user).await?.answer.check()?;
-    let place = crate::catalog::Place::Embedded(NodeId(1));
+    let place = pyql_catalog::Place::Embedded(NodeId(1));
     let cluster = Command::CreateCluster {
         id: CLUSTER,
         name: "company".to_owned(),
@@ -41,7 +41,7 @@ async fn make_cluster(log: &Log) -> Result<()> {
 fn batch(number: u64) -> command::Batch {
     command::Batch {
         cluster: CLUSTER,
-        schema: crate::types::id::SchemaVersion(0),
+        schema: pyql_types::id::SchemaVersion(0),
         transactions: vec![Transaction {
             id: TransactionId {
                 node: NodeId(1),

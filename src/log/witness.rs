@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
 
 use super::store::{Progress, Store};
-use crate::types::id::Boot;
 
 /// The progress that a node has reported during one of its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::dispatch::keeping::KeptLog;
-use crate::error::{Error, SqlState};
-use crate::peer::joining::Login;
-use crate::tls::client::Roots;
-use crate::tls::{TlsConfig, TlsError};
+use pyql_base::error::{Error, SqlState};
+use pyql_base::tls::client::Roots;
+use pyql_base::tls::{TlsConfig, TlsError};
+use pyql_dispatch::keeping::KeptLog;
+use pyql_peer::joining::Login;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]

@@ -4,14 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::catalog::Catalog;
-use crate::catalog::group::{FORMAT_UNICODE, Version};
-use crate::catalog::schema::Table;
-use crate::endpoint::directory::{failed, keep, open};
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::{DirectoryLock, Runtime};
-use crate::types::id::NodeId;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::{DirectoryLock, Runtime};
+use pyql_catalog::Catalog;
+use pyql_catalog::group::{FORMAT_UNICODE, Version};
+use pyql_catalog::schema::Table;
+use pyql_endpoint::directory::{failed, keep, open};
+use pyql_types::id::NodeId;
 
 /// The file with the latest format that the data may use.
 const FORMAT_FILE: &str = "format";

@@ -10,23 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::client::Roots;
+use pyql_catalog::group::Version;
+use pyql_catalog::{Node, SYSTEM_CLUSTER};
+use pyql_dispatch::members::{Admission, NodeRecord};
+use pyql_endpoint::directory::keep;
+use pyql_log::{Call, Transport, no_transport};
+use pyql_peer::joining::Login;
+use pyql_peer::{LOG, Peers, joining};
+use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 
 use super::config::{GroupConfig, Joining, NodeConfig, refused_certificate};
 use super::kept::{FORMER, Kept, SHORTENED, forget_certificate};
 use super::pod::Pod;
-use crate::catalog::group::Version;
-use crate::catalog::{Node, SYSTEM_CLUSTER};
-use crate::dispatch::members::{Admission, NodeRecord};
-use crate::endpoint::directory::keep;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::NodeLimits;
-use crate::log::{Call, Transport, no_transport};
-use crate::peer::joining::{self, Login};
-use crate::peer::{LOG, Peers};
-use crate::runtime::Runtime;
-use crate::tls::client::Roots;
-use crate::types::id::NodeId;
 
 /// The file with the node's name, for operators and other programs.
 const NAME_FILE: &str = "node";

@@ -4,15 +4,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::KnownNode;
+use pyql_endpoint::directory::{failed, keep};
+use pyql_log::Log;
+use pyql_peer::CERTIFICATE_FILE;
+use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
-
-use crate::catalog::KnownNode;
-use crate::endpoint::directory::{failed, keep};
-use crate::error::{Error, Result};
-use crate::log::Log;
-use crate::peer::CERTIFICATE_FILE;
-use crate::runtime::Runtime;
-use crate::types::id::NodeId;
 
 const FILE: &str = "group.json";
 

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
+use pyql_endpoint::directory::failed;
 use serde_json::Value as Json;
-
-use crate::endpoint::directory::failed;
-use crate::error::{Error, Result};
-use crate::runtime::Runtime;
 
 /// Where Kubernetes mounts the service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

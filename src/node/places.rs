@@ -1,9 +1,10 @@
 //! How many clients a node can serve with the files that it may open.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_frontend_pg::PgLimits;
+
 use super::config::NodeConfig;
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::pg::PgLimits;
-use crate::runtime::Runtime;
 
 /// The maximum number of PostgreSQL clients that have not logged in.
 const STARTING_MAX: usize = 1024;

@@ -12,16 +12,16 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_dispatch::members::Admission;
+use pyql_dispatch::serving::Serving;
+use pyql_log::Log;
+use pyql_peer::joining::plain_client;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
 
 use super::kubernetes::{claiming_pods, wanted_pods};
-use crate::dispatch::members::Admission;
-use crate::dispatch::serving::Serving;
-use crate::error::{Error, Result, SqlState};
-use crate::log::Log;
-use crate::peer::joining::plain_client;
-use crate::runtime::Runtime;
 
 /// The path at which a pod tells whether it is blank. The probe for liveness uses it too.
 const NODE: &str = "/pyql/node";

@@ -2,17 +2,18 @@
 
 use std::path::Path;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::{Cluster, Place, ReplicaState};
+use pyql_endpoint::embedded::found;
+use pyql_executor::memory;
+use pyql_log::StoppedLog;
+use pyql_peer::Peers;
+use pyql_types::id::{Index, NodeId, Term};
+
 use super::config::refused_certificate;
 use super::directory::open_directory;
 use super::kept::Kept;
-use crate::catalog::{Cluster, Place, ReplicaState};
-use crate::endpoint::embedded::found;
-use crate::engine::sqlite::memory;
-use crate::error::{Error, Result, SqlState};
-use crate::log::StoppedLog;
-use crate::peer::Peers;
-use crate::runtime::Runtime;
-use crate::types::id::{Index, NodeId, Term};
 
 /// What a recovery does.
 pub struct Recovery {

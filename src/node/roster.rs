@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_catalog::Catalog;
+use pyql_dispatch::NodeParts;
+use pyql_peer::{LEAVE, NODE, Peers, ROSTER, Roster, says_removed};
+use pyql_types::id::NodeId;
 
 use super::directory::raise_format;
 use super::group::Membership;
 use super::kept::Kept;
-use crate::catalog::Catalog;
-use crate::dispatch::NodeParts;
-use crate::peer::{LEAVE, NODE, Peers, ROSTER, Roster, says_removed};
-use crate::types::id::NodeId;
 
 /// The interval at which the catalog is read, and at which a node asks for its removal.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -18,13 +18,13 @@ use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::connect::{Protocol, Turns, connect};
 use super::identity::PeerIdentity;
 use super::trust::Known;
-use crate::types::id::NodeId;
 
 /// The time after which an unused connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use pyql_base::runtime::Runtime;
+use pyql_types::id::NodeId;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -12,8 +14,6 @@ use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
 use super::trust::{self, Known, OneServer};
-use crate::runtime::Runtime;
-use crate::types::id::NodeId;
 
 /// The time for which a handshake waits for its turn.
 const TURN_MAX: Duration = Duration::from_millis(300);

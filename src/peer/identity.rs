@@ -5,12 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::TlsError;
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::trust::NAME;
-use crate::runtime::Runtime;
-use crate::tls::TlsError;
 
 /// The file with the certificate and its key, in PEM format.
 pub const CERTIFICATE_FILE: &str = "peer.pem";

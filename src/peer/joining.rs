@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::client::{Roots, Verification};
 use serde::Serialize;
 
 use super::keys::{Caller, Expected, tls_error, with_tls};
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Runtime;
-use crate::tls::client::{Roots, Verification};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -21,10 +21,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use crate::runtime::Runtime;
+use pyql_base::runtime::Runtime;
 pub use stream::{Delivery, Stream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The number of bytes of a stream that may be sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;

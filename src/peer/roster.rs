@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use pyql_catalog::KnownNode;
+use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Peers;
-use crate::catalog::KnownNode;
-use crate::types::id::NodeId;
 
 /// What a node knows of the others. It may be ahead of its log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use dashmap::DashMap;
+use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, oneshot};
 use tokio_rustls::client::TlsStream;
@@ -13,8 +15,6 @@ use super::connect::{Protocol, connect};
 use super::identity::PeerIdentity;
 use super::multiplex::{Multiplexer, Side, Stream};
 use super::trust::Known;
-use crate::runtime::{Runtime, TaskSet};
-use crate::types::id::NodeId;
 
 /// The bytes of a session. A node of an earlier version needs a connection for each.
 pub type SessionStream = Either<Stream, Box<TlsStream<TcpStream>>>;

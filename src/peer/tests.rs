@@ -5,13 +5,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use pyql_base::runtime::TaskSet;
+use pyql_types::id::Index;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::multiplex::Multiplexer;
 use super::*;
-use crate::runtime::TaskSet;
-use crate::types::id::Index;
 
 const SERVER: NodeId = NodeId(1);
 const CLIENT: NodeId = NodeId(2);

@@ -6,14 +6,13 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use pyql_catalog::KnownNode;
+use pyql_types::id::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-
-use crate::catalog::KnownNode;
-use crate::types::id::NodeId;
 
 /// Where the other nodes are, and their certificates.
 pub(super) type Known = RwLock<BTreeMap<NodeId, KnownNode>>;

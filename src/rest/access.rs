@@ -8,24 +8,25 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
+use pyql_auth::header::Credentials;
+use pyql_auth::password::SALT_BYTES;
+use pyql_auth::token::{KEY_BYTES, Purpose};
+use pyql_auth::{password, token};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::ScramVerifier;
+use pyql_endpoint::directory::{failed, keep};
+use pyql_frontend::logins::Logins;
+use pyql_frontend_http::credentials::Passwords;
+use pyql_frontend_http::error::Failure;
+use pyql_frontend_http::now;
+use pyql_peer::keys::Key;
+use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::config::Config;
 use super::pairing::{PAIRING_FILE, Pairing};
-use crate::auth::header::Credentials;
-use crate::auth::password::{self, SALT_BYTES};
-use crate::auth::token::{self, KEY_BYTES, Purpose};
-use crate::catalog::ScramVerifier;
-use crate::endpoint::directory::{failed, keep};
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::http::credentials::Passwords;
-use crate::frontend::http::error::Failure;
-use crate::frontend::http::now;
-use crate::frontend::logins::Logins;
-use crate::peer::keys::Key;
-use crate::runtime::Runtime;
-use crate::types::id::UserId;
 
 /// The files in the data directory.
 const KEY_FILE: &str = "token_key";

@@ -4,19 +4,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::TlsConfig;
+use pyql_endpoint::directory::{failed, keep};
+use pyql_endpoint::program::Program as Replica;
+use pyql_endpoint::user_database::{SqliteFile, UserDatabase};
+use pyql_existing::database::Database;
+use pyql_mysql as mysql;
+use pyql_mysql::database::MysqlDatabase;
+use pyql_postgres as postgres;
+use pyql_postgres::database::PostgresDatabase;
+use pyql_sqlite::database::SqliteDatabase;
 use uuid::Uuid;
-
-use crate::endpoint::directory::{failed, keep};
-use crate::endpoint::program::Program as Replica;
-use crate::endpoint::user_database::{SqliteFile, UserDatabase};
-use crate::engine::database::Database;
-use crate::engine::mysql::{self, database::MysqlDatabase};
-use crate::engine::postgres;
-use crate::engine::postgres::database::PostgresDatabase;
-use crate::engine::sqlite::database::SqliteDatabase;
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Runtime;
-use crate::tls::TlsConfig;
 
 /// The file in the data directory that remembers the uuid of the database, in case
 /// that is deleted, with its place.

@@ -6,15 +6,15 @@ use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
+use pyql_auth::header::Credentials;
+use pyql_endpoint::message::{PAIRING_KEY, TLS_ONLY};
+use pyql_frontend_http::audit;
+use pyql_frontend_http::credentials::credentials;
+use pyql_frontend_http::error::{Failure, ok};
+use pyql_frontend_http::server::OverTls;
 use serde_json::json;
 
 use super::served::Served;
-use crate::auth::header::Credentials;
-use crate::endpoint::message::{PAIRING_KEY, TLS_ONLY};
-use crate::frontend::http::audit;
-use crate::frontend::http::credentials::credentials;
-use crate::frontend::http::error::{Failure, ok};
-use crate::frontend::http::server::OverTls;
 
 /// The local user, or the holder of a local token.
 pub(super) struct Local;

@@ -1,19 +1,18 @@
 //! Which key nodes need to call the replica: the one that they have handed over, or until then
-//! the one that derives from the token. See [`crate::peer::keys`].
+//! the one that derives from the token. See [`pyql_peer::keys`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::TlsError;
+use pyql_endpoint::directory::failed;
+use pyql_frontend_http::server::OverTls;
+use pyql_peer::keys::{Client, Key};
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
-
-use crate::endpoint::directory::failed;
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::http::server::OverTls;
-use crate::peer::keys::{Client, Key};
-use crate::runtime::Runtime;
-use crate::tls::TlsError;
 
 /// The file in the data directory with the public key of the nodes.
 pub(super) const PAIRING_FILE: &str = "pairing_key";

@@ -13,20 +13,21 @@ use axum::http::header::{CONNECTION, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use hyper_util::rt::TokioIo;
+use pyql_base::error::{Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::client::Roots;
+use pyql_dispatch::joining::rows_of_another;
+use pyql_endpoint::channel::{Channel, PROTOCOL};
+use pyql_endpoint::line::PAIRED_ELSEWHERE;
+use pyql_endpoint::message::PATH;
+use pyql_frontend_http::error::Failure;
+use pyql_peer::joining;
+use pyql_peer::joining::Login;
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::local::Node;
 use super::served::Served;
-use crate::dispatch::joining::rows_of_another;
-use crate::endpoint::channel::{Channel, PROTOCOL};
-use crate::endpoint::line::PAIRED_ELSEWHERE;
-use crate::endpoint::message::PATH;
-use crate::error::{Result, SqlState};
-use crate::frontend::http::error::Failure;
-use crate::peer::joining::{self, Login};
-use crate::runtime::Runtime;
-use crate::tls::client::Roots;
 
 /// The maximum size of a call: a delivery with its entries.
 const CALL_BYTES_MAX: usize = 64 << 20;

@@ -9,18 +9,18 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::get;
+use pyql_base::error::Error;
+use pyql_endpoint::RowStream;
+use pyql_frontend_http::body::{Body, with_io};
+use pyql_frontend_http::encode::RowEncoder;
+use pyql_frontend_http::error::{Failure, ok};
+use pyql_frontend_http::stream;
+use pyql_planner::pyql::{Change, Json, Wanted};
 use serde_json::json;
 
 use super::local::Local;
 use super::served::Served;
 use super::tables;
-use crate::endpoint::RowStream;
-use crate::error::Error;
-use crate::frontend::http::body::{Body, with_io};
-use crate::frontend::http::encode::RowEncoder;
-use crate::frontend::http::error::{Failure, ok};
-use crate::frontend::http::stream;
-use crate::plan::pyql::{Change, Json, Wanted};
 
 pub(super) fn routes() -> Router<Arc<Served>> {
     Router::new()

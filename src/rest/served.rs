@@ -4,20 +4,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
+use pyql_base::error::Result;
+use pyql_base::runtime::TaskSet;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_endpoint::program::Program as Replica;
+use pyql_existing::database::Database;
+use pyql_frontend_http::body::with_io;
+use pyql_frontend_http::error::Failure;
+use pyql_planner::pyql;
+use pyql_planner::pyql::{Change, Json};
 use serde_json::json;
 use tokio::sync::{Mutex, Semaphore};
 use uuid::Uuid;
 
 use super::access::Access;
 use super::transactions::Transactions;
-use crate::catalog::schema::{Schema, Table};
-use crate::endpoint::program::Program as Replica;
-use crate::engine::database::Database;
-use crate::error::Result;
-use crate::frontend::http::body::with_io;
-use crate::frontend::http::error::Failure;
-use crate::plan::pyql::{self, Change, Json};
-use crate::runtime::TaskSet;
 
 /// How long a description of the tables is used, since other programs may change
 /// them.

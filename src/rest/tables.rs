@@ -7,17 +7,16 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_existing::applied;
+use pyql_frontend_http::body::Body;
+use pyql_frontend_http::error::{Failure, ok};
+use pyql_planner::pyql;
 use serde_json::{Value, json};
 
 use super::local::Local;
 use super::served::Served;
-use crate::catalog::schema::Namespace;
-use crate::catalog::schema::Schema;
-use crate::engine::existing::applied;
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::http::body::Body;
-use crate::frontend::http::error::{Failure, ok};
-use crate::plan::pyql;
 
 pub(super) fn routes() -> Router<Arc<Served>> {
     Router::new()

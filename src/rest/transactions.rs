@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use pyql_frontend_http::error::Failure;
+use pyql_planner::pyql::{Change, Json};
 use tokio::sync::Notify;
 use uuid::Uuid;
-
-use crate::frontend::http::error::Failure;
-use crate::plan::pyql::{Change, Json};
 
 /// The maximum number of writes that wait for their commit.
 const WRITES_MAX: usize = 10_000;

@@ -9,16 +9,16 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
+use pyql_frontend_http::body::Body;
+use pyql_frontend_http::error::{Failure, answer, ok};
+use pyql_frontend_http::unread::NoBody;
+use pyql_planner::pyql::{Change, Json};
 use serde_json::json;
 use uuid::Uuid;
 
 use super::local::Local;
 use super::served::Served;
 use super::transactions::Waiting;
-use crate::frontend::http::body::Body;
-use crate::frontend::http::error::{Failure, answer, ok};
-use crate::frontend::http::unread::NoBody;
-use crate::plan::pyql::{Change, Json};
 
 pub(super) fn routes() -> Router<Arc<Served>> {
     Router::new()

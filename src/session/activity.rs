@@ -1,23 +1,23 @@
 //! What operators see of a session: its state, and how long its statements take.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, SqlState};
+use pyql_base::runtime::Instant;
+use pyql_catalog::extension::STATEMENTS;
+use pyql_dispatch::presence::Presence;
+use pyql_expression::monitor::Interrupt;
+use pyql_leader::statistics::Event;
+use pyql_parser::command::SessionStatement;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_system::work::{Activity, Client};
+use pyql_types::id::NodeId;
 
 use super::Session;
 use super::block::Kind;
 use super::trace::{self, Origin, Trace};
-use crate::catalog::extension::STATEMENTS;
-use crate::dispatch::presence::Presence;
-use crate::error::{Error, SqlState};
-use crate::leader::statistics::Event;
-use crate::plan::Plan;
-use crate::plan::monitor::Interrupt;
-use crate::plan::statement::{SessionStatement, Statement};
-use crate::runtime::Instant;
-use crate::system::work::{Activity, Client};
-use crate::types::id::NodeId;
 
 /// So many bytes of a statement are shown, as with PostgreSQL's `track_activity_query_size`.
 const SHOWN_BYTES_MAX: usize = 1024;

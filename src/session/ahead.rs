@@ -1,16 +1,18 @@
 //! Finds the commits whose answer another leader could not give from their receipt. The front end
 //! sends such an answer to the client's node ahead of the commit.
 
+use pyql_base::error::{Error, Result};
+use pyql_dispatch::{Dispatch, is_answerable_again};
+use pyql_leader::replica::Effect;
+use pyql_parser::command::{SessionStatement, TransactionStatement};
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_types::id::Index;
+
 use super::Session;
 use super::effects::Pending;
 use super::following::SessionState;
 use super::receipt::writes;
-use crate::dispatch::{Dispatch, is_answerable_again};
-use crate::error::{Error, Result};
-use crate::leader::replica::Effect;
-use crate::plan::Plan;
-use crate::plan::statement::{SessionStatement, Statement, TransactionStatement};
-use crate::types::id::Index;
 
 impl Session {
     /// Promises to call [`Session::sync`] after each statement outside of a block, and to ask

@@ -15,20 +15,20 @@ mod rows;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::arrival::{Names, hidden_name};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Arrival, Namespace, Schema};
+use pyql_dispatch::seed::Seed;
+use pyql_endpoint::message::SeedTables;
+use pyql_leader::refused::Refused;
+use pyql_planner::Plan;
+use pyql_planner::statement::{SchemaStatement, Statement};
+use pyql_types::digest::Digest;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Session;
 use super::running::REPLANS_MAX;
-use crate::catalog::arrival::{Names, hidden_name};
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Arrival, Namespace, Schema};
-use crate::dispatch::seed::Seed;
-use crate::endpoint::message::SeedTables;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::plan::Plan;
-use crate::plan::statement::{SchemaStatement, Statement};
-use crate::types::digest::Digest;
 
 impl Session {
     /// Creates the tables and copies their rows. Fails with 0A000 if the data cluster cannot

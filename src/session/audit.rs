@@ -2,22 +2,25 @@
 
 use std::sync::Arc;
 
+use pyql_auth::audit::{Entry, Outcome};
+use pyql_auth::token;
+use pyql_base::error::{Error, Result};
+use pyql_expression::evaluate::evaluate;
+use pyql_expression::visit::is_volatile;
+use pyql_parser::command::SessionStatement;
+use pyql_parser::parse::without_constants;
+use pyql_parser::syntax::{
+    AlterAction, AlterTable, CreateRoutine, NamespaceStatement, RoutineAction, RoutineOption,
+    RoutineStatement, ViewStatement,
+};
+use pyql_parser::{parse, syntax};
+use pyql_planner::Plan;
+use pyql_planner::statement::{ProcedureCall, Statement};
+use pyql_types::{Value, text};
+
 use super::Session;
 use super::logged::LoggedStatements;
 use super::reply::Reply;
-use crate::auth::audit::{Entry, Outcome};
-use crate::auth::token;
-use crate::error::{Error, Result};
-use crate::plan::Plan;
-use crate::plan::evaluate::evaluate;
-use crate::plan::parse::{self, without_constants};
-use crate::plan::statement::{ProcedureCall, SessionStatement, Statement};
-use crate::plan::syntax::{
-    self, AlterAction, AlterTable, CreateRoutine, NamespaceStatement, RoutineAction, RoutineOption,
-    RoutineStatement, ViewStatement,
-};
-use crate::plan::visit::is_volatile;
-use crate::types::{Value, text};
 
 /// The target of the lines of `log_statement`, for `RUST_LOG`.
 pub const LOGGED_STATEMENTS: &str = "pyql::sql";

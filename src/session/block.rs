@@ -4,23 +4,24 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use pyql_auth::audit::Entry;
+use pyql_base::error::Error;
+use pyql_catalog::Catalog;
+use pyql_catalog::schema::Schema;
+use pyql_dispatch::evaluate::DeferredMark;
+use pyql_leader::deferral::Deferral;
+use pyql_leader::sequence::OwnSequences;
+use pyql_leader::transaction::OpenTransaction;
+use pyql_log::command::Command;
+use pyql_parser::command::{Isolation, TransactionModes};
+use pyql_types::id::ObjectId;
+use pyql_types::receipt::WriteResult;
+use pyql_types::signal::Signal;
+
 use super::deferred::DeferredCalls;
 use super::parsed::ParsedSettings;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
-use crate::auth::audit::Entry;
-use crate::catalog::Catalog;
-use crate::catalog::schema::Schema;
-use crate::dispatch::evaluate::DeferredMark;
-use crate::error::Error;
-use crate::leader::deferral::Deferral;
-use crate::leader::sequence::OwnSequences;
-use crate::leader::transaction::OpenTransaction;
-use crate::log::command::Command;
-use crate::plan::statement::{Isolation, TransactionModes};
-use crate::types::id::ObjectId;
-use crate::types::receipt::WriteResult;
-use crate::types::signal::Signal;
 
 /// The state of a session's transaction block.
 #[derive(Default)]

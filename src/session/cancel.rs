@@ -4,10 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_leader::refused::cancelled;
 use tokio_util::sync::CancellationToken;
-
-use crate::error::Result;
-use crate::leader::refused::cancelled;
 
 /// Cancels the statement that a session is running or about to run, even while
 /// it is being planned.

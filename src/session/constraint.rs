@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_catalog::trigger::Trigger;
+use pyql_dispatch::evaluate::Evaluator;
+use pyql_expression::context::Context;
+use pyql_expression::function::names::{searched, unknown_schema};
+use pyql_types::id::ObjectId;
+
 use super::Session;
 use super::reply::{Reply, done};
-use crate::catalog::schema::{PrimaryKey, Schema, Table};
-use crate::catalog::trigger::Trigger;
-use crate::dispatch::evaluate::Evaluator;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::context::Context;
-use crate::plan::function::names::{searched, unknown_schema};
-use crate::types::id::ObjectId;
 
 impl Session {
     pub(super) async fn set_constraints(

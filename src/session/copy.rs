@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::evaluate::Evaluator;
+use pyql_dispatch::evaluate::copy::Copying;
+use pyql_leader::claim::Mode;
+use pyql_leader::deferral::Pending;
+use pyql_leader::refused::Refused;
+use pyql_planner::statement::{Copy, CopyDirection, Statement};
+use pyql_types::Row;
+
 use super::Session;
 use super::reply::Reply;
-use crate::dispatch::evaluate::Evaluator;
-use crate::dispatch::evaluate::copy::Copying;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Mode;
-use crate::leader::deferral::Pending;
-use crate::leader::refused::Refused;
-use crate::plan::statement::{Copy, CopyDirection, Statement};
-use crate::types::Row;
 
 impl Session {
     pub(super) fn begin_copy(&mut self, copy: &Copy) -> Result<Reply> {

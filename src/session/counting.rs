@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_base::runtime::Instant;
+use pyql_planner::Plan;
+use pyql_types::id::SchemaVersion;
+
 use super::trace::Trace;
-use crate::plan::Plan;
-use crate::runtime::Instant;
-use crate::types::id::SchemaVersion;
 
 /// What a session keeps to count its statements and transactions.
 #[derive(Default)]

@@ -12,15 +12,14 @@ mod rows;
 
 use std::sync::Arc;
 
-use tokio_util::sync::CancellationToken;
-
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::Plan;
-use crate::plan::evaluation::LockedKey;
-use crate::plan::statement::Statement;
-use crate::types::Row;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_planner::Plan;
+use pyql_planner::evaluation::LockedKey;
+use pyql_planner::statement::Statement;
+use pyql_types::Row;
 pub(super) use rows::{Budget, CursorRows, Keep};
+use tokio_util::sync::CancellationToken;
 
 /// An open cursor.
 pub(super) struct Cursor {

@@ -1,11 +1,12 @@
 //! ALTER DATABASE and ALTER ROLE with SET or RESET.
 
+use pyql_base::error::{Error, Result};
+use pyql_catalog::defaults::{DefaultChange, Sessions};
+use pyql_parser::admin::NewDefault;
+
 use super::Session;
 use super::definitions::find;
 use super::variables::{AUTHORIZATION, LOG_STATEMENT, ROLE, SLOW_STATEMENT, SessionVariables};
-use crate::catalog::defaults::{DefaultChange, Sessions};
-use crate::error::{Error, Result};
-use crate::plan::admin::NewDefault;
 
 /// The settings that belong to one transaction, or depend on the rights of the user.
 const WITHOUT_DEFAULT: [&str; 8] = [

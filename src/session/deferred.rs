@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::dispatch::evaluate::DeferredMark;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::deferral::Deferral;
-use crate::plan::invocation::Invocation;
-use crate::plan::statement::Statement;
-use crate::types::row_bytes;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::evaluate::DeferredMark;
+use pyql_expression::invocation::Invocation;
+use pyql_leader::deferral::Deferral;
+use pyql_planner::statement::Statement;
+use pyql_types::row_bytes;
 
 #[derive(Default)]
 pub(super) struct DeferredCalls {

@@ -1,11 +1,12 @@
 //! The definitions of all settings.
 
+use pyql_expression::function::SERVER_VERSION;
+
 use super::definition::{
     Definition, Kind, MOST, READ_ONLY_TIME, TIME, definition, number, real, reported, tablespaces,
 };
 use super::quantity::Unit;
 use super::tuning::TUNING;
-use crate::plan::function::SERVER_VERSION;
 
 const ISOLATION: &[&str] = &[
     "serializable",

@@ -11,21 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Kept;
+use pyql_catalog::authors::Authors;
+use pyql_dispatch::presence::Presence;
+use pyql_expression::effects::{AdvisoryLock, Effects};
+use pyql_expression::monitor::{Interrupt, Monitor};
+use pyql_leader::claim::Owner;
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::logged_locks;
+use pyql_log::command::Command;
+use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
+use pyql_types::signal::{HeldLock, Notification};
 
 use super::monitor::Observer;
 use super::variables::SessionVariables;
-use crate::catalog::authors::Authors;
-use crate::dispatch::presence::Presence;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Owner;
-use crate::leader::cluster::DataCluster;
-use crate::leader::logged_locks;
-use crate::limits::Kept;
-use crate::log::command::Command;
-use crate::plan::effects::{AdvisoryLock, Effects};
-use crate::plan::monitor::{Interrupt, Monitor};
-use crate::plan::parse::MAX_IDENTIFIER_BYTES;
-use crate::types::signal::{HeldLock, Notification};
 
 /// The maximum length of a notification's payload, as in PostgreSQL.
 const PAYLOAD_BYTES_MAX: usize = 7999;

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_endpoint::RowStream;
+use pyql_expression::evaluate::evaluate;
+use pyql_parser::command::{FetchCount, SessionStatement};
+use pyql_parser::keywords::LockStrength;
+use pyql_planner::statement::Statement;
+use pyql_planner::{Plan, cursor};
+use pyql_types::{Row, Type, Value};
 use tokio::sync::mpsc;
 
 use super::Session;
 use super::cursor::{Cursor, CursorRows, Keep};
 use super::reply::{Reply, Tag, done};
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::evaluate::evaluate;
-use crate::plan::query::LockStrength;
-use crate::plan::statement::{FetchCount, SessionStatement, Statement};
-use crate::plan::{Plan, cursor};
-use crate::types::{Row, Type, Value};
 
 /// The maximum number of open cursors in a session.
 const CURSORS_MAX: usize = 1000;

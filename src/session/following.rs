@@ -4,6 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::SYSTEM_CLUSTER;
+use pyql_catalog::group::FORMAT_ENCODINGS;
+use pyql_dispatch::Dispatch;
+use pyql_leader::refused::{dropped, no_access};
+use pyql_parser::command::TransactionModes;
+use pyql_planner::Plan;
+use pyql_types::id::{ClusterId, Index, UserId};
+use pyql_types::signal::{HeldLock, Turn};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -12,15 +21,6 @@ use super::effects::{Action, Pending};
 use super::parsed::Consistency;
 use super::reply::TransactionStatus;
 use super::variables::SessionVariables;
-use crate::catalog::SYSTEM_CLUSTER;
-use crate::catalog::group::FORMAT_ENCODINGS;
-use crate::dispatch::Dispatch;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::{dropped, no_access};
-use crate::plan::Plan;
-use crate::plan::statement::TransactionModes;
-use crate::types::id::{ClusterId, Index, UserId};
-use crate::types::signal::{HeldLock, Turn};
 
 /// What another node must know of a session to answer its reads.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

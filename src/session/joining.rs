@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Kind, Result, SqlState};
+use pyql_catalog::schema::Arrival;
+use pyql_catalog::{Cluster, User};
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::joining::{Applicant, has_table, known_replica, refuse_clash};
+use pyql_dispatch::seed::Seed;
+use pyql_endpoint::message::Description;
+use pyql_endpoint::user_database::room_needed;
+use pyql_leader::refused::{cancelled, dropped};
+use pyql_types::digest::Digest;
+use pyql_types::id::ClusterId;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use crate::catalog::schema::Arrival;
-use crate::catalog::{Cluster, User};
-use crate::dispatch::Dispatch;
-use crate::dispatch::joining::{Applicant, has_table, known_replica, refuse_clash};
-use crate::dispatch::seed::Seed;
-use crate::endpoint::message::Description;
-use crate::endpoint::user_database::room_needed;
-use crate::error::{Error, Kind, Result, SqlState};
-use crate::leader::refused::{cancelled, dropped};
-use crate::types::digest::Digest;
-use crate::types::id::ClusterId;
 
 /// A database that joins a data cluster.
 pub struct Joining {

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Instant;
+use pyql_endpoint::RowStream;
+use pyql_leader::refused::cancelled;
+use pyql_planner::Plan;
+use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
 
 use super::Session;
 use super::reply::Reply;
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::cancelled;
-use crate::plan::Plan;
-use crate::runtime::Instant;
-use crate::types::{Row, Value};
 
 /// The number of batches in the channel that checks the time limit. It is small
 /// so that the engine's own queue limits the rows in memory.

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_system::{CursorView, PreparedView, SessionObjects};
+
 use super::Session;
 use super::cursor::Cursor;
-use crate::plan::Plan;
-use crate::plan::statement::Statement;
-use crate::system::{CursorView, PreparedView, SessionObjects};
 
 impl Session {
     /// Lists a statement that the client prepared by a Parse message.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_expression::context::Variables;
+use pyql_parser::command::Isolation;
+
 use super::value::on_or_off;
 use super::variables::SessionVariables;
-use crate::error::Result;
-use crate::plan::context::Variables;
-use crate::plan::statement::Isolation;
 
 /// The settings of a session whose transaction has other modes than the usual ones.
 pub(super) struct WithModes {

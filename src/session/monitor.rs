@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::auth::rights::is_admin;
-use crate::catalog::User;
-use crate::catalog::authors::Authors;
-use crate::dispatch::Dispatch;
-use crate::dispatch::presence::Presence;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Owner;
-use crate::leader::cluster::DataCluster;
-use crate::plan::monitor::{Counters, Monitor, Stored};
-use crate::types::datetime::UNIX_EPOCH;
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_catalog::authors::Authors;
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::presence::Presence;
+use pyql_expression::monitor::{Counters, Monitor, Stored};
+use pyql_leader::claim::Owner;
+use pyql_leader::cluster::DataCluster;
+use pyql_types::datetime::UNIX_EPOCH;
 
 /// The node as one session sees it.
 #[derive(Clone)]

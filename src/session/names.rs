@@ -1,15 +1,16 @@
 //! Keeps the names of data clusters usable after access was granted; see [`NameBinding`].
 //!
-//! [`NameBinding`]: crate::catalog::NameBinding
+//! [`NameBinding`]: pyql_catalog::NameBinding
+
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Result, SqlState};
+use pyql_catalog::actor::memberships;
+use pyql_catalog::group::FORMAT_BUDGETS;
+use pyql_catalog::{Catalog, Cluster, User};
+use pyql_log::command::Command;
+use pyql_types::id::{ClusterId, UserId};
 
 use super::Session;
-use crate::auth::rights::is_admin;
-use crate::catalog::actor::memberships;
-use crate::catalog::group::FORMAT_BUDGETS;
-use crate::catalog::{Catalog, Cluster, User};
-use crate::error::{Result, SqlState};
-use crate::log::command::Command;
-use crate::types::id::{ClusterId, UserId};
 
 impl Session {
     /// Called when roles were given access to a data cluster. If an admin has given it, the plain

@@ -1,8 +1,9 @@
 //! Notices and warnings for the client.
 
+use pyql_base::error::SqlState;
+
 use super::Session;
 use super::reply::Notice;
-use crate::error::SqlState;
 
 impl Session {
     pub(super) fn notice(&mut self, message: String) {

@@ -3,14 +3,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_leader::channels::Inbox;
+use pyql_parser::command::ChannelStatement;
+use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
+use pyql_planner::statement::Statement;
+use pyql_types::signal::{Notification, Signal};
+
 use super::Session;
 use super::effects::{Action, Pending, notification};
 use super::reply::{Reply, done};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::channels::Inbox;
-use crate::plan::parse::MAX_IDENTIFIER_BYTES;
-use crate::plan::statement::{ChannelStatement, Statement};
-use crate::types::signal::{Notification, Signal};
 
 /// The maximum number of channels on which a session listens.
 const CHANNELS_MAX: usize = 10_000;

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::privilege::Privileges;
+use pyql_catalog::role::{Granted, RoleChange};
+use pyql_catalog::{Catalog, Cluster};
+use pyql_dispatch::admin::check_user_name;
+use pyql_leader::refused::ambiguous;
+use pyql_log::command::Command;
+use pyql_parser::parse::Parsed;
+use pyql_parser::syntax;
+use pyql_parser::syntax::RightsStatement;
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_planner::statement::{SchemaStatement, Statement};
+use pyql_types::id::ClusterId;
+
 use super::Session;
-use crate::catalog::privilege::Privileges;
-use crate::catalog::role::{Granted, RoleChange};
-use crate::catalog::{Catalog, Cluster};
-use crate::dispatch::admin::check_user_name;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::ambiguous;
-use crate::log::command::Command;
-use crate::plan::bind::{self, Binding};
-use crate::plan::parse::Parsed;
-use crate::plan::statement::{SchemaStatement, Statement};
-use crate::plan::syntax::{self, RightsStatement};
-use crate::types::id::ClusterId;
 
 /// The role that stands for all users.
 const PUBLIC: &str = "public";

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use pyql_leader::chosen::Chosen;
+use pyql_parser::command::Isolation;
+
 use super::logged::LoggedStatements;
 use super::variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
-use crate::leader::chosen::Chosen;
-use crate::plan::statement::Isolation;
 
 #[derive(Clone, Debug)]
 pub(super) struct ParsedSettings {

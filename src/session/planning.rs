@@ -4,23 +4,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Cluster;
+use pyql_catalog::schema::Schema;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::cast::prints_names;
+use pyql_parser::parse::{Parameterized, Parsed};
+use pyql_parser::script::Named;
+use pyql_parser::{parse, syntax};
+use pyql_planner::bind::Binding;
+use pyql_planner::statement::Statement;
+use pyql_planner::{Plan, bind};
+use pyql_types::id::SchemaVersion;
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, text};
+
 use super::Session;
 use super::arrival::hiding::protect_types;
 use super::plans::Known;
-use crate::catalog::Cluster;
-use crate::catalog::schema::Schema;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::Plan;
-use crate::plan::bind::{self, Binding};
-use crate::plan::context::Context;
-use crate::plan::evaluate::cast::prints_names;
-use crate::plan::parse::{self, Parameterized, Parsed};
-use crate::plan::script::Named;
-use crate::plan::statement::Statement;
-use crate::plan::syntax;
-use crate::types::id::SchemaVersion;
-use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
 
 impl Session {
     /// Splits the text of a simple query into statements.

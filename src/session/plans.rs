@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::catalog::privilege::Role;
-use crate::plan::Plan;
-use crate::types::Type;
-use crate::types::id::SchemaVersion;
+use pyql_catalog::privilege::Role;
+use pyql_planner::Plan;
+use pyql_types::Type;
+use pyql_types::id::SchemaVersion;
 
 /// The maximum number of plans.
 const PLANS_MAX: usize = 256;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::catalog::authors::Authors;
-use crate::limits::Kept;
-use crate::plan::query::OutputColumn;
-use crate::types::Type;
+use pyql_base::limits::Kept;
+use pyql_catalog::authors::Authors;
+use pyql_expression::query::OutputColumn;
+use pyql_types::Type;
 
 /// A statement that was prepared by the SQL statement PREPARE.
 #[derive(Clone)]

@@ -3,21 +3,22 @@
 
 use std::sync::Arc;
 
+use pyql_auth::rights;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::budget::Limit;
+use pyql_catalog::joins::{JoinChange, Network};
+use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_dispatch::joining::Applicant;
+use pyql_expression::evaluate::evaluate;
+use pyql_expression::procedure::Procedure;
+use pyql_planner::statement::ProcedureCall;
+use pyql_types::Value;
+use pyql_types::id::NodeId;
+
 use super::Session;
 use super::joining::{Joining, join, remove};
 use super::ownership::not_owner;
 use super::reply::{Reply, done};
-use crate::auth::rights;
-use crate::catalog::budget::Limit;
-use crate::catalog::joins::{JoinChange, Network};
-use crate::catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
-use crate::dispatch::joining::Applicant;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::evaluate::evaluate;
-use crate::plan::procedure::Procedure;
-use crate::plan::statement::ProcedureCall;
-use crate::types::Value;
-use crate::types::id::NodeId;
 
 impl Session {
     pub(super) async fn call(

@@ -1,12 +1,14 @@
 //! Small reads that are answered synchronously.
 
+use pyql_dispatch::read;
+use pyql_dispatch::read::PlainRead;
+use pyql_endpoint::{Level, RowStream};
+use pyql_planner::Plan;
+use pyql_types::Value;
+
 use super::Session;
 use super::parsed::Consistency;
 use super::reply::{Reply, Tag};
-use crate::dispatch::read::{self, PlainRead};
-use crate::endpoint::{Level, RowStream};
-use crate::plan::Plan;
-use crate::types::Value;
 
 impl Session {
     /// Runs a small query on the calling thread if it can be answered without

@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_dispatch::{RunResult, is_answerable_again, schema_change_result};
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_types::Value;
+use pyql_types::encode::encode_row;
+use pyql_types::receipt::{Receipt, WriteResult};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Session;
 use super::block::Recorded;
 use super::reply::{Reply, Tag};
-use crate::dispatch::{RunResult, is_answerable_again, schema_change_result};
-use crate::error::Result;
-use crate::plan::Plan;
-use crate::plan::statement::Statement;
-use crate::types::Value;
-use crate::types::encode::encode_row;
-use crate::types::receipt::{Receipt, WriteResult};
 
 impl Session {
     /// Notes a write for the receipt of the transaction block.

@@ -7,23 +7,25 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::{RunResult, is_answerable_again};
+use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::refused::{Refused, cancelled};
+use pyql_leader::replica::Effect;
+use pyql_leader::transaction::ReadState;
+use pyql_parser::admin::AdminStatement;
+use pyql_parser::command::SessionStatement;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_types::Value;
+use pyql_types::id::{Index, ObjectId, TableId};
+use pyql_types::receipt::{Relayed, WriteResult};
 use sha2::{Digest, Sha256};
 
 use super::Session;
 use super::block::Kind;
 use super::receipt::{fingerprint, writes};
 use super::reply::{Reply, done, reply_of};
-use crate::dispatch::{RunResult, is_answerable_again};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::refused::{Refused, cancelled};
-use crate::leader::replica::Effect;
-use crate::leader::transaction::ReadState;
-use crate::plan::Plan;
-use crate::plan::statement::{AdminStatement, SessionStatement, Statement};
-use crate::types::Value;
-use crate::types::id::{Index, ObjectId, TableId};
-use crate::types::receipt::{Relayed, WriteResult};
 
 /// Request ids are claimed as keys of this index of the table 0, beside advisory locks.
 const REQUEST_IDS: ObjectId = ObjectId(2);

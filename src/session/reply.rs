@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::dispatch::RunResult;
-use crate::endpoint::RowStream;
-use crate::error::SqlState;
-use crate::plan::Plan;
-use crate::plan::statement::{Copy, ExplainFormat, Statement};
-use crate::types::Value;
+use pyql_base::error::SqlState;
+use pyql_dispatch::RunResult;
+use pyql_endpoint::RowStream;
+use pyql_parser::keywords::ExplainFormat;
+use pyql_planner::Plan;
+use pyql_planner::statement::{Copy, Statement};
+use pyql_types::Value;
 
 /// The result of a statement.
 pub enum Reply {

@@ -1,13 +1,15 @@
 //! REFRESH MATERIALIZED VIEW runs code of the view's owner in the session of another user. That
 //! code has only the owner's rights, and must leave nothing that the user would run later.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::privilege::Role;
+use pyql_leader::refused::Refused;
+use pyql_parser::command::{ChannelStatement, SessionStatement};
+use pyql_planner::statement::Statement;
+
 use super::Session;
 use super::reply::Reply;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::privilege::Role;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::plan::statement::{ChannelStatement, SessionStatement, Statement};
 
 impl Session {
     /// Does work as the owner of an object. The settings are as before when it ends.

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_catalog::actor::{Actor, Roles};
+use pyql_catalog::authors::Authors;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::Table;
+
 use super::Session;
 use super::variables::{AUTHORIZATION, OF_ADMINS, REPLICATION_ROLE, ROLE};
-use crate::auth::rights::is_admin;
-use crate::catalog::User;
-use crate::catalog::actor::{Actor, Roles};
-use crate::catalog::authors::Authors;
-use crate::catalog::privilege::Role;
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result, SqlState};
 
 impl Session {
     /// Computes [`Session::actor`] from the settings. If these name a role that the user may not

@@ -9,17 +9,18 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::memberships;
+use pyql_catalog::role::Granted;
+use pyql_catalog::{Catalog, User};
+use pyql_leader::refused::Refused;
+use pyql_log::command::Command;
+use pyql_log::preview;
+use pyql_types::id::UserId;
+
 use super::Session;
 use super::block::Draft;
 use super::effects::Pending;
-use crate::catalog::actor::memberships;
-use crate::catalog::role::Granted;
-use crate::catalog::{Catalog, User};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::log::command::Command;
-use crate::log::preview;
-use crate::types::id::UserId;
 
 /// The maximum number of changes of roles in a transaction.
 const CHANGES_MAX: usize = 1000;

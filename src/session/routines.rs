@@ -5,6 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::routine::Language;
+use pyql_dispatch::evaluate::{Caller, CallerMark, DeferredMark};
+use pyql_endpoint::RowStream;
+use pyql_expression::invocation::{Firing, Invocation, too_deep};
+use pyql_leader::transaction::OpenTransaction;
+use pyql_parser::call_stack::Frame;
+use pyql_planner::interpreter::Host;
+use pyql_planner::statement::Statement;
+use pyql_planner::{Plan, interpreter};
+use pyql_types::Value;
 
 use super::Session;
 use super::block::Outside;
@@ -12,17 +23,6 @@ use super::cancel::check_cancel;
 use super::reply::{Reply, Tag, done};
 use super::script::InSession;
 use super::variables::SessionVariables;
-use crate::catalog::routine::Language;
-use crate::dispatch::evaluate::{Caller, CallerMark, DeferredMark};
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result};
-use crate::leader::transaction::OpenTransaction;
-use crate::plan::Plan;
-use crate::plan::call_stack::Frame;
-use crate::plan::interpreter::{self, Host};
-use crate::plan::invocation::{Firing, Invocation, too_deep};
-use crate::plan::statement::Statement;
-use crate::types::Value;
 
 /// The maximum number of such routines that run inside each other.
 const DEPTH_MAX: u32 = 64;

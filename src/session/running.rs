@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Schema;
+use pyql_dispatch::{Call, RunResult};
+use pyql_endpoint::Level;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::OpenTransaction;
+use pyql_planner::Plan;
+use pyql_planner::statement::{SchemaStatement, Statement};
+use pyql_types::Value;
 
 use super::Session;
 use super::parsed::Consistency;
 use super::reply::{Reply, done, reply_of};
-use crate::catalog::schema::Schema;
-use crate::dispatch::{Call, RunResult};
-use crate::endpoint::Level;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::OpenTransaction;
-use crate::plan::Plan;
-use crate::plan::statement::{SchemaStatement, Statement};
-use crate::types::Value;
 
 /// The maximum number of times that a statement is planned again because the
 /// schema has changed.

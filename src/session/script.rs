@@ -4,24 +4,24 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pyql_base::error::{Error, Report, Result, SqlState};
+use pyql_catalog::authors::Authors;
+use pyql_endpoint::RowStream;
+use pyql_expression::context::Context;
+use pyql_expression::function::roles;
+use pyql_parser::call_stack::Frame;
+use pyql_parser::command::{FetchCount, TransactionStatement};
+use pyql_parser::parse::literal;
+use pyql_parser::script::{Body, Named};
+use pyql_planner::interpreter::{Found, Host, Opening, rows_type};
+use pyql_planner::{Plan, interpreter};
+use pyql_types::name::quote;
+use pyql_types::{Row, Type, Value, row_bytes};
 
 use super::Session;
 use super::block::Kind;
 use super::cancel::check_cancel;
 use super::reply::{Notice, Reply, Tag, done};
-use crate::catalog::authors::Authors;
-use crate::endpoint::RowStream;
-use crate::error::{Error, Report, Result, SqlState};
-use crate::plan::Plan;
-use crate::plan::call_stack::Frame;
-use crate::plan::context::Context;
-use crate::plan::function::roles;
-use crate::plan::interpreter::{self, Found, Host, Opening, rows_type};
-use crate::plan::parse::literal;
-use crate::plan::script::{Body, Named};
-use crate::plan::statement::{FetchCount, TransactionStatement};
-use crate::types::name::quote;
-use crate::types::{Row, Type, Value, row_bytes};
 
 /// The levels of messages from the least severe one. `INFO` is always sent.
 const LEVELS: [&str; 6] = ["DEBUG", "LOG", "NOTICE", "WARNING", "ERROR", "INFO"];

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_planner::interpreter::Opening;
+
 use super::Session;
 use super::fetch::{Declared, no_cursor};
-use crate::error::{Error, Result, SqlState};
-use crate::plan::interpreter::Opening;
 
 impl Session {
     /// Ends the transaction in the middle of DO or CALL, and begins another.

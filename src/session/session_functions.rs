@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_endpoint::RowStream;
+use pyql_expression::evaluate::{Total, evaluate, is_evaluable};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, From, Query};
+use pyql_expression::visit;
+use pyql_leader::refused::cancelled;
+use pyql_types::Value;
+
 use super::Session;
 use super::reply::{Reply, Tag};
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::cancelled;
-use crate::plan::evaluate::{Total, evaluate, is_evaluable};
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::query::{Body, From, Query};
-use crate::plan::visit;
-use crate::types::Value;
 
 /// The maximum duration of pg_sleep().
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 86_400);

@@ -1,10 +1,11 @@
 //! Lets a session keep its advisory locks and get all its notifications when the leader changes.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_leader::logged_locks;
+use pyql_types::signal::{HeldLock, Turn};
+
 use super::Session;
 use super::effects::{Logged, OwnEffects};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::logged_locks;
-use crate::types::signal::{HeldLock, Turn};
 
 /// A session with more advisory locks ends with its leader, since each change logs all of them.
 const LOGGED_LOCKS_MAX: usize = 256;

@@ -7,16 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::{Error, SqlState};
+use pyql_base::runtime::Instant;
+use pyql_parser::command::SessionStatement;
+use pyql_parser::parse::without_constants;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_types::receipt::Relayed;
 use tracing::field::Empty;
 use tracing::{Level, Span};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::error::{Error, SqlState};
-use crate::plan::Plan;
-use crate::plan::parse::without_constants;
-use crate::plan::statement::{SessionStatement, Statement};
-use crate::runtime::Instant;
-use crate::types::receipt::Relayed;
 
 /// The target of the messages about statements, for `RUST_LOG`.
 const STATEMENTS: &str = "pyql::statement";

@@ -1,15 +1,17 @@
 //! The statements that control transactions, from BEGIN to COMMIT.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::context::Variables;
+use pyql_leader::transaction::OpenTransaction;
+use pyql_parser::command::{Isolation, TransactionModes, TransactionStatement};
+use pyql_planner::statement::Statement;
+
 use super::Session;
 use super::block::{Kind, Outside, Savepoint};
 use super::modes::WithModes;
 use super::reply::{Reply, done};
 use super::value::{boolean, on_or_off};
 use super::variables::SessionVariables;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::transaction::OpenTransaction;
-use crate::plan::context::Variables;
-use crate::plan::statement::{Isolation, Statement, TransactionModes, TransactionStatement};
 
 impl Session {
     /// Begins an implicit transaction block, for a simple query with several

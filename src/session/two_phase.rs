@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::FORMAT_TWO_PHASE;
+use pyql_expression::effects::Effects;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::cannot_prepare;
+use pyql_leader::two_phase;
+use pyql_leader::two_phase::Participant;
+use pyql_planner::statement::Statement;
+
 use super::Session;
 use super::block::{Kind, Recorded};
 use super::effects::Pending;
 use super::reply::{Reply, done};
-use crate::catalog::group::FORMAT_TWO_PHASE;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::cannot_prepare;
-use crate::leader::two_phase::{self, Participant};
-use crate::plan::effects::Effects;
-use crate::plan::statement::Statement;
 
 /// The maximum length of an identifier, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 199;

@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
+use pyql_auth::password;
+use pyql_auth::password::{MAX_ITERATIONS, PasswordForm};
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::{Actor, Roles};
+use pyql_catalog::privilege::Role;
+use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{ScramVerifier, User, UserKind};
+use pyql_dispatch::Dispatch;
+use pyql_leader::refused::no_access;
+use pyql_log::command::Command;
+use pyql_parser::admin::{NewPassword, UserOptions};
+use pyql_types::id::UserId;
+
 use super::Session;
 use super::variables::AUTHORIZATION;
-use crate::auth::password::{self, MAX_ITERATIONS, PasswordForm};
-use crate::auth::rights::is_admin;
-use crate::catalog::actor::{Actor, Roles};
-use crate::catalog::privilege::Role;
-use crate::catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
-use crate::catalog::schema::Schema;
-use crate::catalog::{ScramVerifier, User, UserKind};
-use crate::dispatch::Dispatch;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::no_access;
-use crate::log::command::Command;
-use crate::plan::admin::{NewPassword, UserOptions};
-use crate::types::id::UserId;
 
 impl Session {
     /// Fails if the session's user was dropped or has lost access to the data

@@ -3,26 +3,26 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::evaluate::Evaluator;
+use pyql_endpoint::RowStream;
+use pyql_expression::evaluate::{NoScope, Total, evaluate};
+use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::transaction::ReadState;
+use pyql_parser::admin::AdminStatement;
+use pyql_parser::command::{LockMode, SessionStatement, SettingValue, TransactionStatement};
+use pyql_planner::Plan;
+use pyql_planner::bind::Binding;
+use pyql_planner::statement::Statement;
+use pyql_types::id::TableId;
+use pyql_types::settings::IntervalStyle;
+use pyql_types::{Type, Value};
+
 use super::Session;
 use super::fetch::Declared;
 use super::prepared::Prepared;
 use super::reply::{Reply, Tag, done};
 use super::variables::{AUTHORIZATION, SessionVariables};
-use crate::dispatch::evaluate::Evaluator;
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::transaction::ReadState;
-use crate::plan::Plan;
-use crate::plan::bind::Binding;
-use crate::plan::evaluate::{NoScope, Total, evaluate};
-use crate::plan::statement::LockMode;
-use crate::plan::statement::{
-    AdminStatement, SessionStatement, SettingValue, Statement, TransactionStatement,
-};
-use crate::types::id::TableId;
-use crate::types::settings::IntervalStyle;
-use crate::types::{Type, Value};
 
 /// The maximum number of prepared SQL statements in a session.
 const PREPARED_MAX: usize = 10_000;
@@ -119,7 +119,7 @@ impl Session {
             system: &context.system,
             context: &context,
         };
-        let argument = crate::plan::bind::argument(literal, &Type::Interval(None), &binding)?;
+        let argument = pyql_planner::bind::argument(literal, &Type::Interval(None), &binding)?;
         let Value::Interval(interval) = evaluate(&argument, &NoScope, &context)? else {
             return Err(Error::internal("an interval is none"));
         };
@@ -280,7 +280,7 @@ impl Session {
             .map_or(&[][..], |it| &it.declared[..]);
         let typed = arguments.iter().zip(&plan.parameters).enumerate();
         let values = typed.map(|(at, (text, ty))| {
-            let mut argument = crate::plan::bind::argument(text, ty, &binding)?;
+            let mut argument = pyql_planner::bind::argument(text, ty, &binding)?;
             if let Some(declared) = declared.get(at).filter(|it| it.element().is_domain()) {
                 argument = binding.checked_as(argument, declared)?;
             }

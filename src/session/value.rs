@@ -1,15 +1,16 @@
 //! Checks the values of settings and converts them into their stored form.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::function::string::quote_identifier;
+use pyql_leader::chosen::Chosen;
+use pyql_types::datetime::zone;
+use pyql_types::encoding::Encoding;
+use pyql_types::interval::Interval;
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Settings};
+
 use super::definition::{Definition, Kind};
 use super::quantity::InvalidValue;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::chosen::Chosen;
-use crate::plan::function::string::quote_identifier;
-use crate::types::datetime::zone;
-use crate::types::encoding::Encoding;
-use crate::types::interval::Interval;
-use crate::types::packed::configuration::Configuration;
-use crate::types::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Settings};
 
 /// The maximum length of a value.
 const VALUE_BYTES_MAX: usize = 8192;

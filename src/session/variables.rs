@@ -5,22 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{KIB, Limits, NodeLimits};
+use pyql_catalog::{User, UserKind};
+use pyql_expression::context::Variables;
+use pyql_parser::command::Isolation;
+use pyql_system::Setting;
+use pyql_types::datetime::zone;
+use pyql_types::encoding::Encoding;
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::settings::Settings;
+
 use super::definition::{Definition, Kind};
 use super::definitions::{self, find, is_unsupported};
 use super::value::{
     checked_length, date_style, identifiers, interval_style, joined, normalise, on_or_off,
     unchangeable,
 };
-use crate::catalog::{User, UserKind};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{KIB, Limits, NodeLimits};
-use crate::plan::context::Variables;
-use crate::plan::statement::Isolation;
-use crate::system::Setting;
-use crate::types::datetime::zone;
-use crate::types::encoding::Encoding;
-use crate::types::packed::configuration::Configuration;
-use crate::types::settings::Settings;
 
 /// The maximum number of settings that differ from their defaults, custom ones
 /// included.
@@ -42,7 +43,7 @@ type Values = Arc<BTreeMap<String, String>>;
 
 /// All settings of a session.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SessionVariables {
+pub(crate) struct SessionVariables {
     /// The settings that were set, by the name in the definition. Custom
     /// settings such as `app.name` have no definition and are stored under
     /// their own name.
@@ -57,7 +58,7 @@ pub struct SessionVariables {
 
 impl SessionVariables {
     /// Sets a value at the start of the session. RESET restores it.
-    pub fn start(&mut self, name: &str, value: &str) -> Result<()> {
+    pub(crate) fn start(&mut self, name: &str, value: &str) -> Result<()> {
         self.set(name, Some(value))?;
         if self.other_authorization().is_some() {
             return Err(Error::unsupported(
@@ -84,7 +85,7 @@ impl SessionVariables {
     }
 
     /// Sets a value without checking it. RESET restores this value.
-    pub fn fix(&mut self, name: &str, value: &str) {
+    pub(crate) fn fix(&mut self, name: &str, value: &str) {
         for values in [&mut self.values, &mut self.initial] {
             Arc::make_mut(values).insert(name.to_owned(), value.to_owned());
         }
@@ -94,7 +95,7 @@ impl SessionVariables {
     }
 
     /// Sets the values that depend on the session's user.
-    pub fn know_user(&mut self, user: &User) {
+    pub(crate) fn know_user(&mut self, user: &User) {
         let admin = user.kind == UserKind::Admin;
         self.fix("is_superuser", on_or_off(admin));
         let other = self.other_authorization().map(str::to_owned);
@@ -117,7 +118,7 @@ impl SessionVariables {
     }
 
     /// Sets a value. `None` stands for DEFAULT.
-    pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<()> {
+    pub(crate) fn set(&mut self, name: &str, value: Option<&str>) -> Result<()> {
         let Some(definition) = find(name) else {
             if !name.contains('.') || name.to_ascii_lowercase().starts_with("pyql.") {
                 return Err(unknown(name));
@@ -172,11 +173,11 @@ impl SessionVariables {
 
     /// Joins the values of a SET statement into the text that
     /// [`SessionVariables::set`] accepts.
-    pub fn joined(name: &str, values: &[String]) -> Result<String> {
+    pub(crate) fn joined(name: &str, values: &[String]) -> Result<String> {
         joined(find(name), name, values)
     }
 
-    pub fn get(&self, name: &str) -> Result<String> {
+    pub(crate) fn get(&self, name: &str) -> Result<String> {
         let own = match find(name) {
             Some(definition) => {
                 let own = self.values.get(definition.name).cloned();
@@ -195,7 +196,7 @@ impl SessionVariables {
     }
 
     /// Returns the name, value and description of all settings.
-    pub fn all(&self) -> Vec<(&'static str, String, &'static str)> {
+    pub(crate) fn all(&self) -> Vec<(&'static str, String, &'static str)> {
         let shown = |definition: &Definition| self.get(definition.name).unwrap_or_default();
         let mut all: Vec<_> = definitions::all()
             .map(|d| (d.name, shown(d), d.description))
@@ -205,7 +206,7 @@ impl SessionVariables {
     }
 
     /// Returns all settings for `pg_settings`.
-    pub fn described(&self) -> Vec<Setting> {
+    pub(crate) fn described(&self) -> Vec<Setting> {
         let describe = |definition: &Definition| {
             let default = definition.default;
             let of = |values: &BTreeMap<String, String>| {
@@ -258,7 +259,7 @@ impl SessionVariables {
     }
 
     /// As in PostgreSQL, this does not change the role.
-    pub fn reset_all(&mut self) {
+    pub(crate) fn reset_all(&mut self) {
         self.from_session.clear();
         let own = std::mem::replace(&mut self.values, self.initial.clone());
         for name in [ROLE, AUTHORIZATION] {
@@ -275,18 +276,21 @@ impl SessionVariables {
     }
 
     /// Returns the names and values of all settings that were set.
-    pub fn values(&self) -> Vec<(String, String)> {
+    pub(crate) fn values(&self) -> Vec<(String, String)> {
         let pair = |(name, value): (&String, &String)| (name.clone(), value.clone());
         self.values.iter().map(pair).collect()
     }
 
     /// Returns the values that RESET restores.
-    pub fn initial_values(&self) -> Vec<(String, String)> {
+    pub(crate) fn initial_values(&self) -> Vec<(String, String)> {
         BTreeMap::clone(&self.initial).into_iter().collect()
     }
 
     /// Returns the settings of a session on another node.
-    pub fn of(values: &[(String, String)], initial: &[(String, String)]) -> SessionVariables {
+    pub(crate) fn of(
+        values: &[(String, String)],
+        initial: &[(String, String)],
+    ) -> SessionVariables {
         SessionVariables {
             values: Arc::new(values.iter().cloned().collect()),
             initial: Arc::new(initial.iter().cloned().collect()),
@@ -295,7 +299,7 @@ impl SessionVariables {
     }
 
     /// Returns the settings that are reported to clients.
-    pub fn reports(&self) -> Vec<(String, String)> {
+    pub(crate) fn reports(&self) -> Vec<(String, String)> {
         let reported = definitions::all().filter(|definition| definition.reported);
         reported
             .map(|d| (d.name.to_owned(), self.get(d.name).unwrap_or_default()))
@@ -308,7 +312,7 @@ impl SessionVariables {
     }
 
     /// Returns a time limit, or `None` if it is 0.
-    pub fn duration(&self, name: &'static str) -> Option<Duration> {
+    pub(crate) fn duration(&self, name: &'static str) -> Option<Duration> {
         let milliseconds = self.raw(name).parse::<u64>().unwrap_or(0);
         (milliseconds > 0).then(|| Duration::from_millis(milliseconds))
     }
@@ -339,24 +343,24 @@ impl SessionVariables {
         limits.set(statement.unwrap_or(usize::MAX), bytes("temp_file_limit"));
     }
 
-    pub fn flag(&self, name: &'static str) -> bool {
+    pub(crate) fn flag(&self, name: &'static str) -> bool {
         self.raw(name) == "on"
     }
 
-    pub fn isolation(&self, name: &'static str) -> Isolation {
+    pub(crate) fn isolation(&self, name: &'static str) -> Isolation {
         Isolation::named(self.raw(name)).unwrap_or(Isolation::ReadCommitted)
     }
 
-    pub fn consistency(&self) -> &str {
+    pub(crate) fn consistency(&self) -> &str {
         self.raw("pyql.consistency")
     }
 
-    pub fn replica(&self) -> &str {
+    pub(crate) fn replica(&self) -> &str {
         self.raw("pyql.replica")
     }
 
     /// Returns the settings for reading and printing values.
-    pub fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> Settings {
         Settings {
             time_zone: zone::without_abbreviation(self.raw("TimeZone")).to_owned(),
             date_style: date_style(self.raw("DateStyle"), Settings::default().date_style)
@@ -369,11 +373,6 @@ impl SessionVariables {
             text_search: Configuration::parse(self.raw("default_text_search_config"))
                 .unwrap_or(Configuration::English),
         }
-    }
-
-    /// Returns a copy for `current_setting`.
-    pub fn shared(&self) -> Arc<dyn Variables> {
-        Arc::new(self.clone())
     }
 }
 

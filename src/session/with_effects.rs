@@ -9,17 +9,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_endpoint::RowStream;
+use pyql_expression::effects::{AdvisoryLock, Effects};
+use pyql_expression::monitor::Interrupt;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_types::{Value, row_bytes};
+
 use super::Session;
 use super::cancel::check_cancel;
 use super::effects::{Action, Effect};
 use super::reply::Reply;
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::Plan;
-use crate::plan::effects::{AdvisoryLock, Effects};
-use crate::plan::monitor::Interrupt;
-use crate::plan::statement::Statement;
-use crate::types::{Value, row_bytes};
 
 /// The maximum number of times that one statement waits for an advisory lock.
 const WAITS_MAX: usize = 10_000;

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::Dispatch;
+use pyql_endpoint::RowStream;
+use pyql_session::{Reply, Session};
+use pyql_types::Value;
 
 use super::history::{Effect, Operation};
 use super::world::{NAME, World};
-use crate::dispatch::Dispatch;
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::session::{Reply, Session};
-use crate::types::Value;
 
 /// The number of lists. It is low, so that clients meet.
 pub(super) const KEYS: usize = 3;

@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
+use pyql_base::runtime::scheduler::{Carrier, Pid};
+use pyql_log::{PendingAnswer, Transport};
 use tokio::sync::oneshot;
 
 use super::process::PROGRAM;
 use super::world::World;
-use crate::log::{PendingAnswer, Transport};
-use crate::runtime::scheduler::{Carrier, Pid};
 
 /// A call or an answer between two machines.
 #[derive(Clone, Copy, Debug)]

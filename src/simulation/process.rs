@@ -3,22 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::scheduler::Pid;
+use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_dispatch::NodeParts;
+use pyql_dispatch::serving::Serving;
+use pyql_endpoint::embedded::found;
+use pyql_endpoint::program::Program;
+use pyql_endpoint::user_database::SqliteFile;
+use pyql_host::Host;
+use pyql_leader::cluster::{Space, TRANSACTION_BYTES, TransactionIds};
+use pyql_log::{Log, LogConfig, Transport};
+use pyql_peer::Peers;
+use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
-
-use crate::dispatch::NodeParts;
-use crate::dispatch::serving::Serving;
-use crate::endpoint::embedded::found;
-use crate::endpoint::program::Program;
-use crate::endpoint::user_database::SqliteFile;
-use crate::host::Host;
-use crate::leader::cluster::{Space, TRANSACTION_BYTES, TransactionIds};
-use crate::limits::NodeLimits;
-use crate::log::{Log, LogConfig, Transport};
-use crate::peer::Peers;
-use crate::runtime::scheduler::Pid;
-use crate::runtime::{Runtime, TaskSet};
-use crate::types::id::NodeId;
 
 /// The machine of the program beside a database. Nodes run on the machines from 1 on.
 pub(super) const PROGRAM: u64 = 9;

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use pyql_leader::replica::floor::Reach;
 use tokio_util::sync::CancellationToken;
 
 use super::client::{KEYS, Way};
 use super::network::Network;
 use super::world::{HEAL_MAX, World};
 use super::{Verdict, chosen_seeds, simulate};
-use crate::leader::replica::floor::Reach;
 
 /// The number of faults in a run.
 const FAULTS_PER_RUN: usize = 12;

@@ -5,15 +5,16 @@ mod voids;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::runtime::{Rule, Task};
+use pyql_catalog::Place;
+use pyql_dispatch::Dispatch;
+use pyql_types::id::{Index, NodeId};
+
 use super::client::{Way, session, sql};
 use super::history::Effect;
 use super::process::PROGRAM;
 use super::world::World;
 use super::{Verdict, chosen_seeds, simulate};
-use crate::catalog::Place;
-use crate::dispatch::Dispatch;
-use crate::runtime::{Rule, Task};
-use crate::types::id::{Index, NodeId};
 
 const LOCK: &str = "SELECT items FROM lists WHERE id = 0 FOR UPDATE";
 

@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::runtime::scheduler::Pid;
+use pyql_base::runtime::{Runtime, Sleep, TaskSet};
+use pyql_catalog::group::Version;
+use pyql_catalog::{Cluster, EngineKind, Place, Program, ReplicaState, UserKind};
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::members::NodeRecord;
+use pyql_dispatch::serving::Serving;
+use pyql_leader::replica::Replicas;
+use pyql_log::command::Command;
+use pyql_session::SessionState;
+use pyql_types::id::NodeId;
 
 use super::Verdict;
 use super::client::{KEYS, Way, session, sql};
 use super::history::{self, Effect, Operation};
 use super::network::{Message, Network, transport};
 use super::process::{DATABASE, PROGRAM, Process, copy_files};
-use crate::catalog::group::Version;
-use crate::catalog::{Cluster, EngineKind, Place, Program, ReplicaState, UserKind};
-use crate::dispatch::Dispatch;
-use crate::dispatch::members::NodeRecord;
-use crate::dispatch::serving::Serving;
-use crate::error::Result;
-use crate::leader::replica::Replicas;
-use crate::log::command::Command;
-use crate::runtime::scheduler::Pid;
-use crate::runtime::{Runtime, Sleep, TaskSet};
-use crate::session::SessionState;
-use crate::types::id::NodeId;
 
 /// The name of the user and of the data cluster.
 pub(super) const NAME: &str = "lists";

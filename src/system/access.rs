@@ -1,23 +1,24 @@
 //! Owners, and access lists as `datacl`, `relacl` and the like show them.
 
+use pyql_catalog::Cluster;
+use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_catalog::schema::Table;
+use pyql_expression::function::{acl, roles};
+use pyql_types::id::{ColumnId, ObjectId};
+use pyql_types::{Type, Value};
+
 use super::CatalogView;
 use super::object::SYSTEM_ROLE;
 use super::value::list;
-use crate::catalog::Cluster;
-use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
-use crate::catalog::schema::Table;
-use crate::plan::function::{acl, roles};
-use crate::types::id::{ColumnId, ObjectId};
-use crate::types::{Type, Value};
 
 impl CatalogView {
     /// The role that a stored owner stands for.
-    pub(crate) fn owning(&self, owner: Option<Role>) -> Role {
+    pub fn owning(&self, owner: Option<Role>) -> Role {
         owner.unwrap_or(Role::User(self.cluster.owner))
     }
 
     /// The oid of the role that owns an object.
-    pub(crate) fn owner_of(&self, oid: u32) -> u32 {
+    pub fn owner_of(&self, oid: u32) -> u32 {
         roles::oid(self.owning(self.schema.owner_of(oid)))
     }
 

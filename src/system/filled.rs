@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_catalog::User;
+use pyql_catalog::actor::Actor;
+use pyql_catalog::authors::Authors;
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_types::id::{ClusterId, TableId, UserId};
+use pyql_types::settings::Settings;
 use rusqlite::Connection;
 
 use super::CatalogView;
 use super::relation::Relation;
-use crate::catalog::User;
-use crate::catalog::actor::Actor;
-use crate::catalog::authors::Authors;
-use crate::catalog::schema::{Namespace, Schema};
-use crate::types::id::{ClusterId, TableId, UserId};
-use crate::types::settings::Settings;
 
 /// The maximum number of cached connections. Each takes some megabytes for a
 /// schema of hundreds of tables.

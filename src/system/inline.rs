@@ -10,16 +10,17 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Body, From, OutputColumn, Query, RelationId};
+use pyql_expression::visit;
+use pyql_planner::statement::{CopyDirection, InsertSource, Statement};
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
+
 use super::relation::{self, Relation};
 use super::{CatalogView, System};
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::expression::Expression;
-use crate::plan::query::{Body, From, OutputColumn, Query, RelationId};
-use crate::plan::statement::{CopyDirection, InsertSource, Statement};
-use crate::plan::visit;
-use crate::types::id::TableId;
-use crate::types::{Row, Value};
 
 /// The maximum number of values from system relations in one statement.
 const MAX_VALUES: usize = 200_000;
@@ -88,7 +89,7 @@ impl Inlining<'_> {
         }
         let cells = |row: &Row| {
             let cells = table.columns.iter().enumerate();
-            let cell = |(at, column): (usize, &crate::catalog::schema::Column)| {
+            let cell = |(at, column): (usize, &pyql_catalog::schema::Column)| {
                 let value = match used.contains(&(*relation, at)) {
                     true => row[at].clone(),
                     false => Value::Null,
@@ -148,10 +149,7 @@ fn no_rows(table: &Table) -> Query {
     });
     Query {
         body: Body::Values(vec![nulls.collect()]),
-        limit: Some(Expression::constant(
-            Value::Int(0),
-            crate::types::Type::Int8,
-        )),
+        limit: Some(Expression::constant(Value::Int(0), pyql_types::Type::Int8)),
         columns: columns.collect(),
         ..Query::nothing()
     }
@@ -324,7 +322,7 @@ fn leaf_from(from: &mut From, found: &mut dyn FnMut(&mut From)) {
 }
 
 fn expression_from(expression: &mut Expression, found: &mut dyn FnMut(&mut From)) {
-    crate::plan::evaluate::walk::each_child(expression, &mut |child| {
+    pyql_expression::evaluate::walk::each_child(expression, &mut |child| {
         expression_from(child, found);
     });
     if let Some(query) = visit::subquery_mut(expression) {

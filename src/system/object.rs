@@ -1,24 +1,24 @@
 //! The objects that the catalogs list: relations, indexes and sequences as
 //! users see them.
 
-use crate::catalog::index_method::OperatorClass;
-use crate::catalog::schema::{
+use pyql_catalog::index_method::OperatorClass;
+use pyql_catalog::schema::{
     Column, ForeignKey, Index, IndexColumn, IndexKey, Namespace, PrimaryKey, Schema, Sequence,
     Table,
 };
-pub(crate) use crate::plan::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
-use crate::types::Type;
-use crate::types::id::{ColumnId, ObjectId};
+pub(crate) use pyql_expression::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId};
 
 use super::{CatalogView, relation};
 
 /// A table or system relation as the catalogs show it.
 #[derive(Clone, Copy)]
 pub(crate) struct Shown<'a> {
-    pub(crate) table: &'a Table,
+    pub table: &'a Table,
     /// `pg_class.relkind`: `r`, `v` or `m`.
-    pub(crate) kind: char,
-    pub(crate) owner: u32,
+    pub kind: char,
+    pub owner: u32,
 }
 
 impl Shown<'_> {
@@ -76,20 +76,20 @@ pub(crate) fn sequences(schema: &Schema) -> impl Iterator<Item = &Sequence> {
 
 /// An index as the catalogs show it; the index of the primary key too.
 pub(crate) struct ShownIndex<'a> {
-    pub(crate) id: ObjectId,
-    pub(crate) name: &'a str,
-    pub(crate) primary: bool,
-    pub(crate) unique: bool,
+    pub id: ObjectId,
+    pub name: &'a str,
+    pub primary: bool,
+    pub unique: bool,
     /// Whether it implements a constraint.
     pub(crate) constraint: bool,
-    pub(crate) nulls_not_distinct: bool,
-    pub(crate) columns: Vec<IndexColumn>,
-    pub(crate) include: &'a [ColumnId],
-    pub(crate) deferrable: bool,
-    pub(crate) initially_deferred: bool,
-    pub(crate) predicate: Option<&'a str>,
+    pub nulls_not_distinct: bool,
+    pub columns: Vec<IndexColumn>,
+    pub include: &'a [ColumnId],
+    pub deferrable: bool,
+    pub initially_deferred: bool,
+    pub predicate: Option<&'a str>,
     /// `None` for the primary key.
-    pub(crate) definition: Option<&'a Index>,
+    pub definition: Option<&'a Index>,
 }
 
 /// The indexes of a table; that of the primary key is first.

@@ -3,12 +3,13 @@
 
 use std::collections::HashMap;
 
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::function::partition_text::bound_text;
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Value};
+
 use super::value::{int, letter, oid, optional};
-use crate::catalog::schema::{Schema, Table};
-use crate::plan::function::partition_text::bound_text;
-use crate::types::id::{ObjectId, TableId};
-use crate::types::settings::Io;
-use crate::types::{Row, Value};
 
 /// The names of columns with their values.
 type Differences = Vec<(&'static str, Value)>;

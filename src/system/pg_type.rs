@@ -4,31 +4,32 @@
 
 use std::sync::LazyLock;
 
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::schema::Namespace;
+use pyql_catalog::user_type::UserType;
+use pyql_expression::function::oids;
+use pyql_types::ty::Shape;
+use pyql_types::{Row, Type, Value};
+
 use super::CatalogView;
 use super::object::{self, SYSTEM_ROLE};
 use super::relation::Rows;
 use super::value::{letter, oid};
-use crate::catalog::index_method::IndexMethod;
-use crate::catalog::schema::Namespace;
-use crate::catalog::user_type::UserType;
-use crate::plan::function::oids;
-use crate::types::ty::Shape;
-use crate::types::{Row, Type, Value};
 
 /// The description of a type: one line of `types.txt`.
 #[derive(Clone, Copy)]
 pub(crate) struct Described {
-    pub(crate) oid: u32,
-    pub(crate) name: &'static str,
-    pub(crate) length: i64,
+    pub oid: u32,
+    pub name: &'static str,
+    pub length: i64,
     pub(crate) by_value: bool,
-    pub(crate) kind: char,
+    pub kind: char,
     pub(crate) category: char,
     pub(crate) preferred: bool,
-    pub(crate) element: u32,
-    pub(crate) array: u32,
-    pub(crate) align: char,
-    pub(crate) storage: char,
+    pub element: u32,
+    pub array: u32,
+    pub align: char,
+    pub storage: char,
     pub(crate) collation: u32,
     /// The oids of these functions: subscript, input, output, receive, send,
     /// typmodin, typmodout, analyze.

@@ -1,16 +1,16 @@
 //! The schema `pyql`: the current state of the nodes, data clusters and
 //! replicas.
 
-use super::CatalogView;
-use super::object;
+use pyql_catalog::schema::{Namespace, Sequence};
+use pyql_catalog::{Cluster, UserKind};
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::difference::Difference;
+use pyql_types::id::ReplicaId;
+use pyql_types::{Row, Type, Value};
+
 use super::relation::{Relation, Rows};
 use super::value::{int, list, oid, optional};
-use crate::catalog::schema::{Namespace, Sequence};
-use crate::catalog::{Cluster, UserKind};
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::difference::Difference;
-use crate::types::id::ReplicaId;
-use crate::types::{Row, Type, Value};
+use super::{CatalogView, object};
 
 /// The columns of `pyql.replicas`.
 const REPLICAS: [(&str, Type); 18] = [

@@ -1,12 +1,13 @@
 //! The relations of the schema `pyql` with the rules and tokens for joins.
 
+use pyql_auth::rights::is_admin;
+use pyql_catalog::schema::Namespace;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::{Row, Type, Value};
+
 use super::CatalogView;
 use super::relation::{Relation, Rows};
 use super::value::{list, optional};
-use crate::auth::rights::is_admin;
-use crate::catalog::schema::Namespace;
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::{Row, Type, Value};
 
 pub(super) fn relations() -> [Relation; 2] {
     let texts = Type::Array(Box::new(Type::Text));

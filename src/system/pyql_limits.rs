@@ -1,13 +1,14 @@
 //! `pyql.limits`: what users may make the nodes keep, and how much of it they use.
 
+use pyql_auth::rights::is_admin;
+use pyql_catalog::budget::Limit;
+use pyql_catalog::schema::Namespace;
+use pyql_catalog::{User, UserKind};
+use pyql_types::{Type, Value};
+
 use super::CatalogView;
 use super::relation::{Relation, Rows};
 use super::value::{int, optional};
-use crate::auth::rights::is_admin;
-use crate::catalog::budget::Limit;
-use crate::catalog::schema::Namespace;
-use crate::catalog::{User, UserKind};
-use crate::types::{Type, Value};
 
 pub(super) fn relation() -> Relation {
     let columns = [

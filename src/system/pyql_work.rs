@@ -1,12 +1,13 @@
 //! The relations of schema `pyql` that show the quorum, open transactions and jobs.
 
+use pyql_catalog::schema::Namespace;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::{Type, Value};
+
 use super::CatalogView;
 use super::relation::{Relation, Rows};
 use super::value::{int, list, optional};
 use super::work::{JobView, TransactionView};
-use crate::catalog::schema::Namespace;
-use crate::types::datetime::UNIX_EPOCH;
-use crate::types::{Type, Value};
 
 pub(super) fn relations() -> [Relation; 3] {
     let of_quorum =

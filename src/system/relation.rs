@@ -7,17 +7,18 @@
 
 use std::sync::LazyLock;
 
+use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Table};
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::{Row, Type, Value};
+
 use super::{CatalogView, information_schema, partitioned, pg_catalog, pyql};
-use crate::catalog::schema::{Column, Namespace, PrimaryKey, Table};
-use crate::types::id::{ColumnId, TableId};
-use crate::types::{Row, Type, Value};
 
 /// A system relation.
 pub(crate) struct Relation {
-    pub(crate) table: Table,
+    pub table: Table,
     /// `pg_class.relkind`: `r`, or `v` where PostgreSQL has a view.
-    pub(crate) kind: char,
-    pub(crate) source: Source,
+    pub kind: char,
+    pub source: Source,
 }
 
 /// Computes the rows of a relation.
@@ -26,8 +27,8 @@ pub(crate) type Source = fn(&CatalogView) -> Rows;
 /// Rows with values for some of the columns. The others are NULL or, if the
 /// column is NOT NULL, the zero value of their type.
 pub(crate) struct Rows {
-    pub(crate) columns: &'static [&'static str],
-    pub(crate) rows: Vec<Row>,
+    pub columns: &'static [&'static str],
+    pub rows: Vec<Row>,
 }
 
 impl Rows {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::types::id::TableId;
+use pyql_types::id::TableId;
 
 #[derive(Clone, Default)]
 pub struct DatabaseCounts {

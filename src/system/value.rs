@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::catalog::schema::Namespace;
-use crate::plan::function::oids;
-use crate::types::{Array, Row, Type, Value};
+use pyql_catalog::schema::Namespace;
+use pyql_expression::function::oids;
+use pyql_types::{Array, Row, Type, Value};
 
 pub(crate) fn int(number: u64) -> Value {
     Value::Int(i64::try_from(number).unwrap_or(i64::MAX))

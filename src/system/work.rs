@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::types::id::{ClusterId, NodeId, ReplicaId, TableId};
+use pyql_types::id::{ClusterId, NodeId, ReplicaId, TableId};
 
 /// The group as one node sees it.
 pub struct QuorumView {

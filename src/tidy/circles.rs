@@ -18,71 +18,74 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
         "the file that owns a folder calls its parts, which use the types that it defines",
         &[
             ("endpoint/embedded.rs", "endpoint/embedded/writer_thread.rs"),
-            (
-                "engine/sqlite/apply/mod.rs",
-                "engine/sqlite/apply/foreign.rs",
-            ),
-            (
-                "engine/sqlite/apply/mod.rs",
-                "engine/sqlite/apply/deferred.rs",
-            ),
-            ("frontend/http/mod.rs", "frontend/http/backups.rs"),
-            ("frontend/http/mod.rs", "frontend/http/checkup.rs"),
-            ("frontend/http/mod.rs", "frontend/http/clusters.rs"),
-            ("frontend/http/mod.rs", "frontend/http/console/mod.rs"),
-            ("frontend/http/mod.rs", "frontend/http/join.rs"),
-            ("frontend/http/mod.rs", "frontend/http/rows.rs"),
-            ("frontend/http/mod.rs", "frontend/http/status.rs"),
-            ("frontend/http/mod.rs", "frontend/http/system.rs"),
-            ("frontend/http/mod.rs", "frontend/http/users.rs"),
-            ("frontend/http/views/mod.rs", "frontend/http/views/rows.rs"),
-            ("frontend/pg/mod.rs", "frontend/pg/relay/mod.rs"),
-            ("frontend/pg/mod.rs", "frontend/pg/resume.rs"),
-            ("frontend/pg/mod.rs", "frontend/pg/startup.rs"),
-            ("limits/mod.rs", "limits/scope.rs"),
-            ("log/mod.rs", "log/presence.rs"),
-            ("log/mod.rs", "log/tenure.rs"),
+            ("sqlite/apply/mod.rs", "sqlite/apply/foreign.rs"),
+            ("sqlite/apply/mod.rs", "sqlite/apply/deferred.rs"),
+            ("frontend-http/lib.rs", "frontend-http/backups.rs"),
+            ("frontend-http/lib.rs", "frontend-http/checkup.rs"),
+            ("frontend-http/lib.rs", "frontend-http/clusters.rs"),
+            ("frontend-http/lib.rs", "frontend-http/console/mod.rs"),
+            ("frontend-http/lib.rs", "frontend-http/join.rs"),
+            ("frontend-http/lib.rs", "frontend-http/rows.rs"),
+            ("frontend-http/lib.rs", "frontend-http/status.rs"),
+            ("frontend-http/lib.rs", "frontend-http/system.rs"),
+            ("frontend-http/lib.rs", "frontend-http/users.rs"),
+            ("frontend-http/views/mod.rs", "frontend-http/views/rows.rs"),
+            ("frontend-pg/lib.rs", "frontend-pg/relay/mod.rs"),
+            ("frontend-pg/lib.rs", "frontend-pg/resume.rs"),
+            ("frontend-pg/lib.rs", "frontend-pg/startup.rs"),
+            ("base/limits/mod.rs", "base/limits/scope.rs"),
+            ("log/lib.rs", "log/presence.rs"),
+            ("log/lib.rs", "log/tenure.rs"),
             ("log/state_machine.rs", "log/snapshot.rs"),
             ("log/state_machine.rs", "log/store/mod.rs"),
-            ("plan/bind.rs", "plan/bind/call.rs"),
-            ("plan/bind.rs", "plan/bind/composite.rs"),
-            ("plan/bind.rs", "plan/bind/compound.rs"),
+            ("planner/bind.rs", "planner/bind/call.rs"),
+            ("planner/bind.rs", "planner/bind/composite.rs"),
+            ("planner/bind.rs", "planner/bind/compound.rs"),
             ("leader/replica/mod.rs", "leader/replica/lease.rs"),
-            ("runtime/mod.rs", "runtime/simulated.rs"),
-            ("system/mod.rs", "system/filled.rs"),
-            ("system/mod.rs", "system/relation.rs"),
+            ("base/runtime/mod.rs", "base/runtime/simulated.rs"),
+            ("system/lib.rs", "system/filled.rs"),
+            ("system/lib.rs", "system/relation.rs"),
             ("types/datetime/parse.rs", "types/datetime/parse/decode.rs"),
         ],
     ),
     (
         "a register names all that define an entry of it, and they look others up in it",
         &[
-            ("plan/function/built_in.rs", "plan/function/registry.rs"),
-            ("plan/function/oids.rs", "plan/function/registry.rs"),
-            ("plan/function/shown.rs", "plan/function/registry.rs"),
             (
-                "plan/function/user_aggregate.rs",
-                "plan/function/registry.rs",
+                "expression/function/built_in.rs",
+                "expression/function/registry.rs",
             ),
             (
-                "plan/function/regex/mod.rs",
-                "plan/function/regex/functions.rs",
+                "expression/function/oids.rs",
+                "expression/function/registry.rs",
             ),
             (
-                "plan/function/template/mod.rs",
-                "plan/function/template/date_read.rs",
+                "expression/function/shown.rs",
+                "expression/function/registry.rs",
             ),
             (
-                "plan/function/template/mod.rs",
-                "plan/function/template/date_write.rs",
+                "expression/function/user_aggregate.rs",
+                "expression/function/registry.rs",
             ),
             (
-                "plan/function/template/mod.rs",
-                "plan/function/template/number.rs",
+                "expression/function/regex/mod.rs",
+                "expression/function/regex/functions.rs",
             ),
             (
-                "plan/function/template/mod.rs",
-                "plan/function/template/number_read.rs",
+                "expression/function/template/mod.rs",
+                "expression/function/template/date_read.rs",
+            ),
+            (
+                "expression/function/template/mod.rs",
+                "expression/function/template/date_write.rs",
+            ),
+            (
+                "expression/function/template/mod.rs",
+                "expression/function/template/number.rs",
+            ),
+            (
+                "expression/function/template/mod.rs",
+                "expression/function/template/number_read.rs",
             ),
             (
                 "system/information_schema/mod.rs",
@@ -113,13 +116,16 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "one definition that refers to itself: an expression holds a query, a value holds values",
         &[
-            ("plan/bind/grouping_sets.rs", "plan/bind/select.rs"),
-            ("plan/expression.rs", "plan/function/mod.rs"),
-            ("plan/function/string.rs", "plan/evaluate/cast.rs"),
-            ("plan/parse/expression.rs", "plan/parse/special.rs"),
-            ("plan/query.rs", "plan/expression.rs"),
-            ("plan/statement.rs", "plan/memory_table.rs"),
-            ("plan/statement.rs", "plan/mod.rs"),
+            ("planner/bind/grouping_sets.rs", "planner/bind/select.rs"),
+            ("expression/expression.rs", "expression/function/mod.rs"),
+            (
+                "expression/function/string.rs",
+                "expression/evaluate/cast.rs",
+            ),
+            ("parser/parse/expression.rs", "parser/parse/special.rs"),
+            ("expression/query.rs", "expression/expression.rs"),
+            ("planner/statement.rs", "planner/memory_table.rs"),
+            ("planner/statement.rs", "planner/lib.rs"),
             ("types/text.rs", "types/array.rs"),
             ("types/text.rs", "types/cast.rs"),
         ],
@@ -127,15 +133,15 @@ const BACKWARD: &[(&str, &[(&str, &str)])] = &[
     (
         "not told apart yet",
         &[
-            ("engine/sqlite/hash.rs", "engine/sqlite/apply/side.rs"),
-            ("frontend/http/rows.rs", "frontend/http/system.rs"),
-            ("frontend/pg/connection.rs", "frontend/pg/portal.rs"),
-            ("frontend/pg/connection.rs", "frontend/pg/prepared.rs"),
-            ("frontend/pg/fetch.rs", "frontend/pg/portal.rs"),
-            ("frontend/pg/prepared.rs", "frontend/pg/portal.rs"),
-            ("frontend/pg/startup.rs", "frontend/pg/authenticate.rs"),
-            ("runtime/time.rs", "runtime/mod.rs"),
-            ("runtime/time.rs", "runtime/simulated.rs"),
+            ("sqlite/hash.rs", "sqlite/apply/side.rs"),
+            ("frontend-http/rows.rs", "frontend-http/system.rs"),
+            ("frontend-pg/connection.rs", "frontend-pg/portal.rs"),
+            ("frontend-pg/connection.rs", "frontend-pg/prepared.rs"),
+            ("frontend-pg/fetch.rs", "frontend-pg/portal.rs"),
+            ("frontend-pg/prepared.rs", "frontend-pg/portal.rs"),
+            ("frontend-pg/startup.rs", "frontend-pg/authenticate.rs"),
+            ("base/runtime/time.rs", "base/runtime/mod.rs"),
+            ("base/runtime/time.rs", "base/runtime/simulated.rs"),
             ("types/datetime/format.rs", "types/datetime/zone.rs"),
         ],
     ),
@@ -226,10 +232,8 @@ impl House {
             }
             let name = place.to_string_lossy().into_owned();
             let module = name.trim_end_matches(".rs").trim_end_matches("/mod");
-            let module: Path = match module {
-                "lib" => Vec::new(),
-                module => module.split('/').map(str::to_owned).collect(),
-            };
+            let module = module.trim_end_matches("/lib");
+            let module: Path = module.split('/').map(str::to_owned).collect();
             found.insert(module.clone(), read(without_tests(&text)));
             files.insert(module, name);
         }
@@ -238,11 +242,11 @@ impl House {
 
     fn imports(&self) -> Imports {
         let mut imports = Imports::new();
-        for (module, found) in self.found.iter().filter(|(module, _)| !module.is_empty()) {
+        for (module, found) in &self.found {
             for path in &found.used {
                 let defined = self.absolute(module, path);
                 let defined = defined.map(|path| self.resolve(&path, 0));
-                if let Some(other) = defined.filter(|other| other != module && !other.is_empty()) {
+                if let Some(other) = defined.filter(|other| other != module) {
                     let imported = imports.entry(self.files[module].clone()).or_default();
                     imported.insert(self.files[&other].clone());
                 }
@@ -251,13 +255,13 @@ impl House {
         imports
     }
 
-    /// A path from the root on; `None` when it leads out of this crate or stays
+    /// A path from the name of the crate on; `None` when it leads out of the crate or stays
     /// in its file.
     fn absolute(&self, module: &[String], path: &[String]) -> Option<Path> {
         let mut base = module.to_vec();
         let mut rest = path;
         match path.first()?.as_str() {
-            "crate" => return Some(path[1..].to_vec()),
+            "crate" => return Some([&module[..1], &path[1..]].concat()),
             "self" => rest = &path[1..],
             "super" => {
                 while rest.first().is_some_and(|part| part == "super") {

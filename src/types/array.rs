@@ -1,9 +1,10 @@
 //! Arrays: text form, subscripts and slices.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
+
 use super::settings::Io;
 use super::{Array, MAXIMUM_BYTES, Type, Value, row_bytes, text};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::spend;
 
 /// The maximum number of dimensions of an array.
 pub const MAXIMUM_DIMENSIONS: usize = 6;
@@ -436,7 +437,7 @@ fn is_blank(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::settings::Settings;
+    use crate::settings::Settings;
 
     fn with<T>(body: impl Fn(Io<'_>) -> T) -> T {
         let settings = Settings::default();

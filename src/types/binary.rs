@@ -5,6 +5,7 @@
 
 use num_bigint::{BigInt, Sign};
 use num_traits::ToPrimitive;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::hstore::{Hstore, pair};
 use super::numeric::Numeric;
@@ -12,8 +13,7 @@ pub use super::reading::TRAILING;
 use super::reading::{invalid, put_i32, take, take_all, take_bytes, take_i32, take_text};
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Type, Value, array, datetime, json, packed, text};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::timetz::Timetz;
+use crate::datetime::timetz::Timetz;
 
 /// The sign word of a numeric.
 mod sign {

@@ -4,15 +4,16 @@
 //! Not handled: names of relations and types for the reg types, which need the
 //! schema.
 
+use datetime::zone::Zone;
+use datetime::{MICROSECONDS_PER_DAY, is_infinite};
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::hstore::Hstore;
 use super::packed::Kind;
 use super::packed::network::Network;
 use super::settings::Io;
 use super::{Array, Interval, Numeric, Type, Value, datetime, json, packed, text};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::timetz::Timetz;
-use datetime::zone::Zone;
-use datetime::{MICROSECONDS_PER_DAY, is_infinite};
+use crate::datetime::timetz::Timetz;
 
 /// Casts a value; NULL stays NULL. `explicit` means `CAST` or `::`; otherwise
 /// the stricter rules of an assignment apply (a string that is too long is

@@ -9,7 +9,7 @@ pub const PRIMARY_KEY: ObjectId = ObjectId(0);
 /// A hash of a table, a unique key and its values. If two keys have the same
 /// hash, their owners wait for each other unnecessarily, which is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClaimKey(pub(crate) u128);
+pub struct ClaimKey(pub u128);
 
 impl ClaimKey {
     /// Returns the claim key for values of a unique constraint.
@@ -51,7 +51,7 @@ impl ClaimKey {
         self.0 >> 127 == 1
     }
 
-    pub(crate) fn bits(self) -> u128 {
+    pub fn bits(self) -> u128 {
         self.0
     }
 

@@ -5,10 +5,11 @@
 
 use std::cmp::Ordering;
 
+use pyql_base::limits::spend;
+
 use super::numeric::Numeric;
 use super::settings::IntervalStyle;
 use super::{Array, Interval, Value, json};
-use crate::limits::spend;
 
 /// Orders two values of one family (all kinds of numbers are one family). NULL,
 /// which SQL's operators never compare, equals itself and sorts last, as it
@@ -192,7 +193,7 @@ fn rank(value: &Value) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Type;
+    use crate::Type;
 
     #[test]
     fn orders_each_family() {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::hstore::Hstore;
 use super::label;
-use crate::error::{Error, Result, SqlState};
-use crate::types::ty::{Attribute, Defined, Label, Shape};
-use crate::types::{Array, Type, Value};
+use crate::ty::{Attribute, Defined, Label, Shape};
+use crate::{Array, Type, Value};
 
 impl Type {
     /// The type of the elements if this is an array, otherwise the type itself.

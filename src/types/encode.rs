@@ -13,13 +13,13 @@
 use std::sync::Arc;
 
 use num_bigint::{BigInt, Sign};
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::nested::MAXIMUM_DEPTH;
 use super::packed::Kind;
 use super::write::RowHash;
 use super::{Array, Interval, Numeric, Row, Type, Value, json};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::timetz::Timetz;
+use crate::datetime::timetz::Timetz;
 
 /// The version of the encoding described above.
 pub const VERSION: u8 = 1;

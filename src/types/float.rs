@@ -6,8 +6,7 @@
 use std::str::FromStr;
 
 use num_bigint::BigUint;
-
-use crate::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState};
 
 /// The decimal digits that a float8 and a float4 always preserve.
 const FLOAT8_DIGITS: i32 = 15;
@@ -16,14 +15,14 @@ const FLOAT4_DIGITS: i32 = 6;
 const SMALLEST_FIXED_EXPONENT: i32 = -4;
 
 /// Reads a float8.
-pub fn parse_f64(text: &str) -> Result<f64> {
+pub(crate) fn parse_f64(text: &str) -> Result<f64> {
     let value: f64 = parse(text, "double precision")?;
     check_range(text, value, "double precision")?;
     Ok(value)
 }
 
 /// Reads a float4, rounding only once.
-pub fn parse_f32(text: &str) -> Result<f32> {
+pub(crate) fn parse_f32(text: &str) -> Result<f32> {
     let value: f32 = parse(text, "real")?;
     check_range(text, f64::from(value), "real")?;
     Ok(value)
@@ -31,7 +30,7 @@ pub fn parse_f32(text: &str) -> Result<f32> {
 
 /// Appends a float8: the shortest digits that read back as it, or, for
 /// `extra_digits` below 1, a fixed number of significant digits.
-pub fn write_f64(value: f64, extra_digits: i8, out: &mut String) {
+pub(crate) fn write_f64(value: f64, extra_digits: i8, out: &mut String) {
     if write_special(value, out) {
         return;
     }
@@ -53,7 +52,7 @@ pub fn write_f64(value: f64, extra_digits: i8, out: &mut String) {
 }
 
 /// Appends a float4 as [`write_f64`] does.
-pub fn write_f32(value: f32, extra_digits: i8, out: &mut String) {
+pub(crate) fn write_f32(value: f32, extra_digits: i8, out: &mut String) {
     let wide = f64::from(value);
     if write_special(wide, out) {
         return;

@@ -5,10 +5,11 @@ use std::iter::Peekable;
 use std::str::Chars;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{check_value, sorted, spend};
+
 use super::ty::{Defined, Shape};
 use super::{Type, Value};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{check_value, sorted, spend};
 
 /// The type has the same oid in all data clusters, so that signatures can name it.
 pub const OID: u32 = 16_380;

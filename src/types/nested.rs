@@ -4,9 +4,10 @@
 //! in the text of those below it. So a small value can be huge once it is stored or printed, where
 //! nothing can fail any more.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::check_allocation;
+
 use super::{MAXIMUM_BYTES, Type, Value};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::check_allocation;
 
 /// The maximum nesting depth of arrays and records.
 pub(super) const MAXIMUM_DEPTH: usize = 32;

@@ -142,9 +142,9 @@ fn put_json(json: &Json, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::compare::compare_lists;
-    use crate::types::settings::Io;
-    use crate::types::{testing, text};
+    use crate::compare::compare_lists;
+    use crate::settings::Io;
+    use crate::{testing, text};
 
     const VALUES: [(&str, &str); 10] = [
         ("int8", "-9223372036854775808|-1|0|255|256"),

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+
 use super::id::TableId;
 use super::{Row, Value};
-use crate::error::Result;
 
 /// The written rows of an open transaction, by table and key.
 #[derive(Clone, Debug, Default)]

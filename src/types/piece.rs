@@ -7,12 +7,12 @@
 //!
 //! Not handled: point updates and deletes, which are never large.
 
-use super::encode;
+use pyql_base::error::{Error, Result, SqlState};
+use serde::{Deserialize, Serialize};
+
 use super::id::{Index, TableId};
 use super::write::{RowChange, RowHash, Write};
-use super::{Row, Value};
-use crate::error::{Error, Result, SqlState};
-use serde::{Deserialize, Serialize};
+use super::{Row, Value, encode};
 
 /// The version of the format that [`pack`] writes.
 const VERSION: u8 = 1;

@@ -1,7 +1,8 @@
 //! What the readers and writers of text and binary formats share.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::encoding::{Encoding, utf8};
-use crate::error::{Error, Result, SqlState};
 
 /// The error message for superfluous bytes after a value.
 pub const TRAILING: &str = "incorrect binary data format";

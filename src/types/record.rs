@@ -1,6 +1,6 @@
 //! The text form of composite values, `(1,"a b",)`.
 
-use crate::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState};
 
 /// Splits a literal into the texts of this many fields. `None` stands for NULL.
 pub(super) fn split(literal: &str, count: usize) -> Result<Vec<Option<String>>> {

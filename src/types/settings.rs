@@ -1,8 +1,7 @@
 //! Session settings that affect how values are read and printed.
 
-use super::packed::configuration::Configuration;
-
 use super::encoding::Encoding;
+use super::packed::configuration::Configuration;
 
 /// Session settings that affect how values are read and printed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -7,11 +7,12 @@
 use std::fmt::Write;
 use std::str::FromStr;
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::reading::invalid_syntax;
 use super::settings::Io;
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Numeric, Type, Value, array, cast, datetime, float, json, packed};
-use crate::error::{Error, Result, SqlState};
 
 /// The maximum length of a `name` in bytes; longer ones are truncated.
 pub(super) const MAXIMUM_NAME_BYTES: usize = 63;
@@ -438,7 +439,7 @@ fn write_record(values: &[Value], ty: &Type, io: Io<'_>, out: &mut String) {
             None => to_text(value, &natural_type(value), io),
         };
         // After an error the caller discards the text.
-        if crate::limits::spend(printed.len()).is_err() {
+        if pyql_base::limits::spend(printed.len()).is_err() {
             return;
         }
         let special = |c: char| {

@@ -9,7 +9,7 @@ use super::interval::Interval;
 use super::numeric::Numeric;
 use super::packed::Kind;
 use super::ty::Type;
-use crate::types::datetime::timetz::Timetz;
+use crate::datetime::timetz::Timetz;
 
 /// The maximum size of a value in bytes; the same as in PostgreSQL.
 pub const MAXIMUM_BYTES: usize = 1 << 30;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, SqlState};
 use serde::{Deserialize, Serialize};
 
 use super::id::{TableId, TransactionId};
 use super::value::{Row, Value};
-use crate::error::{Error, SqlState};
 
 /// A hash of one row's canonical encoding (XXH3, 128 bits).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

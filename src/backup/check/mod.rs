@@ -10,23 +10,24 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use pyql_base::error::{Error, Kind, Result, SqlState};
+use pyql_base::limits::scope;
+use pyql_catalog::extension::AVAILABLE;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Schema, Table, View};
+use pyql_executor::layout::check_storable;
+use pyql_expression::context::{Context, constant_context};
+use pyql_parser::parse::{parse, parse_expression, parse_query};
+use pyql_planner::bind;
+use pyql_planner::bind::volatility::is_same_everywhere;
+use pyql_planner::bind::{Binding, table_expression};
+use pyql_planner::constraints::Rules;
+use pyql_types::hstore;
+use pyql_types::id::TableId;
+use types::{check_name, check_user_type, expect};
+
 use super::changes::{after_rows, before_rows};
 use super::format::{DAMAGED, damaged};
-use crate::catalog::extension::AVAILABLE;
-use crate::catalog::privilege::Role;
-use crate::catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Schema, Table, View};
-use crate::engine::sqlite::apply::constant_context;
-use crate::engine::sqlite::schema::check_storable;
-use crate::error::{Error, Kind, Result, SqlState};
-use crate::limits::scope;
-use crate::plan::bind::volatility::is_same_everywhere;
-use crate::plan::bind::{self, Binding, table_expression};
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::parse::{parse, parse_expression, parse_query};
-use crate::types::hstore;
-use crate::types::id::TableId;
-use types::{check_name, check_user_type, expect};
 
 /// The ids of stored objects are less than this.
 pub(super) const IDS_END: u32 = 1 << 28;

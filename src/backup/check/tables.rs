@@ -2,14 +2,15 @@
 
 use std::collections::HashSet;
 
+use pyql_base::error::Result;
+use pyql_catalog::partition::{Bound, KeyPart, Limit, PartitionKey, Strategy};
+use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use pyql_types::encode::row_hash;
+use pyql_types::id::ColumnId;
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, text};
+
 use super::types::{check_name, expect, is_valid};
-use crate::catalog::partition::{Bound, KeyPart, Limit, PartitionKey, Strategy};
-use crate::catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Sequence, Table};
-use crate::error::Result;
-use crate::types::encode::row_hash;
-use crate::types::id::ColumnId;
-use crate::types::settings::Io;
-use crate::types::{Type, Value, text};
 
 /// The maximum number of columns of a view, and so of a table with its hidden key.
 const COLUMNS_MAX: usize = 1664;

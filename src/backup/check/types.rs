@@ -1,15 +1,16 @@
 //! Checks the names and types in a backup.
 
-use crate::backup::format::damaged;
-use crate::catalog::schema::Schema;
-use crate::catalog::user_type::UserType;
-use crate::error::Result;
-use crate::plan::bind::user_type::is_small_enough;
-use crate::plan::parse::{parse_expression, parse_type};
-use crate::types::id::ObjectId;
-use crate::types::packed::{Kind, bits};
-use crate::types::ty::{Defined, Shape};
-use crate::types::{Type, label};
+use pyql_base::error::Result;
+use pyql_catalog::schema::Schema;
+use pyql_catalog::user_type::UserType;
+use pyql_parser::parse::{parse_expression, parse_type};
+use pyql_planner::bind::user_type::is_small_enough;
+use pyql_types::id::ObjectId;
+use pyql_types::packed::{Kind, bits};
+use pyql_types::ty::{Defined, Shape};
+use pyql_types::{Type, label};
+
+use crate::format::damaged;
 
 /// The maximum length of a name in bytes.
 const NAME_BYTES_MAX: usize = 63;

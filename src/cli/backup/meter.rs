@@ -3,8 +3,9 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use crate::cli::logging::PROGRESS;
-use crate::runtime::{Instant, Runtime};
+use pyql_base::runtime::{Instant, Runtime};
+
+use crate::logging::PROGRESS;
 
 /// The interval between two lines on a terminal, where each replaces the last, and elsewhere.
 const TERMINAL_EVERY: Duration = Duration::from_millis(200);

@@ -17,21 +17,21 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-
-use super::run::print;
-use super::times::duration;
-use crate::backup::format::{DAMAGED, shown_time};
-use crate::error::{Error, Result};
-use crate::runtime::Runtime;
 use meter::{plain, say};
 use node::NodeFlags;
 use parts::Parts;
+use pyql_backup::format::{DAMAGED, shown_time};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
 pub(super) use restore::Restore;
 use s3::S3Flags;
 use shelf::Stored;
 use store::{STANDARD, Store};
 use take::Taking;
 use transport::wrong;
+
+use super::run::print;
+use super::times::duration;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use pyql_backup::message::{Failure, Progress, Request, State};
+use pyql_base::error::{Error, Kind, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_peer::joining::reason;
 use reqwest::{Method, StatusCode};
 use uuid::Uuid;
 
 use super::meter::{Meter, say};
 use super::transport::{body_of, unanswered};
-use crate::backup::message::{Failure, Progress, Request, State};
-use crate::cli::ask::{Nodes, URL};
-use crate::cli::secret::Login;
-use crate::cli::tls::ClientFlags;
-use crate::error::{Error, Kind, Result, SqlState};
-use crate::peer::joining::reason;
-use crate::runtime::Runtime;
+use crate::ask::{Nodes, URL};
+use crate::secret::Login;
+use crate::tls::ClientFlags;
 
 /// The time limits for an answer with a part, and for other answers.
 const PART_MAX: Duration = Duration::from_secs(300);

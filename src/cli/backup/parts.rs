@@ -2,14 +2,15 @@
 
 use std::io::{ErrorKind, Read};
 
+use pyql_backup::format::{HEADER_BYTES, Header, Part, cut_off, damaged};
+use pyql_backup::reader::Reader;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_system::System;
+
 use super::meter::Meter;
 use super::shelf::{END, numbered};
 use super::store::Store;
-use crate::backup::format::{HEADER_BYTES, Header, Part, cut_off, damaged};
-use crate::backup::reader::Reader;
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Runtime;
-use crate::system::System;
 
 pub(super) enum Parts<'a> {
     /// A place and a folder.

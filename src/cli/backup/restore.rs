@@ -1,6 +1,11 @@
 //! The command `pyql restore`.
 
 use clap::Args;
+use pyql_backup::format::{Kind, Part, shown_time};
+use pyql_backup::message;
+use pyql_backup::message::{NO_JOB, Progress, Request, State};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -10,11 +15,7 @@ use super::parts::Parts;
 use super::s3::S3Flags;
 use super::shelf;
 use super::store::{STANDARD, Store};
-use crate::backup::format::{Kind, Part, shown_time};
-use crate::backup::message::{self, NO_JOB, Progress, Request, State};
-use crate::cli::times::moment;
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Runtime;
+use crate::times::moment;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,7 +25,7 @@ Examples:
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
-pub(in crate::cli) struct Restore {
+pub(crate) struct Restore {
     /// A directory, s3://BUCKET/PREFIX, or - for standard input
     #[arg(long, value_name = "PLACE")]
     from: String,
@@ -52,7 +53,7 @@ pub(in crate::cli) struct Restore {
 }
 
 impl Restore {
-    pub(in crate::cli) async fn run(self, runtime: Runtime) -> Result<()> {
+    pub(crate) async fn run(self, runtime: Runtime) -> Result<()> {
         let node = self.node.connect(&runtime)?;
         let request = message::Restore {
             cluster: self.cluster,

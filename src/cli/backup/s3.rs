@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_peer::joining::client;
 use reqwest::{Client, Method, StatusCode, Url};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 
 use super::transport::{body_of, unanswered, wrong};
-use crate::error::{Error, Result, SqlState};
-use crate::peer::joining::client;
-use crate::runtime::Runtime;
 
 /// The time limits for a connection and for a request.
 const CONNECT_MAX: Duration = Duration::from_secs(10);

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
+use pyql_backup::format::{DAMAGED, Head, Header, Kind, Part, cut_off, shown_time};
+use pyql_base::error::{Error, Result};
 use uuid::Uuid;
 
 use super::meter::say;
 use super::store::Store;
 use super::transport::wrong;
-use crate::backup::format::{DAMAGED, Head, Header, Kind, Part, cut_off, shown_time};
-use crate::error::{Error, Result};
 
 /// The file of the last part.
 pub(super) const END: &str = "end";

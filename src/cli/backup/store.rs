@@ -3,11 +3,12 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use pyql_backup::format::{PART_BYTES_MAX, damaged};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+
 use super::s3::{S3, S3Flags};
 use super::transport::wrong;
-use crate::backup::format::{PART_BYTES_MAX, damaged};
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Runtime;
 
 /// The place that stands for standard input or output.
 pub(super) const STANDARD: &str = "-";

@@ -5,6 +5,9 @@ use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::time::Duration;
 
+use pyql_backup::format::{Head, Header, Kind, Part, damaged, shown_time};
+use pyql_backup::message::{NO_JOB, Progress, Request};
+use pyql_base::error::{Error, Result, SqlState};
 use uuid::Uuid;
 
 use super::meter::{Meter, say};
@@ -12,10 +15,7 @@ use super::node::{ATTEMPTS_MAX, Node};
 use super::shelf::{self, END, file_of, first_missing, folder_of};
 use super::store::Store;
 use super::transport::wrong;
-use crate::backup::format::{Head, Header, Kind, Part, damaged, shown_time};
-use crate::backup::message::{NO_JOB, Progress, Request};
-use crate::cli::run::{print, wait_for_signal};
-use crate::error::{Error, Result, SqlState};
+use crate::run::{print, wait_for_signal};
 
 /// The pause after a scheduled backup that has failed, unless the interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);

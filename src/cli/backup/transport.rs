@@ -1,9 +1,8 @@
 //! What the calls to nodes and to S3 have in common.
 
+use pyql_backup::format::{PART_BYTES_MAX, damaged};
+use pyql_base::error::{Error, Result, SqlState};
 use reqwest::Response;
-
-use crate::backup::format::{PART_BYTES_MAX, damaged};
-use crate::error::{Error, Result, SqlState};
 
 /// Receives a body, which is at most as long as a part.
 pub(super) async fn body_of(server: &str, mut answer: Response) -> Result<Vec<u8>> {

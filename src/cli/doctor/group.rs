@@ -1,15 +1,16 @@
 //! Asks a running group about its state, and prints what the checks find.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_frontend_http::checkup;
+use pyql_frontend_http::checkup::Checkup;
 use serde::de::DeserializeOwned;
 
 use super::findings::{Finding, Severity, report};
 use super::machines;
 use super::replicas::{self, Status};
-use crate::cli::ask::Nodes;
-use crate::cli::run::print;
-use crate::error::{Error, Result, SqlState};
-use crate::frontend::http::checkup::{self, Checkup};
-use crate::runtime::Runtime;
+use crate::ask::Nodes;
+use crate::run::print;
 
 /// Fails if no node answers, or if something needs attention.
 pub(super) async fn examine(

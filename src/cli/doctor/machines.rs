@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use pyql_frontend_http::checkup::{Checkup, Examined, ExaminedProgram, Vitals};
+
 use super::findings::{Finding, or_ok};
-use crate::frontend::http::checkup::{Checkup, Examined, ExaminedProgram, Vitals};
 
 /// Times are in microseconds.
 const SECOND: i64 = 1_000_000;
@@ -242,10 +243,11 @@ pub(super) fn certificates(checkup: &Checkup) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use pyql_catalog::group::Version;
+    use pyql_endpoint::message::Machine;
+
     use super::*;
-    use crate::catalog::group::Version;
-    use crate::cli::doctor::findings::Severity;
-    use crate::endpoint::message::Machine;
+    use crate::doctor::findings::Severity;
 
     /// Three healthy nodes, of which the last one is changed.
     fn group(change: impl FnOnce(&mut Examined, &mut Vitals)) -> Checkup {

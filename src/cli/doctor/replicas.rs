@@ -104,7 +104,7 @@ pub(super) fn transactions(status: &Status) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::doctor::findings::report;
+    use crate::doctor::findings::report;
 
     #[test]
     fn findings_say_what_to_do() {

@@ -2,11 +2,11 @@
 //! replicas that have their database as a side-car.
 
 use clap::Args;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::objects::{
     ENDPOINTS, Manifest, REPLICA_CLASS, config_map, fill, quoted, secret, volume,
 };
-use crate::error::{Error, Result, SqlState};
 
 /// Kubernetes adds 11 characters to the name of a StatefulSet for a label, which can have 63.
 const SET_NAME_MAX: usize = 52;
@@ -123,7 +123,7 @@ impl Endpoints {
     }
 
     fn token(&self) -> Result<String> {
-        let token = crate::cli::secret::secret(self.token.clone(), self.token_file.as_deref());
+        let token = crate::secret::secret(self.token.clone(), self.token_file.as_deref());
         token.map(Option::unwrap_or_default)
     }
 

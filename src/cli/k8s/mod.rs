@@ -7,10 +7,10 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 use clap::{Args, Subcommand};
+use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::run::print;
-use crate::error::{Error, Result, SqlState};
-use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,12 +10,11 @@ use opentelemetry::{Key, KeyValue};
 use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
+use pyql_session::SPANS;
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::registry::LookupSpan;
-
-use crate::session::SPANS;
 
 /// The time limit for sending the last spans.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(3);

@@ -3,11 +3,10 @@
 use std::any::Any;
 
 use futures::future::BoxFuture;
-
-use crate::error::Result;
-use crate::leader::transaction::OpenTransaction;
-use crate::plan::invocation::Invocation;
-use crate::types::Value;
+use pyql_base::error::Result;
+use pyql_expression::invocation::Invocation;
+use pyql_leader::transaction::OpenTransaction;
+use pyql_types::Value;
 
 /// A session that can run routines.
 pub trait Caller: Send + Sync {

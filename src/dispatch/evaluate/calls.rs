@@ -1,26 +1,28 @@
 //! Computes expressions and queries that call routines which run statements, in the rounds
-//! that [`crate::plan::replay`] describes.
+//! that [`pyql_expression::replay`] describes.
 
 use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_endpoint::Level;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{evaluate_all, is_evaluable};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::invocation::Invocation;
+use pyql_expression::query::Query;
+use pyql_expression::replay::{Collecting, Replay};
+use pyql_expression::visit;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::Closer;
+use pyql_planner::constraints::Rules;
+use pyql_types::id::Index;
+use pyql_types::{Row, Value};
 
 use super::caller::CallerMark;
 use super::collecting::collecting;
 use super::evaluator::Evaluator;
-use crate::dispatch::read::{self, Question};
-use crate::endpoint::Level;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::Closer;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::evaluate::{evaluate_all, is_evaluable};
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::invocation::Invocation;
-use crate::plan::query::Query;
-use crate::plan::replay::{Collecting, Replay};
-use crate::plan::visit;
-use crate::types::id::Index;
-use crate::types::{Row, Value};
+use crate::read;
+use crate::read::Question;
 
 impl Evaluator<'_> {
     /// Does work on expressions, which gets a context and the statement's parameters.

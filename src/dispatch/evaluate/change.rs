@@ -3,22 +3,23 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::trigger::Event;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::Total;
+use pyql_expression::query::{Query, RelationId};
+use pyql_expression::visit::is_volatile;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::Rules;
+use pyql_planner::evaluation::Evaluation;
+use pyql_planner::statement::CheckedRow;
+use pyql_types::id::Index;
+use pyql_types::{Row, Value, row_bytes};
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::{PORTION_BYTES, Seen};
 use super::scope::Relations;
 use super::writing::{Change, places};
-use crate::catalog::trigger::Event;
-use crate::error::Result;
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::evaluate::Total;
-use crate::plan::evaluation::Evaluation;
-use crate::plan::query::{Query, RelationId};
-use crate::plan::statement::CheckedRow;
-use crate::plan::visit::is_volatile;
-use crate::types::id::Index;
-use crate::types::{Row, Value, row_bytes};
 
 impl Evaluator<'_> {
     pub(super) async fn change(&mut self, change: &Change<'_>) -> Attempt<Done> {

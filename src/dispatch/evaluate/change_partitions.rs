@@ -4,18 +4,19 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use pyql_expression::query::Query;
+use pyql_leader::claim::Mode;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::Rules;
+use pyql_planner::statement::CheckedRow;
+use pyql_types::id::Index;
+use pyql_types::{Row, Value, row_bytes};
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::Seen;
 use super::target::Target;
 use super::triggers::RowEvent;
 use super::writing::{Change, places};
-use crate::leader::claim::Mode;
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::Rules;
-use crate::plan::query::Query;
-use crate::plan::statement::CheckedRow;
-use crate::types::id::Index;
-use crate::types::{Row, Value, row_bytes};
 
 /// What has become of a row.
 struct Changed {

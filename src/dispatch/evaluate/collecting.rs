@@ -1,10 +1,10 @@
-//! Decides which calls one round of a query may collect; see [`crate::plan::replay`].
+//! Decides which calls one round of a query may collect; see [`pyql_expression::replay`].
 
-use crate::plan::evaluate::walk;
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::query::{Body, Distinct, From, Query, SortBy};
-use crate::plan::replay::Collecting;
-use crate::plan::visit;
+use pyql_expression::evaluate::walk;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Distinct, From, Query, SortBy};
+use pyql_expression::replay::Collecting;
+use pyql_expression::visit;
 
 pub(super) fn collecting(query: &Query) -> Collecting {
     match () {

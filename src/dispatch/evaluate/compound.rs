@@ -7,13 +7,14 @@
 //!
 //! Not handled: rows that one step returns to another are kept in memory.
 
+use pyql_base::error::{Error, Result};
+use pyql_planner::constraints::Rules;
+use pyql_planner::statement::Compound;
+use pyql_types::Row;
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::snapshot::StatementSnapshot;
 use super::writing::Writing;
-use crate::error::{Error, Result};
-use crate::plan::constraints::Rules;
-use crate::plan::statement::Compound;
-use crate::types::Row;
 
 impl Evaluator<'_> {
     /// Runs the steps of a statement with a data-modifying WITH clause. Returns

@@ -7,14 +7,15 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, SqlState};
+use pyql_leader::claim::Mode;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::{Rules, UniqueKey, same_keys};
+use pyql_types::Row;
+
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
 use super::triggers::RowEvent;
-use crate::error::{Error, SqlState};
-use crate::leader::claim::Mode;
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::{Rules, UniqueKey, same_keys};
-use crate::types::Row;
 
 /// The maximum depth of nested foreign-key actions.
 const CASCADE_DEPTH_MAX: usize = 100;

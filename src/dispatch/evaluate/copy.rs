@@ -6,30 +6,31 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::authors::Authors;
+use pyql_catalog::schema::Table;
+use pyql_catalog::trigger::Event;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{NoScope, RowScope, Total, holds};
+use pyql_expression::expression::Expression;
+use pyql_expression::query::RelationId;
+use pyql_expression::visit;
+use pyql_leader::claim::Mode;
+use pyql_leader::deferral::Pending;
+use pyql_leader::refused::{Refused, cancelled};
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::Rules;
+use pyql_planner::constraints::lookup::lookup_any;
+use pyql_planner::evaluation::{from_table, plain};
+use pyql_types::id::TableId;
+use pyql_types::{Array, Row, Type, Value, row_bytes};
+
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::fired::Fired;
 use super::found::PORTION_BYTES;
 use super::queries::CHILD;
 use super::target::Target;
 use super::triggers::RowEvent;
-use crate::catalog::authors::Authors;
-use crate::catalog::schema::Table;
-use crate::catalog::trigger::Event;
-use crate::error::Result;
-use crate::leader::claim::Mode;
-use crate::leader::deferral::Pending;
-use crate::leader::refused::{Refused, cancelled};
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::Rules;
-use crate::plan::constraints::lookup::lookup_any;
-use crate::plan::context::Context;
-use crate::plan::evaluate::{NoScope, RowScope, Total, holds};
-use crate::plan::evaluation::{from_table, plain};
-use crate::plan::expression::Expression;
-use crate::plan::query::RelationId;
-use crate::plan::visit;
-use crate::types::id::TableId;
-use crate::types::{Array, Row, Type, Value, row_bytes};
 
 /// The state of a COPY.
 pub struct Copying {

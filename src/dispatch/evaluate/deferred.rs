@@ -3,15 +3,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_leader::claim::Mode;
+use pyql_leader::deferral::{Deferred, End, ForeignCheck, UniqueCheck};
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::{ReadState, concurrent_update};
+use pyql_planner::constraints::{Reference, Rules, UniqueKey};
+use pyql_types::Value;
+use pyql_types::id::ObjectId;
+
 use super::evaluator::{Attempt, Evaluator, Interrupted};
-use crate::error::{Error, Result};
-use crate::leader::claim::Mode;
-use crate::leader::deferral::{Deferred, End, ForeignCheck, UniqueCheck};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::{ReadState, concurrent_update};
-use crate::plan::constraints::{Reference, Rules, UniqueKey};
-use crate::types::Value;
-use crate::types::id::ObjectId;
 
 impl Evaluator<'_> {
     pub(super) fn remember(&mut self, reference: Arc<Reference>, values: Vec<Value>, end: End) {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::IndexKey;
+use pyql_leader::refused::Refused;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
+use pyql_types::id::TableId;
+
 use super::evaluator::Evaluator;
 use super::found::Found;
 use super::queries::CHILD;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::IndexKey;
-use crate::dispatch::read;
-use crate::leader::refused::Refused;
-use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::types::id::TableId;
+use crate::read;
 
 impl Evaluator<'_> {
     /// Fails with 54000 if changes that were just made lead to too large an index entry.

@@ -3,23 +3,25 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::Limits;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_endpoint::{Level, Overlay};
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::deferral::Pending;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::{Claim, OpenTransaction, ReadState, WaitLimits};
+use pyql_planner::constraints::Rules;
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Value, row_bytes};
+
 use super::caller::Caller;
 use super::fired::Fired;
 use super::snapshot::StatementSnapshot;
-use crate::catalog::schema::{Schema, Table};
-use crate::dispatch::read::{self, Question};
-use crate::endpoint::{Level, Overlay};
-use crate::error::{Error, Result};
-use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::deferral::Pending;
-use crate::leader::refused::Refused;
-use crate::leader::transaction::{Claim, OpenTransaction, ReadState, WaitLimits};
-use crate::limits::Limits;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::query::Query;
-use crate::types::id::{Index, TableId};
-use crate::types::{Row, Value, row_bytes};
+use crate::read;
+use crate::read::Question;
 
 /// The maximum number of times that a statement is evaluated because data that
 /// it had read was changed.
@@ -101,7 +103,7 @@ impl From<Refused> for Interrupted {
 impl Interrupted {
     /// Converts the error for callers that hold claims on everything they read,
     /// where data cannot have changed.
-    pub(in crate::dispatch) fn into_refused(self) -> Refused {
+    pub(crate) fn into_refused(self) -> Refused {
         match self {
             Interrupted::Refused(refused) => refused,
             Interrupted::Stale => Error::internal("a claimed key changed").into(),

@@ -1,21 +1,22 @@
-//! Exclusion constraints; see [`crate::plan::constraints::exclusion`].
+//! Exclusion constraints; see `pyql_planner::constraints::exclusion`.
 
 use std::sync::Arc;
+
+use pyql_base::error::Error;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::visit;
+use pyql_leader::deferral::UniqueCheck;
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::lookup::LOOKUP;
+use pyql_planner::constraints::{Rules, UniqueKey, violation};
+use pyql_planner::evaluation::{from_table, plain};
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::{Row, Type, Value};
 
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
 use super::queries::PARENT;
-use crate::error::Error;
-use crate::leader::deferral::UniqueCheck;
-use crate::leader::refused::Refused;
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::lookup::LOOKUP;
-use crate::plan::constraints::{Rules, UniqueKey, violation};
-use crate::plan::evaluation::{from_table, plain};
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::visit;
-use crate::types::id::{ObjectId, TableId};
-use crate::types::{Row, Type, Value};
 
 impl Evaluator<'_> {
     /// Returns a row that conflicts with a key, unless it has the primary key `own`.

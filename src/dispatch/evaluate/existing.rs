@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve;
+use pyql_expression::query::{From, RelationId};
+use pyql_leader::refused::Refused;
+use pyql_parser::keywords::JoinKind;
+use pyql_planner::constraints::lookup::comparison;
+use pyql_planner::constraints::violation;
+use pyql_planner::evaluation::{from_table, plain};
+use pyql_planner::statement::SchemaCheck;
+use pyql_types::id::TableId;
+use pyql_types::{Row, Type, Value};
+
 use super::evaluator::Evaluator;
 use super::queries::{CHILD, PARENT, count_of_rows};
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::Refused;
-use crate::plan::constraints::lookup::comparison;
-use crate::plan::constraints::violation;
-use crate::plan::evaluation::{from_table, plain};
-use crate::plan::expression::{Expression, ExpressionKind};
-use crate::plan::function::resolve;
-use crate::plan::query::{From, JoinKind, RelationId};
-use crate::plan::statement::SchemaCheck;
-use crate::types::id::TableId;
-use crate::types::{Row, Type, Value};
 
 impl Evaluator<'_> {
     pub(super) async fn check_rows(&mut self, check: &SchemaCheck) -> Result<(), Refused> {

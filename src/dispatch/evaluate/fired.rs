@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::catalog::trigger::Event;
-use crate::plan::constraints::triggers::Armed;
-use crate::types::Value;
-use crate::types::id::TableId;
+use pyql_catalog::trigger::Event;
+use pyql_planner::constraints::triggers::Armed;
+use pyql_types::Value;
+use pyql_types::id::TableId;
 
 #[derive(Default)]
 pub struct Fired {

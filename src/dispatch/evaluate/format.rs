@@ -1,21 +1,21 @@
 //! Keeps definitions out of the schema while a node of an older version could not read them.
 
-use crate::catalog::Catalog;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::extension::MODDATETIME;
-use crate::catalog::group::FORMAT_JSONPATH;
-use crate::catalog::group::{
-    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_MODDATETIME,
-    FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS, FORMAT_ROUTINES,
+use pyql_base::error::Result;
+use pyql_catalog::Catalog;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::extension::MODDATETIME;
+use pyql_catalog::group::{
+    FORMAT_AGGREGATES, FORMAT_CLAUSES, FORMAT_EXCLUSION, FORMAT_FOREIGN_KEYS, FORMAT_JSONPATH,
+    FORMAT_MODDATETIME, FORMAT_PACKED_TYPES, FORMAT_PARTITIONS, FORMAT_PROCEDURES, FORMAT_RIGHTS,
+    FORMAT_ROUTINES,
 };
-use crate::catalog::rights::RightsChange;
-use crate::catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
-use crate::catalog::trigger::SUPPRESS_REDUNDANT;
-use crate::error::Result;
-use crate::plan::function::{Returns, registry};
-use crate::plan::parse::uses::Uses;
-use crate::types::Type;
-use crate::types::packed::Kind;
+use pyql_catalog::rights::RightsChange;
+use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, Schema, Table};
+use pyql_catalog::trigger::SUPPRESS_REDUNDANT;
+use pyql_expression::function::{Returns, registry};
+use pyql_parser::parse::uses::Uses;
+use pyql_types::Type;
+use pyql_types::packed::Kind;
 
 const EXCLUSION: (u32, &str) = (FORMAT_EXCLUSION, "exclusion constraints");
 

@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
-use crate::endpoint::{RowStream, Rows};
-use crate::error::Result;
-use crate::plan::constraints::Rules;
-use crate::plan::query::{Body, From, Query};
-use crate::types::id::Index;
-use crate::types::value::estimated_bytes;
-use crate::types::{Row, encode};
+use pyql_base::error::Result;
+use pyql_endpoint::{RowStream, Rows};
+use pyql_expression::query::{Body, From, Query};
+use pyql_planner::constraints::Rules;
+use pyql_types::id::Index;
+use pyql_types::value::estimated_bytes;
+use pyql_types::{Row, encode};
 
 /// The number of rows in a portion. The last portion may be smaller.
 const PORTION_ROWS: usize = 1000;

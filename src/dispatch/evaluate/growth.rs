@@ -1,5 +1,5 @@
 //! Estimates the disk space that schema changes add to existing rows, so that they obey the
-//! owner's [limit on storage](crate::leader::storage).
+//! owner's [limit on storage](pyql_leader::storage).
 //!
 //! A bound from the size of the whole file is enough while much room is left. Otherwise the rows
 //! are read and converted as the replicas will do.
@@ -8,18 +8,19 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{IndexKey, Schema};
+use pyql_leader::conversion::TableConversion;
+use pyql_leader::refused::Refused;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
+use pyql_types::id::TableId;
+use pyql_types::value::estimated_bytes;
+
 use super::evaluator::Evaluator;
 use super::found::Found;
 use super::queries::CHILD;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{IndexKey, Schema};
-use crate::dispatch::read;
-use crate::error::Result;
-use crate::leader::conversion::TableConversion;
-use crate::leader::refused::Refused;
-use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::types::id::TableId;
-use crate::types::value::estimated_bytes;
+use crate::read;
 
 /// No row takes fewer bytes of a file.
 const ROW_BYTES_MIN: u64 = 4;

@@ -4,20 +4,21 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::trigger::Event;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, Total, is_evaluable};
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Body, OutputColumn, Query};
+use pyql_planner::constraints::Rules;
+use pyql_planner::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Value};
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::found::Found;
 use super::triggers::RowEvent;
 use super::writing::places;
-use crate::catalog::trigger::Event;
-use crate::error::Result;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::plan::evaluate::{RowScope, Total, is_evaluable};
-use crate::plan::expression::Expression;
-use crate::plan::query::{Body, OutputColumn, Query};
-use crate::plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
-use crate::types::id::{Index, TableId};
-use crate::types::{Row, Value};
 
 /// The state of an INSERT while its rows are inserted one after the other.
 pub(super) struct Inserting<'a> {
@@ -245,7 +246,7 @@ fn row_of_result(
 }
 
 /// Computes one row of a VALUES list.
-pub(in crate::dispatch) fn row_of_values(
+pub(crate) fn row_of_values(
     insert: &Insert,
     row: &[Expression],
     parameters: &[Value],

@@ -10,22 +10,23 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::evaluate::evaluate;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Body, CommonTable, From, Query, RowLock};
+use pyql_expression::visit;
+use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::{Claim, ReadState};
+use pyql_parser::keywords::{JoinKind, LockStrength, LockWait};
+use pyql_planner::evaluation;
+use pyql_planner::evaluation::LockedKey;
+use pyql_planner::settling::{Lateral, constant_rows, has_locks, self_contained};
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Type, Value};
+
 use super::evaluator::{ATTEMPTS_MAX, Evaluator};
-use crate::dispatch::read;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::{Claim, ReadState};
-use crate::plan::evaluate::evaluate;
-use crate::plan::evaluation::{self, LockedKey};
-use crate::plan::expression::Expression;
-use crate::plan::query::{
-    Body, CommonTable, From, JoinKind, LockStrength, LockWait, Query, RowLock,
-};
-use crate::plan::settling::{Lateral, constant_rows, has_locks, self_contained};
-use crate::plan::visit;
-use crate::types::id::{Index, TableId};
-use crate::types::{Row, Type, Value};
+use crate::read;
 
 /// The minimum number of additional rows to read after some were skipped
 /// because other transactions had locked them.
@@ -36,10 +37,7 @@ const SETTLED_VALUES_MAX: usize = 10_000;
 
 impl Evaluator<'_> {
     /// Returns the rows of a query that may lock rows, itself or in a subquery.
-    pub(in crate::dispatch) async fn rows_locked(
-        &mut self,
-        query: Arc<Query>,
-    ) -> Result<Vec<Row>, Refused> {
+    pub(crate) async fn rows_locked(&mut self, query: Arc<Query>) -> Result<Vec<Row>, Refused> {
         if !query.locks.is_empty() {
             return self.lock_rows(&query).await;
         }

@@ -6,15 +6,16 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Error;
+use pyql_catalog::schema::Table;
+use pyql_expression::query::Query;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::constraints::{Rules, UniqueKey};
+use pyql_types::id::Index;
+use pyql_types::{Row, Value, compare};
+
 use super::evaluator::{Attempt, Evaluator};
-use crate::catalog::schema::Table;
-use crate::dispatch::read;
-use crate::error::Error;
-use crate::leader::transaction::ReadState;
-use crate::plan::constraints::{Rules, UniqueKey};
-use crate::plan::query::Query;
-use crate::types::id::Index;
-use crate::types::{Row, Value, compare};
+use crate::read;
 
 impl Evaluator<'_> {
     /// Returns the row that currently has a unique key, and where it was read.

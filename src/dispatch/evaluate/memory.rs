@@ -1,12 +1,13 @@
 //! Limits the memory of a large transaction while it writes.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Kept;
+use pyql_leader::claim::{Contended, Mode};
+use pyql_leader::written::bulk::Bulk;
+use pyql_planner::constraints::Rules;
+use pyql_types::id::TableId;
+
 use super::evaluator::{Attempt, Evaluator};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{Contended, Mode};
-use crate::leader::written::bulk::Bulk;
-use crate::limits::Kept;
-use crate::plan::constraints::Rules;
-use crate::types::id::TableId;
 
 /// While another transaction writes to its tables, a large transaction may use so
 /// many times the memory of others.

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::trigger::Event;
+use pyql_leader::claim::Mode;
+use pyql_planner::constraints::Rules;
+use pyql_planner::evaluation::Evaluation;
+use pyql_planner::statement::{CheckedRow, Merge, Statement, Step};
+use pyql_types::{Row, Value};
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::insert::Inserting;
 use super::writing::{Change, places};
-use crate::catalog::trigger::Event;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Mode;
-use crate::plan::constraints::Rules;
-use crate::plan::evaluation::Evaluation;
-use crate::plan::statement::{CheckedRow, Merge, Statement, Step};
-use crate::types::{Row, Value};
 
 enum Action<'a> {
     Insert(Inserting<'a>),

@@ -10,20 +10,22 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::SqlState;
+use pyql_catalog::schema::Action;
+use pyql_endpoint::RowStream;
+use pyql_expression::query::Query;
+use pyql_expression::visit::is_volatile_query;
+use pyql_leader::refused::Refused;
+use pyql_planner::constraints::{KeyPart, Rules};
+use pyql_types::Row;
+use pyql_types::id::{Index, TableId};
+use pyql_types::value::estimated_bytes;
+
 use super::evaluator::Evaluator;
 use super::found::Found;
 use super::writing::Change;
-use crate::catalog::schema::Action;
-use crate::dispatch::read::{self, Gathered};
-use crate::endpoint::RowStream;
-use crate::error::SqlState;
-use crate::leader::refused::Refused;
-use crate::plan::constraints::{KeyPart, Rules};
-use crate::plan::query::Query;
-use crate::plan::visit::is_volatile_query;
-use crate::types::Row;
-use crate::types::id::{Index, TableId};
-use crate::types::value::estimated_bytes;
+use crate::read;
+use crate::read::Gathered;
 
 impl Evaluator<'_> {
     /// Returns the rows of the query that determines what is written to a

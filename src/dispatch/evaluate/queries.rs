@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
+use pyql_expression::function::resolve;
+use pyql_expression::query::{RelationId, Select};
+use pyql_leader::refused::Refused;
+use pyql_planner::evaluation::of_select;
+use pyql_planner::partition::expand::expand;
+use pyql_types::{Row, Type, Value};
+
 use super::evaluator::Evaluator;
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result};
-use crate::leader::refused::Refused;
-use crate::plan::evaluation::of_select;
-use crate::plan::expression::{Aggregate, Expression, ExpressionKind};
-use crate::plan::function::resolve;
-use crate::plan::partition::expand::expand;
-use crate::plan::query::{RelationId, Select};
-use crate::types::{Row, Type, Value};
 
 /// The relation ids in such queries: for a table, and for a table that it
 /// references.

@@ -3,21 +3,23 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Action;
+use pyql_catalog::trigger::Event;
+use pyql_expression::coerce::{Strength, coerce};
+use pyql_expression::evaluate::{NoScope, evaluate};
+use pyql_leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
+use pyql_leader::deferral::{Deferred, End, ForeignCheck};
+use pyql_leader::transaction::{ReadState, concurrent_update};
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_planner::constraints::{Reference, Rules};
+use pyql_types::encode::encode_row;
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Value, cast, row_bytes};
+
 use super::evaluator::{Attempt, Evaluator};
 use super::lookup::same_values;
-use crate::catalog::schema::Action;
-use crate::catalog::trigger::Event;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Mode, PRIMARY_KEY};
-use crate::leader::deferral::{Deferred, End, ForeignCheck};
-use crate::leader::transaction::{ReadState, concurrent_update};
-use crate::plan::bind::{self, Binding};
-use crate::plan::coerce::{Strength, coerce};
-use crate::plan::constraints::{Reference, Rules};
-use crate::plan::evaluate::{NoScope, evaluate};
-use crate::types::encode::encode_row;
-use crate::types::id::{Index, TableId};
-use crate::types::{Row, Value, cast, row_bytes};
 
 impl Evaluator<'_> {
     /// Claims the rows that a row newly references, and schedules the checks

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Table;
+use pyql_expression::evaluate::{RowScope, evaluate, evaluate_all};
+use pyql_expression::query::RelationId;
+use pyql_leader::refused::Refused;
+use pyql_planner::constraints::violation;
+use pyql_planner::memory_table::MemoryQuery;
+use pyql_planner::statement::{CheckedRow, Returning, ViewCheck};
+use pyql_types::{Row, Value};
+
 use super::evaluator::{Attempt, Done, Evaluator};
 use super::scope::Relations;
-use crate::catalog::schema::Table;
-use crate::dispatch::read::Question;
-use crate::error::{Error, Result};
-use crate::leader::refused::Refused;
-use crate::plan::constraints::violation;
-use crate::plan::evaluate::{RowScope, evaluate, evaluate_all};
-use crate::plan::memory_table::MemoryQuery;
-use crate::plan::query::RelationId;
-use crate::plan::statement::{CheckedRow, Returning, ViewCheck};
-use crate::types::{Row, Value};
+use crate::read::Question;
 
 impl Evaluator<'_> {
     pub(super) async fn return_row(

@@ -9,24 +9,25 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_catalog::Counter;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_executor::layout::check_storable;
+use pyql_expression::query::Query;
+use pyql_leader::claim::{ClaimKey, Contended, Mode};
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::ReadState;
+use pyql_planner::evaluation::{from_table, of_select, plain};
+use pyql_planner::statement::{SchemaCheck, SchemaStatement};
+use pyql_types::Value;
+use pyql_types::id::{Index, TableId};
+
 use super::evaluator::{Evaluator, Interrupted};
 use super::format::check_format;
 use super::found::Found;
 use super::queries::{CHILD, count_of_rows};
-use crate::catalog::Counter;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{PrimaryKey, Schema, Table};
-use crate::dispatch::read;
-use crate::engine::sqlite::schema::check_storable;
-use crate::error::Result;
-use crate::leader::claim::{ClaimKey, Contended, Mode};
-use crate::leader::refused::Refused;
-use crate::leader::transaction::ReadState;
-use crate::plan::evaluation::{from_table, of_select, plain};
-use crate::plan::query::Query;
-use crate::plan::statement::{SchemaCheck, SchemaStatement};
-use crate::types::Value;
-use crate::types::id::{Index, TableId};
+use crate::read;
 
 impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.

@@ -1,11 +1,11 @@
 //! The columns and parameters that expressions can use while rows are written.
 
-use crate::plan::evaluate::Scope;
-use crate::plan::query::RelationId;
-use crate::types::Value;
+use pyql_expression::evaluate::Scope;
+use pyql_expression::query::RelationId;
+use pyql_types::Value;
 
 /// Rows of several relations, single columns of others, and parameters.
-pub(in crate::dispatch) struct Relations<'a> {
+pub(crate) struct Relations<'a> {
     pub relations: &'a [(RelationId, &'a [Value])],
     pub others: &'a [((RelationId, usize), Value)],
     pub parameters: &'a [Value],

@@ -7,15 +7,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::catalog::schema::Schema;
-use crate::dispatch::read;
-use crate::endpoint::{Level, Overlay};
-use crate::error::Result;
-use crate::leader::refused::Refused;
-use crate::leader::transaction::{Closer, HeldSnapshot, OpenTransaction};
-use crate::plan::constraints::Rules;
-use crate::types::id::TableId;
-use crate::types::{Row, encode};
+use pyql_base::error::Result;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{Level, Overlay};
+use pyql_leader::refused::Refused;
+use pyql_leader::transaction::{Closer, HeldSnapshot, OpenTransaction};
+use pyql_planner::constraints::Rules;
+use pyql_types::id::TableId;
+use pyql_types::{Row, encode};
+
+use crate::read;
 
 /// The snapshot of a statement, and the changes that the statement has made
 /// since.

@@ -4,16 +4,17 @@
 //! claimed, the statement is rolled back and evaluated again. It keeps its
 //! claims, so that it eventually succeeds.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Counter;
+use pyql_catalog::trigger::Event;
+use pyql_leader::claim::Mode;
+use pyql_leader::refused::{Refused, cancelled};
+use pyql_types::id::TableId;
+
 use super::evaluator::{ATTEMPTS_MAX, Attempt, Done, Evaluator, Interrupted};
 use super::snapshot::StatementSnapshot;
 use super::writing::Writing;
-use crate::catalog::Counter;
-use crate::catalog::trigger::Event;
-use crate::dispatch::read;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Mode;
-use crate::leader::refused::{Refused, cancelled};
-use crate::types::id::TableId;
+use crate::read;
 
 /// The number of failed evaluations after which a statement claims its whole
 /// table.

@@ -18,25 +18,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Counter;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_endpoint::Level;
+use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
+use pyql_leader::deferral::{Deferred, End, ForeignCheck};
+use pyql_leader::refused::Refused;
+use pyql_planner::constraints::Rules;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
+use pyql_planner::statement::ColumnFill;
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::{Row, Value};
+
 use super::evaluator::{Evaluator, Interrupted};
 use super::existing::contains_nulls;
 use super::found::Found;
 use super::queries::CHILD;
-use crate::catalog::Counter;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Schema, Table};
-use crate::dispatch::read::{self, Question};
-use crate::endpoint::Level;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
-use crate::leader::deferral::{Deferred, End, ForeignCheck};
-use crate::leader::refused::Refused;
-use crate::plan::constraints::Rules;
-use crate::plan::evaluate::{RowScope, evaluate};
-use crate::plan::evaluation::{from_table, of_select, plain, whole_row};
-use crate::plan::statement::ColumnFill;
-use crate::types::id::{ColumnId, TableId};
-use crate::types::{Row, Value};
+use crate::read;
+use crate::read::Question;
 
 impl Evaluator<'_> {
     /// Applies one schema change in the transaction, and fills the column that
@@ -213,7 +215,7 @@ impl Evaluator<'_> {
 
     /// Loads and converts the rows of those tables whose row format was
     /// changed.
-    pub(in crate::dispatch) async fn load_converted_tables(
+    pub(crate) async fn load_converted_tables(
         &mut self,
         tables: &[TableId],
     ) -> Result<(), Refused> {

@@ -3,17 +3,18 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::query::{Query, RelationId};
+use pyql_leader::claim::Mode;
+use pyql_leader::refused::Refused;
+use pyql_planner::constraints::Rules;
+use pyql_planner::partition::tree::Leaf;
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
+
 use super::evaluator::Evaluator;
-use crate::catalog::schema::Table;
-use crate::dispatch::partitions::expanded;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::Mode;
-use crate::leader::refused::Refused;
-use crate::plan::constraints::Rules;
-use crate::plan::partition::tree::Leaf;
-use crate::plan::query::{Query, RelationId};
-use crate::types::id::TableId;
-use crate::types::{Row, Value};
+use crate::partitions::expanded;
 
 pub(super) struct Target {
     pub(super) rules: Arc<Rules>,

@@ -1,17 +1,19 @@
 //! The ON COMMIT actions of temporary tables.
 
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_catalog::temporary::OnCommit;
+use pyql_leader::refused::Refused;
+use pyql_parser::parse;
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_planner::statement::Statement;
+
 use super::evaluator::Evaluator;
-use crate::catalog::schema::Table;
-use crate::catalog::temporary::OnCommit;
-use crate::error::{Error, SqlState};
-use crate::leader::refused::Refused;
-use crate::plan::bind::{self, Binding};
-use crate::plan::parse;
-use crate::plan::statement::Statement;
 
 impl Evaluator<'_> {
     /// Empties and drops tables, as the last step before the commit.
-    pub(in crate::dispatch) async fn act_on_commit(&mut self) -> Result<(), Refused> {
+    pub(crate) async fn act_on_commit(&mut self) -> Result<(), Refused> {
         let Some(temporary) = self.transaction.written.temporary.clone() else {
             return Ok(());
         };

@@ -7,23 +7,24 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::trigger::{Event, SET_TIME, SUPPRESS_REDUNDANT};
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::holds;
+use pyql_expression::function::search::trigger::update_vector;
+use pyql_expression::invocation::{Firing, Invocation};
+use pyql_leader::claim::{ClaimKey, Mode};
+use pyql_leader::transaction::ReadState;
+use pyql_planner::bind::{NEW, OLD};
+use pyql_planner::constraints::Rules;
+use pyql_planner::constraints::triggers::Armed;
+use pyql_types::encode::row_hash;
+use pyql_types::id::TableId;
+use pyql_types::{Array, Row, Type, Value, cast, row_bytes};
+
 use super::evaluator::{Attempt, Evaluator};
 use super::fired::Due;
 use super::scope::Relations;
-use crate::catalog::trigger::{Event, SET_TIME, SUPPRESS_REDUNDANT};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Mode};
-use crate::leader::transaction::ReadState;
-use crate::plan::bind::{NEW, OLD};
-use crate::plan::constraints::Rules;
-use crate::plan::constraints::triggers::Armed;
-use crate::plan::context::Context;
-use crate::plan::evaluate::holds;
-use crate::plan::function::search::trigger::update_vector;
-use crate::plan::invocation::{Firing, Invocation};
-use crate::types::encode::row_hash;
-use crate::types::id::TableId;
-use crate::types::{Array, Row, Type, Value, cast, row_bytes};
 
 /// The change of a row: it has no old one if it is inserted, and no new one if it is deleted.
 #[derive(Clone, Copy)]

@@ -3,20 +3,21 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::evaluate::{Total, evaluate};
+use pyql_expression::query::RelationId;
+use pyql_leader::claim::{ClaimKey, Mode};
+use pyql_leader::transaction::{ReadState, concurrent_update};
+use pyql_planner::constraints::{Rules, Unique};
+use pyql_planner::statement::{CheckedRow, ConflictUpdate, Insert, OnConflict, ViewCheck};
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::{Row, Value, encode};
+
 use super::evaluator::{Attempt, Evaluator, Interrupted};
 use super::scope::Relations;
 use super::target::Target;
 use super::writing::places;
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Mode};
-use crate::leader::transaction::{ReadState, concurrent_update};
-use crate::plan::constraints::{Rules, Unique};
-use crate::plan::evaluate::{Total, evaluate};
-use crate::plan::query::RelationId;
-use crate::plan::statement::{CheckedRow, ConflictUpdate, Insert, OnConflict, ViewCheck};
-use crate::types::id::{ObjectId, TableId};
-use crate::types::{Row, Value, encode};
 
 /// An INSERT whose row conflicts with an existing one.
 struct Upsert<'a> {

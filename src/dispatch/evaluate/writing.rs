@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::catalog::schema::Table;
-use crate::error::{Error, Result};
-use crate::plan::Plan;
-use crate::plan::evaluation::{self, Evaluation};
-use crate::plan::expression::Expression;
-use crate::plan::query::{Query, RelationId};
-use crate::plan::statement::{Compound, Delete, Insert, Returning, Statement, Update, ViewCheck};
-use crate::types::id::TableId;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Query, RelationId};
+use pyql_planner::evaluation::Evaluation;
+use pyql_planner::statement::{Compound, Delete, Insert, Returning, Statement, Update, ViewCheck};
+use pyql_planner::{Plan, evaluation};
+use pyql_types::id::TableId;
 
 /// A statement that writes rows, or one step of a statement with a
 /// data-modifying WITH.

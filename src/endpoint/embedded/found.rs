@@ -9,9 +9,9 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use crate::engine::sqlite::connections::ReadConnection;
-use crate::engine::sqlite::position;
-use crate::types::id::{ClusterId, Index, ReplicaId};
+use pyql_executor::connections::ReadConnection;
+use pyql_sqlite::position;
+use pyql_types::id::{ClusterId, Index, ReplicaId};
 
 /// The extension of replica files.
 const ENDING: &str = ".db";
@@ -61,8 +61,9 @@ pub fn applied(path: &Path) -> Option<Index> {
 
 #[cfg(test)]
 mod tests {
+    use pyql_sqlite::writer::Writer;
+
     use super::*;
-    use crate::engine::sqlite::writer::Writer;
 
     #[test]
     fn most_replicas_decide() {

@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::runtime::{Instant, Runtime, idle_pause};
+use pyql_base::runtime::{Instant, Runtime, idle_pause};
 
 pub(super) struct Idle {
     runtime: Runtime,

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use pyql_sqlite::hash::{Pinned, Waiting};
+use pyql_types::id::{Incarnation, Index};
+use pyql_types::write::Write;
 use tokio::sync::oneshot;
 
-use crate::endpoint::{Applied, Apply, Copied, CopySource, DeliveryContent, Fault, Position};
-use crate::engine::sqlite::hash::{Pinned, Waiting};
-use crate::types::id::{Incarnation, Index};
-use crate::types::write::Write;
+use crate::{Applied, Apply, Copied, CopySource, DeliveryContent, Fault, Position};
 
 /// The maximum number of rows in a small delivery. Replicas apply more in parallel.
 const SMALL_ROWS: usize = 32;

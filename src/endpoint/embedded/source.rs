@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::recent::Recent;
+use pyql_executor::connections::Snapshot as Reached;
+use pyql_sqlite::{StorageError, fetch};
+use pyql_types::fetch::{Found, Wanted, Which};
+use pyql_types::id::TableId;
+use pyql_vfs::wal_index;
 
-use crate::catalog::schema::Schema;
-use crate::endpoint::Fault;
-use crate::endpoint::portion::failed;
-use crate::endpoint::reads::{Snapshot, Source};
-use crate::engine::recent::Recent;
-use crate::engine::sqlite::connections::Snapshot as Reached;
-use crate::engine::sqlite::{StorageError, fetch, wal_index};
-use crate::runtime::Runtime;
-use crate::types::fetch::{Found, Wanted, Which};
-use crate::types::id::TableId;
+use crate::Fault;
+use crate::portion::failed;
+use crate::reads::{Snapshot, Source};
 
 /// The file of a replica.
 pub(super) struct File {

@@ -7,25 +7,25 @@ mod reads;
 
 use std::sync::Arc;
 
+use pyql_base::runtime::Runtime;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
+use pyql_expression::context::constant_context;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
+use pyql_log::command::{Batch, SchemaEntry};
+use pyql_types::id::{
+    Boot, ClusterId, ColumnId, Index, NodeId, ObjectId, SchemaVersion, TableId, Term, TransactionId,
+};
+use pyql_types::write::{Transaction, Write};
+use pyql_types::{Type, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{Embedded, EmbeddedConfig};
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
-use crate::endpoint::{
+use crate::{
     Applied, Apply, Delivery, DeliveryContent, Endpoint, Fault, HashRequest, Level, Position, Read,
     Subject, TableHash,
 };
-use crate::engine::sqlite::apply::constant_context;
-use crate::log::command::{Batch, SchemaEntry};
-use crate::plan::expression::Expression;
-use crate::plan::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
-use crate::runtime::Runtime;
-use crate::types::id::{
-    Boot, ClusterId, ColumnId, Index, NodeId, ObjectId, SchemaVersion, TableId, Term, TransactionId,
-};
-use crate::types::write::{Transaction, Write};
-use crate::types::{Type, Value};
 
 const TABLE: TableId = TableId(16384);
 
@@ -122,6 +122,7 @@ struct Replica {
 
 impl Replica {
     async fn new() -> Replica {
+        pyql_sqlite::checkpoint::run_early();
         let directory = tempfile::tempdir().unwrap();
         let embedded = open(&directory).await;
         Replica {

@@ -9,22 +9,22 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_base::runtime::Runtime;
+use pyql_db_server::recent::Recent;
+use pyql_executor::read::Reader;
+use pyql_sqlite::checkpoint::Checkpointer;
+use pyql_sqlite::hash::Pinned;
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::writer::{Portion, Writer};
+use pyql_sqlite::{StorageError, copy, user_file};
+use pyql_types::id::{Index, Term};
+use pyql_types::write::Outcome;
 
 use super::job::{Job, Pin, Reply};
 use super::{EmbeddedConfig, failed, unreadable};
-use crate::endpoint::gate::Gate;
-use crate::endpoint::portion::{Suspect, portion};
-use crate::endpoint::{Applied, Apply, Copied, CopySource, Fault, Position};
-use crate::engine::recent::Recent;
-use crate::engine::sqlite::checkpoint::Checkpointer;
-use crate::engine::sqlite::hash::Pinned;
-use crate::engine::sqlite::position::LogPosition;
-use crate::engine::sqlite::read::Reader;
-use crate::engine::sqlite::writer::{Portion, Writer};
-use crate::engine::sqlite::{StorageError, copy, user_file};
-use crate::runtime::Runtime;
-use crate::types::id::{Index, Term};
-use crate::types::write::Outcome;
+use crate::gate::Gate;
+use crate::portion::{Suspect, portion};
+use crate::{Applied, Apply, Copied, CopySource, Fault, Position};
 
 type OpenFile = fn(&Path, Index) -> Result<Writer, StorageError>;
 type Prepare = fn(&mut Writer, &Portion<'_>) -> Result<(), StorageError>;
@@ -253,8 +253,8 @@ impl WriterThread {
 
     /// Applies entries, committing those that are already prepared.
     fn apply_request(&mut self, request: &Apply) -> Result<Vec<Outcome>, StorageError> {
-        #[cfg(test)]
-        super::super::portion::fail_in_simulation(request, self.gate.applied())?;
+        #[cfg(any(test, feature = "testing"))]
+        crate::portion::fail_in_simulation(request, self.gate.applied())?;
         let mut portion = portion(request);
         if let Some(writer) = &self.writer {
             self.recent.expect(&portion.entries, writer.schema());

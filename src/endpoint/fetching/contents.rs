@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::types::encode::encode_key;
-use crate::types::fetch::{Condition, Wanted, Which};
-use crate::types::id::TableId;
-use crate::types::{Row, Value};
+use pyql_types::encode::encode_key;
+use pyql_types::fetch::{Condition, Wanted, Which};
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
 
 /// The maximum numbers of searches and of lists of conditions in one table that are
 /// remembered.
@@ -135,8 +135,10 @@ fn search(places: &[usize], values: &[Value]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::fetch::Comparison;
+    use pyql_types::fetch::Comparison::{Equal, Greater, Less};
+
     use super::*;
-    use crate::types::fetch::Comparison::{self, Equal, Greater, Less};
 
     const TABLE: TableId = TableId(5);
 

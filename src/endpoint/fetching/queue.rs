@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use pyql_planner::needs::Needed;
+use pyql_types::Row;
+use pyql_types::fetch::{Wanted, Which};
+use pyql_types::id::{SchemaVersion, TableId};
 
 use super::contents::Contents;
-use crate::plan::needs::Needed;
-use crate::types::Row;
-use crate::types::fetch::{Wanted, Which};
-use crate::types::id::{SchemaVersion, TableId};
 
 /// The maximum number of lists of values in the queue. Queries that find no room
 /// fetch their rows themselves.
@@ -62,8 +62,9 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::Value;
+
     use super::*;
-    use crate::types::Value;
 
     fn keys(table: u32, keys: &[i64]) -> Wanted {
         let values = keys.iter().map(|key| vec![Value::Int(*key)]).collect();

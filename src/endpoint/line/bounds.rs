@@ -5,12 +5,12 @@
 
 use std::io;
 
+use pyql_base::limits::{NodeLimits, memory};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::endpoint::Fault;
-use crate::endpoint::message::{self, Call, Outcome, Request, SeedRequest};
-use crate::limits::{NodeLimits, memory};
+use crate::message::{Call, Outcome, Request, SeedRequest};
+use crate::{Fault, message};
 
 /// Every answer may have this size. It is decoded without checks of memory.
 pub(super) const SHORT_BYTES: usize = 64 << 10;

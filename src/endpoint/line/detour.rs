@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_base::runtime::Runtime;
+use pyql_peer::Peers;
+use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::program::ProgramLine;
-use crate::endpoint::{Fault, message};
-use crate::peer::Peers;
-use crate::runtime::Runtime;
-use crate::types::id::{ClusterId, NodeId, ReplicaId};
+use crate::{Fault, message};
 
 /// The path at which a node takes a [`Detoured`] call.
 pub const DETOUR: &str = "/detour";
@@ -68,8 +68,8 @@ impl Detour {
     /// Chooses the route by sending `probe`: the direct one if it works, else the present one,
     /// else one through any of `nodes`.
     pub async fn choose(&self, line: &ProgramLine, nodes: &[NodeId], probe: Vec<u8>) {
-        #[cfg(test)]
-        if crate::runtime::scheduler::carrier().is_some() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::scheduler::carrier().is_some() {
             return;
         }
         let present = *self.through.borrow();

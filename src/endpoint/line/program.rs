@@ -1,6 +1,6 @@
 //! The connections to the program beside a database.
 //!
-//! They use mutual TLS ([`crate::peer::keys`]), unless the token is from a program of an earlier
+//! They use mutual TLS ([`pyql_peer::keys`]), unless the token is from a program of an earlier
 //! version. Only the token decides that, never an answer from the network.
 
 use std::sync::Arc;
@@ -9,20 +9,21 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use pyql_base::limits::NodeLimits;
+use pyql_catalog::group::{FORMAT_PAIRING, FORMAT_TLS};
+use pyql_catalog::{Program, TokenKey};
+use pyql_peer::joining;
+use pyql_peer::joining::AnyError;
+use pyql_peer::keys::{Caller, Expected, tls_error, with_tls};
 use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;
 
 use super::bounds;
 use super::resolver::{Admits, FORBIDDEN, Resolver, literal};
-use crate::catalog::group::{FORMAT_PAIRING, FORMAT_TLS};
-use crate::catalog::{Program, TokenKey};
-use crate::endpoint::Fault;
-use crate::endpoint::channel::{Channel, PROTOCOL};
-use crate::endpoint::message::{Outcome, PAIRING_KEY, PATH, TLS_ONLY};
-use crate::limits::NodeLimits;
-use crate::peer::joining::{self, AnyError};
-use crate::peer::keys::{Caller, Expected, tls_error, with_tls};
+use crate::Fault;
+use crate::channel::{Channel, PROTOCOL};
+use crate::message::{Outcome, PAIRING_KEY, PATH, TLS_ONLY};
 
 /// The time limit for connecting to a program, including the TLS handshake.
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);

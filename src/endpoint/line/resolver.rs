@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use pyql_peer::joining::AnyError;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-
-use crate::peer::joining::AnyError;
 
 /// The reason why an address is not called.
 pub(super) const FORBIDDEN: &str = "its address is not permitted; see pyql.join_rules";

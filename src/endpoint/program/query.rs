@@ -3,27 +3,28 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::NodeLimits;
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_expression::context::constant_context;
+use pyql_parser::parse;
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_planner::pyql::Translation;
+use pyql_planner::statement::Statement;
+use pyql_sqlite::StorageError;
+use pyql_types::Type;
+use pyql_types::id::{ClusterId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
 use super::{Program, pieces};
-use crate::catalog::EngineKind;
-use crate::catalog::schema::Schema;
-use crate::endpoint::calls::Calls;
-use crate::endpoint::fetching::Fetching;
-use crate::endpoint::line::Line;
-use crate::endpoint::reads::Reads;
-use crate::endpoint::user_database::Opened;
-use crate::endpoint::{Fault, Level, Read, ReadError, RowStream};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::apply::constant_context;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::NodeLimits;
-use crate::plan::bind::{self, Binding};
-use crate::plan::parse;
-use crate::plan::pyql::Translation;
-use crate::plan::statement::Statement;
-use crate::types::Type;
-use crate::types::id::{ClusterId, ReplicaId};
+use crate::calls::Calls;
+use crate::fetching::Fetching;
+use crate::line::Line;
+use crate::reads::Reads;
+use crate::user_database::Opened;
+use crate::{Fault, Level, Read, ReadError, RowStream};
 
 impl Program {
     /// The schema of the replica; `None` if the database is no replica.

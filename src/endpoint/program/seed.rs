@@ -3,19 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Arrival, Schema};
+use pyql_existing::Existing;
+use pyql_sqlite::StorageError;
+use pyql_types::digest::Digest;
 use tokio::sync::Mutex;
 
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Arrival, Schema};
-use crate::endpoint::Fault;
-use crate::endpoint::message::{
-    Answer, Content, Outcome, SeedId, SeedPage, SeedRequest, SeedTables,
-};
-use crate::endpoint::user_database::{Seed, UserDatabase};
-use crate::engine::existing::Existing;
-use crate::engine::sqlite::StorageError;
-use crate::runtime::{Instant, Runtime};
-use crate::types::digest::Digest;
+use crate::Fault;
+use crate::message::{Answer, Content, Outcome, SeedId, SeedPage, SeedRequest, SeedTables};
+use crate::user_database::{Seed, UserDatabase};
 
 /// The time after which tables are unlocked if no node asks about them.
 const IDLE_MAX: Duration = Duration::from_secs(30);

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Server;
+use pyql_db_server::recent::Recent;
+use pyql_db_server::snapshot;
+use pyql_db_server::snapshot::Waiting;
+use pyql_executor::connections::Snapshot as Reached;
+use pyql_sqlite::StorageError;
+use pyql_types::fetch::{Found, Wanted};
+use pyql_types::id::TableId;
 
-use crate::catalog::schema::Schema;
-use crate::endpoint::Fault;
-use crate::endpoint::portion::failed;
-use crate::endpoint::reads::{Snapshot, Source};
-use crate::engine::recent::Recent;
-use crate::engine::server::connection::Server;
-use crate::engine::server::snapshot::{self, Waiting};
-use crate::engine::sqlite::StorageError;
-use crate::engine::sqlite::connections::Snapshot as Reached;
-use crate::runtime::Runtime;
-use crate::types::fetch::{Found, Wanted};
-use crate::types::id::TableId;
+use crate::Fault;
+use crate::portion::failed;
+use crate::reads::{Snapshot, Source};
 
 /// The maximum number of idle connections.
 const IDLE_MAX: usize = 4;

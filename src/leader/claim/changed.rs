@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use pyql_types::claim::ClaimKey;
+use pyql_types::id::Index;
+
 use super::key::KeyHash;
 use super::mode::Mode;
-use crate::types::claim::ClaimKey;
-use crate::types::id::Index;
 
 /// The maximum number of changed keys that are stored. If there are more, the
 /// oldest snapshots are invalidated, and their transactions fail with 40001.

@@ -22,20 +22,19 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
-
-use crate::error::{Error, Result, SqlState};
-use crate::runtime::Instant;
-pub use crate::types::claim::{ClaimKey, PRIMARY_KEY};
-use crate::types::id::Index;
 use changed::Changed;
 use key::KeyHash;
 pub use key::Owner;
 pub use mode::Mode;
 use mode::Modes;
 pub use overview::{Claimant, Wait};
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Instant;
+pub use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
+use pyql_types::id::Index;
 use slot::{Holding, Slot, Waiter};
+use tokio::sync::oneshot;
 
 /// All claims of a data cluster.
 #[derive(Default)]

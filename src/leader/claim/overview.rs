@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use pyql_base::runtime::Instant;
+use pyql_types::claim::ClaimKey;
+
 use super::key::{KeyHash, Owner};
 use super::slot::{Holding, Slot};
-use crate::runtime::Instant;
-use crate::types::claim::ClaimKey;
 
 /// The maximum number of blockers that are named for a wait. Holders come first.
 const BLOCKERS_MAX: usize = 16;

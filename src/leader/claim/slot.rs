@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
+use pyql_base::runtime::Instant;
+use pyql_types::claim::ClaimKey;
 use tokio::sync::oneshot;
 
 use super::key::Owner;
 use super::mode::{MODES, Mode, Modes};
-use crate::runtime::Instant;
-use crate::types::claim::ClaimKey;
 
 /// A claimed key.
 ///

@@ -10,10 +10,10 @@
 
 use std::collections::HashMap;
 
-use crate::endpoint::TableHash;
-use crate::types::Row;
-use crate::types::encode::encode_key;
-use crate::types::id::{Index, TableId};
+use pyql_endpoint::TableHash;
+use pyql_types::Row;
+use pyql_types::encode::encode_key;
+use pyql_types::id::{Index, TableId};
 
 /// The number of pieces that are kept, which is enough for 64 million rows.
 const PIECES_MAX: usize = 16_384;
@@ -59,8 +59,9 @@ impl Agreed {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::Value;
+
     use super::*;
-    use crate::types::Value;
 
     #[test]
     fn pieces_are_found_until_their_table_is_cut_otherwise() {

@@ -12,15 +12,14 @@
 //! Only simple batches are prepared: no schema changes, no changes to the state
 //! of a replica, and no transactions in pieces.
 
+use pyql_catalog::ReplicaState;
+use pyql_endpoint::{Apply, DeliveryContent};
+use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
+use pyql_log::LogEntry;
+use pyql_log::command::Command;
 use tokio::sync::watch;
 
 use super::{Member, Replicas};
-use crate::catalog::ReplicaState;
-use crate::endpoint::{Apply, DeliveryContent};
-use crate::host::delivery::DELIVERY_BYTES_MAX;
-use crate::host::delivery::delivery;
-use crate::log::LogEntry;
-use crate::log::command::Command;
 
 impl Replicas {
     /// Asks the replica to prepare the next entry as soon as there is one.

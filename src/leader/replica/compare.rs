@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use pyql_catalog::{Cluster, ReplicaState};
+use pyql_endpoint::{Fault, HashRequest, Subject, TableHash};
+use pyql_log::command::Command;
+use pyql_types::Row;
+use pyql_types::id::{Incarnation, Index, ReplicaId, TableId};
 
 use super::agreed::Piece;
 use super::tally::{Voter, minority};
 use super::{Member, Replicas};
-use crate::catalog::{Cluster, ReplicaState};
-use crate::endpoint::{Fault, HashRequest, Subject, TableHash};
-use crate::log::command::Command;
-use crate::types::Row;
-use crate::types::id::{Incarnation, Index, ReplicaId, TableId};
 
 /// The number of rows in one piece.
 pub(super) const PIECE_ROWS: u64 = 4096;

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::runtime::Instant;
+use pyql_catalog::{Place, Replica, ReplicaState};
+use pyql_endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
+use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
+use pyql_types::id::Index;
+
 use super::void::Poison;
 use super::{Member, Replicas};
-use crate::catalog::{Place, Replica, ReplicaState};
-use crate::endpoint::{Applied, Apply, Delivery, DeliveryContent, Fault, Position, Queries};
-use crate::host::delivery::{DELIVERY_BYTES_MAX, delivery};
-use crate::runtime::Instant;
-use crate::types::id::Index;
 
 /// The interval at which an idle replica gets a delivery without entries, which
 /// renews its lease.
@@ -267,7 +268,7 @@ impl Replicas {
         member: &Member,
         position: &Position,
         replica: &Replica,
-    ) -> crate::error::Result<(Apply, bool)> {
+    ) -> pyql_base::error::Result<(Apply, bool)> {
         let target = *self.log.applied().borrow();
         let after = self.heard(member, position);
         // This must be read after the target, so that it covers every write up
@@ -320,8 +321,8 @@ impl Replicas {
     /// clients wait for its outcomes, and the answers of the other replicas may be lost too.
     fn heard(&self, member: &Member, position: &Position) -> Index {
         let heard = member.status().heard;
-        #[cfg(test)]
-        let heard = heard.filter(|_| !crate::runtime::Rule::Repeat.is_off());
+        #[cfg(any(test, feature = "testing"))]
+        let heard = heard.filter(|_| !pyql_base::runtime::Rule::Repeat.is_off());
         let heard = heard.filter(|(incarnation, index)| {
             let is_kept = index.0.saturating_add(1) >= self.log.first_index().0;
             *incarnation == position.incarnation && is_kept
@@ -342,7 +343,7 @@ impl Replicas {
         &self,
         after: Index,
         target: Index,
-    ) -> crate::error::Result<(Vec<Delivery>, Index)> {
+    ) -> pyql_base::error::Result<(Vec<Delivery>, Index)> {
         let mut deliveries = Vec::new();
         let mut upto = after;
         // If only pieces and entries of other data clusters were read,

@@ -10,24 +10,25 @@
 
 use std::sync::atomic::Ordering;
 
+use pyql_catalog::{Replica, ReplicaState};
+use pyql_types::id::Index;
+
 use super::{Member, Replicas};
-use crate::catalog::{Replica, ReplicaState};
-use crate::types::id::Index;
 
 /// The number of entries that are kept for replicas that are not reachable.
-pub(crate) const AWAY_ENTRIES_MAX: u64 = 16_384;
+pub const AWAY_ENTRIES_MAX: u64 = 16_384;
 
 /// The bytes of the log that are kept for them. Replaying more takes longer
 /// than a copy.
-pub(crate) const AWAY_BYTES_MAX: u64 = 256 << 20;
+pub const AWAY_BYTES_MAX: u64 = 256 << 20;
 
 /// The end of the log, and the part that is kept for replicas that are not
 /// reachable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reach {
-    pub(crate) end: Index,
+pub struct Reach {
+    pub end: Index,
     /// The entries after this index take at most [`AWAY_BYTES_MAX`].
-    pub(crate) bytes_after: Index,
+    pub bytes_after: Index,
 }
 
 impl Reach {
@@ -40,14 +41,14 @@ impl Reach {
 
 impl Replicas {
     /// Lets idle replicas that have not reached an entry advance, so that it can be removed.
-    pub(crate) fn advance_past(&self, index: Index) {
+    pub fn advance_past(&self, index: Index) {
         self.to_pass.fetch_max(index.0, Ordering::Relaxed);
     }
 
     /// The index up to which no replica needs the log. `None` while the
     /// position of an in-sync replica is unknown. `reach` must be read from the
     /// log before the call.
-    pub(crate) fn floor(&self, reach: Reach) -> Option<Index> {
+    pub fn floor(&self, reach: Reach) -> Option<Index> {
         let end = reach.end;
         let Some(definition) = self.definition() else {
             return Some(end);

@@ -14,11 +14,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::Error;
+use pyql_endpoint::{Position, Queries};
+use pyql_types::id::Index;
+
 use super::tally::{Voter, minority};
 use super::{Member, Replicas};
-use crate::endpoint::{Position, Queries};
-use crate::error::Error;
-use crate::types::id::Index;
 
 /// A replica that lacks more entries than this is repaired before it becomes in
 /// sync, so that no write waits for it.
@@ -46,11 +47,11 @@ impl Replicas {
             let kept = |(_, heard): (_, Index)| (position.incarnation, heard.min(position.applied));
             member.update(|status| status.heard = status.heard.map(kept));
         }
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         member.update(|status| {
             status
                 .heard
-                .take_if(|_| crate::runtime::Rule::RepeatAfterRestart.is_off())
+                .take_if(|_| pyql_base::runtime::Rule::RepeatAfterRestart.is_off())
         });
         let status = member.status();
         let replayable = self.reaches(position);

@@ -4,17 +4,17 @@
 
 use std::collections::HashSet;
 
+use pyql_base::error::Result;
+use pyql_catalog::schema::Table;
+use pyql_endpoint::{CopySource, DeliveryContent, Fault};
+use pyql_host::delivery::{DELIVERY_BYTES_MAX, content};
+use pyql_types::Value;
+use pyql_types::difference::Written;
+use pyql_types::encode::encode_key;
+use pyql_types::id::{Index, TableId};
+use pyql_types::write::Write;
+
 use super::{Member, Replicas};
-use crate::catalog::schema::Table;
-use crate::endpoint::{CopySource, DeliveryContent, Fault};
-use crate::error::Result;
-use crate::host::delivery::DELIVERY_BYTES_MAX;
-use crate::host::delivery::content;
-use crate::types::Value;
-use crate::types::difference::Written;
-use crate::types::encode::encode_key;
-use crate::types::id::{Index, TableId};
-use crate::types::write::Write;
 
 /// The maximum number of keys that are collected for one table. With more, the
 /// whole table is treated as written.

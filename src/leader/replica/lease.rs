@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::ReplicaState;
+use pyql_endpoint::{Attempt, Grant, Queries};
+use pyql_log::Log;
+use pyql_types::id::{Index, ReplicaId};
 
 use super::{Member, Replicas};
-use crate::catalog::ReplicaState;
-use crate::endpoint::{Attempt, Grant, Queries};
-use crate::error::{Error, Result};
-use crate::log::Log;
-use crate::runtime::{Instant, Runtime};
-use crate::types::id::{Index, ReplicaId};
 
 /// The duration of a lease, from the time at which the replica asked for it.
 pub const LEASE: Duration = Duration::from_millis(500);
@@ -109,8 +109,8 @@ impl Leadership {
     /// Whether the last proof is so recent that no other node can have been elected since.
     fn is_proven(&self) -> bool {
         let until = self.proven_until.load(Ordering::Acquire);
-        #[cfg(test)]
-        if until > 0 && crate::runtime::Rule::FreshProof.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if until > 0 && pyql_base::runtime::Rule::FreshProof.is_off() {
             return true;
         }
         nanoseconds(self.runtime.now()) < until
@@ -252,8 +252,8 @@ impl Replicas {
 
     /// Whether a replica may still have a lease of an earlier leader.
     pub(super) fn may_have_earlier_lease(&self, now: Instant) -> bool {
-        #[cfg(test)]
-        if crate::runtime::Rule::EarlierLease.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::EarlierLease.is_off() {
             return false;
         }
         self.log

@@ -9,16 +9,16 @@
 mod agreed;
 mod ahead_of_log;
 mod compare;
-pub mod deliver;
-pub(crate) mod floor;
+pub(crate) mod deliver;
+pub mod floor;
 mod incarnation;
 mod kept;
 pub mod lease;
 mod outcome;
 mod progress;
-pub mod repair;
+pub(crate) mod repair;
 mod rest;
-pub mod tally;
+pub(crate) mod tally;
 mod verify;
 mod void;
 
@@ -26,36 +26,36 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use agreed::Agreed;
 use arc_swap::ArcSwap;
+use lease::Leadership;
+pub use outcome::{Effect, Stored};
 use parking_lot::Mutex;
+pub use progress::{Pace, Progress};
+use pyql_base::metrics::Metrics;
+use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
+use pyql_endpoint::shared_index::SharedIndex;
+use pyql_endpoint::{Endpoint, Position, Queries, Stamp};
+use pyql_log::Log;
+use pyql_log::command::Command;
+use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
+use pyql_types::write::Outcome;
+use tally::{Tally, Voter};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::recurring::Recurring;
-use crate::catalog::{Cluster, Counters, Replica, ReplicaState, Settled};
-use crate::endpoint::shared_index::SharedIndex;
-use crate::endpoint::{Endpoint, Position, Queries, Stamp};
-use crate::log::Log;
-use crate::log::command::Command;
-use crate::metrics::Metrics;
-use crate::runtime::{Instant, Runtime, TaskSet};
-use crate::types::id::{ClusterId, Incarnation, Index, ReplicaId, TransactionId};
-use crate::types::write::Outcome;
-use agreed::Agreed;
-use lease::Leadership;
-pub use outcome::{Effect, Stored};
-pub use progress::{Pace, Progress};
-use tally::{Tally, Voter};
 
 /// All replicas of one data cluster, on the node that leads.
 pub struct Replicas {
-    pub(crate) runtime: Runtime,
+    pub runtime: Runtime,
     /// The time at which this object was created.
     opened: Instant,
-    pub(crate) log: Arc<Log>,
-    pub(crate) cluster: ClusterId,
-    pub(crate) leadership: Arc<Leadership>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub log: Arc<Log>,
+    pub cluster: ClusterId,
+    pub leadership: Arc<Leadership>,
+    pub metrics: Arc<Metrics>,
     /// Replaced as a whole when a replica is added, since every read uses it.
     members: ArcSwap<BTreeMap<ReplicaId, Arc<Member>>>,
     tally: Mutex<Tally>,
@@ -189,7 +189,7 @@ impl Member {
         self.status.lock().clone()
     }
 
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
+    pub fn update<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {
         let mut status = self.status.lock();
         let changed = change(&mut status);
         let incarnation = status.position.as_ref().map_or(0, |it| it.incarnation.0);
@@ -350,7 +350,7 @@ impl Replicas {
             .with_state(|it| it.catalog.cluster(self.cluster).cloned())
     }
 
-    pub(crate) fn replica(&self, id: ReplicaId) -> Option<Replica> {
+    pub fn replica(&self, id: ReplicaId) -> Option<Replica> {
         self.definition()?.replicas.get(&id).cloned()
     }
 
@@ -362,8 +362,8 @@ impl Replicas {
     /// The index that a replica must have applied for a write to be evaluated on it. Writes of
     /// earlier leaders have no claims here, and may not be stable yet.
     pub fn unclaimed(&self) -> Index {
-        #[cfg(test)]
-        if crate::runtime::Rule::Unclaimed.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::Unclaimed.is_off() {
             return self.stable();
         }
         self.stable().max(self.log.opening().unwrap_or_default())
@@ -419,7 +419,7 @@ impl Replicas {
     }
 
     /// Sends the outcome of a transaction to the request that waits for it.
-    pub(crate) fn answer(&self, index: Index, outcome: Outcome) {
+    pub fn answer(&self, index: Index, outcome: Outcome) {
         if let Some(waiter) = self.waiters.lock().remove(&outcome.id) {
             let _ = waiter.answer.send((index, outcome));
         }
@@ -454,7 +454,7 @@ impl Replicas {
     }
 
     /// Ends all waiting requests, because the data cluster was dropped.
-    pub(crate) fn abandon(&self) {
+    pub fn abandon(&self) {
         self.waiters.lock().clear();
     }
 
@@ -542,7 +542,7 @@ impl Replicas {
 
     /// Starts a task that takes a replica out of sync, unless there is one
     /// already.
-    pub(crate) fn start_taking_out(self: &Arc<Self>, id: ReplicaId, reason: &str, vote: bool) {
+    pub fn start_taking_out(self: &Arc<Self>, id: ReplicaId, reason: &str, vote: bool) {
         let Some(member) = self.member(id) else {
             return;
         };
@@ -563,12 +563,7 @@ impl Replicas {
 
     /// Logs that a replica is out of sync and waits until its lease has
     /// expired. Returns `false` if it is the last one, which stays in sync.
-    pub(crate) async fn take_out(
-        self: &Arc<Self>,
-        member: &Member,
-        reason: String,
-        vote: bool,
-    ) -> bool {
+    pub async fn take_out(self: &Arc<Self>, member: &Member, reason: String, vote: bool) -> bool {
         let is_last = self.definition().is_none_or(|definition| {
             let mut in_sync = definition.in_sync();
             in_sync.all(|replica| replica.id == member.id)

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_endpoint::{Apply, Queries};
+use pyql_host::delivery::delivery;
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::write::Outcome;
 use serde::{Deserialize, Serialize};
 
 use super::Replicas;
-use crate::endpoint::{Apply, Queries};
-use crate::error::{Error, Result, SqlState};
-use crate::host::delivery::delivery;
-use crate::types::id::{Index, TransactionId};
-use crate::types::write::Outcome;
 
 /// The time limit for all replicas in sync to apply the transaction.
 const STABLE_MAX: Duration = Duration::from_secs(10);

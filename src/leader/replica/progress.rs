@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use pyql_base::runtime::Instant;
+use pyql_endpoint::Copied;
+use pyql_types::id::Index;
+
 use super::{Member, Replicas};
-use crate::endpoint::Copied;
-use crate::runtime::Instant;
-use crate::types::id::Index;
 
 /// The phase of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_catalog::{Place, Replica, ReplicaState};
+use pyql_endpoint::{Fault, Position};
+use pyql_types::id::Index;
+
 use super::progress::Phase;
 use super::{Member, Replicas, RowCheck};
-use crate::catalog::{Place, Replica, ReplicaState};
-use crate::endpoint::{Fault, Position};
-use crate::types::id::Index;
 
 /// The pause after a failed repair.
 const REPAIR_RETRY: Duration = Duration::from_millis(500);
@@ -285,8 +286,8 @@ impl Replicas {
     /// voided, and then the replica could not take the place of the others. `None` if it is in
     /// sync, or those that are cannot go on.
     pub(super) fn catch_up_limit(&self, member: &Member, replica: &Replica) -> Option<Index> {
-        #[cfg(test)]
-        if crate::runtime::Rule::CatchUpLimit.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::CatchUpLimit.is_off() {
             return None;
         }
         if replica.state == ReplicaState::InSync

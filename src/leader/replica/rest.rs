@@ -8,10 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::runtime::{Instant, idle_pause};
+use pyql_catalog::Cluster;
 use tokio::sync::watch;
-
-use crate::catalog::Cluster;
-use crate::runtime::{Instant, idle_pause};
 
 /// The time without use after which a data cluster rests.
 const UNUSED_MAX: Duration = Duration::from_secs(5);

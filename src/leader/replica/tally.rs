@@ -8,16 +8,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::{EngineKind, Replica};
-use crate::types::id::{Index, ReplicaId};
-use crate::types::write::Outcome;
+use pyql_catalog::{EngineKind, Replica};
+use pyql_types::id::{Index, ReplicaId};
+use pyql_types::write::Outcome;
 
 /// The number of indexes for which chain hashes are stored.
 const CHAINS_KEPT: usize = 64;
 
 /// A replica whose vote is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Voter {
+pub(crate) struct Voter {
     pub replica: ReplicaId,
     pub applied: Index,
     /// Whether it notices every write of another program, as a file does. Such a replica
@@ -28,7 +28,7 @@ pub struct Voter {
 }
 
 impl Voter {
-    pub fn of(replica: &Replica, applied: Index) -> Voter {
+    pub(crate) fn of(replica: &Replica, applied: Index) -> Voter {
         Voter {
             replica: replica.id,
             applied,
@@ -40,7 +40,7 @@ impl Voter {
 
 /// The result of counting the votes.
 #[derive(Debug, Default, PartialEq)]
-pub struct Decision {
+pub(crate) struct Decision {
     /// The entries on which all voters agree, in order.
     pub settled: Vec<(Index, Vec<Outcome>)>,
     /// The replicas whose outcomes or chain hashes differ from those of the
@@ -53,7 +53,7 @@ pub struct Decision {
 
 /// The reported outcomes and chain hashes that are not decided yet.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub(crate) struct Tally {
     entries: BTreeMap<Index, Vec<(ReplicaId, Vec<Outcome>)>>,
     chains: BTreeMap<Index, Vec<(ReplicaId, u128)>>,
     settled_chain: Index,
@@ -62,14 +62,14 @@ pub struct Tally {
 impl Tally {
     /// Stores the outcomes of an entry on a replica. They replace an earlier
     /// report.
-    pub fn report(&mut self, replica: ReplicaId, index: Index, outcomes: Vec<Outcome>) {
+    pub(crate) fn report(&mut self, replica: ReplicaId, index: Index, outcomes: Vec<Outcome>) {
         let reports = self.entries.entry(index).or_default();
         reports.retain(|(other, _)| *other != replica);
         reports.push((replica, outcomes));
     }
 
     /// Stores the chain hash of a replica at an index.
-    pub fn chain(&mut self, replica: ReplicaId, index: Index, chain: u128) {
+    pub(crate) fn chain(&mut self, replica: ReplicaId, index: Index, chain: u128) {
         if index < self.settled_chain {
             return;
         }
@@ -82,7 +82,7 @@ impl Tally {
     }
 
     /// Removes all reports of a replica that is being repaired.
-    pub fn forget(&mut self, replica: ReplicaId) {
+    pub(crate) fn forget(&mut self, replica: ReplicaId) {
         for reports in self.entries.values_mut() {
             reports.retain(|(other, _)| *other != replica);
         }
@@ -94,7 +94,7 @@ impl Tally {
     /// Whether the chain hash of a replica agrees with that of the others at
     /// the last index at which both are known. `None` if there is no such
     /// index.
-    pub fn compare(&self, replica: ReplicaId, others: &[ReplicaId]) -> Option<bool> {
+    pub(crate) fn compare(&self, replica: ReplicaId, others: &[ReplicaId]) -> Option<bool> {
         self.chains.values().rev().find_map(|chains| {
             let of = |id: ReplicaId| chains.iter().find(|(other, _)| *other == id);
             let (_, own) = of(replica)?;
@@ -108,7 +108,7 @@ impl Tally {
 
     /// Decides all entries that every voter has applied. `hold` is the applied
     /// index of a replica that is being taken out but may still answer reads.
-    pub fn decide(&mut self, voters: &[Voter], hold: Option<Index>) -> Decision {
+    pub(crate) fn decide(&mut self, voters: &[Voter], hold: Option<Index>) -> Decision {
         let mut decision = Decision::default();
         let applied = voters.iter().map(|voter| voter.applied);
         let Some(reached) = applied.chain(hold.filter(|_| !voters.is_empty())).min() else {
@@ -219,9 +219,10 @@ fn agree(a: &[Outcome], b: &[Outcome]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::id::{Boot, NodeId, TransactionId};
+    use pyql_types::write::{Applied, Failure, RowHash};
+
     use super::*;
-    use crate::types::id::{Boot, NodeId, TransactionId};
-    use crate::types::write::{Applied, Failure, RowHash};
 
     fn voters(applied: [u64; 3]) -> Vec<Voter> {
         let voter = |(place, applied)| Voter {

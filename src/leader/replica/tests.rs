@@ -5,10 +5,11 @@ mod bench;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bench::{Bench, Ills, simulate};
+use pyql_types::id::SchemaVersion;
+
 use super::floor::Reach;
 use super::*;
-use crate::types::id::SchemaVersion;
-use bench::{Bench, Ills, simulate};
 
 #[test]
 fn slow_and_silent_replicas_leave_and_come_back() {

@@ -17,12 +17,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::runtime::Instant;
+use pyql_endpoint::Subject;
+use pyql_types::Row;
+use pyql_types::id::{Index, TableId};
+
 use super::compare::{Compare, Compared, Loser, PIECE_ROWS};
 use super::{Member, Replicas, RowCheck};
-use crate::endpoint::Subject;
-use crate::runtime::Instant;
-use crate::types::Row;
-use crate::types::id::{Index, TableId};
 
 /// The pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(5);

@@ -7,12 +7,13 @@
 
 use std::time::Duration;
 
+use pyql_base::error::SqlState;
+use pyql_endpoint::{Apply, DeliveryContent, Position};
+use pyql_log::command::Command;
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::write::{Failure, Outcome};
+
 use super::{Member, Replicas};
-use crate::endpoint::{Apply, DeliveryContent, Position};
-use crate::error::SqlState;
-use crate::log::command::Command;
-use crate::types::id::{Index, TransactionId};
-use crate::types::write::{Failure, Outcome};
 
 /// The number of times that the last replica refuses an entry before it is voided.
 const REFUSALS_MAX: u32 = 4;
@@ -38,8 +39,8 @@ impl Replicas {
     /// Whether a replica that is not in sync may have applied a transaction before it was
     /// voided. Rarely, it has only stopped there after it skipped the transaction.
     pub(super) fn may_contain_voided(&self, position: &Position) -> bool {
-        #[cfg(test)]
-        if crate::runtime::Rule::VoidSpan.is_off() {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::VoidSpan.is_off() {
             return false;
         }
         let definition = self.definition();

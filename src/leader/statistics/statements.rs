@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_system::statistics::StatementCounts;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::system::statistics::StatementCounts;
 
 /// The maximum number of statements. Beyond it, the tenth with the fewest calls is forgotten.
 const STATEMENTS_MAX: usize = 5000;

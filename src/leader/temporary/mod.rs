@@ -14,24 +14,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_base::limits::Limits;
+use pyql_catalog::Counter;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::temporary::OnCommit;
+use pyql_expression::context::Context;
+use pyql_planner::constraints::Rules;
+use pyql_types::id::{ObjectId, SchemaVersion, TableId};
+use pyql_types::overlay::TemporaryRows;
+use pyql_types::value::{Row, Value};
+use snapshot::{Snapshot, Tables, missing};
+use store::{Counted, Store};
+pub use table::TemporaryTable;
 
 use super::cluster::DataCluster;
 use super::conversion::TableConversion;
 use super::sequence::Counters;
-use crate::catalog::Counter;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Schema, Table};
-use crate::catalog::temporary::OnCommit;
-use crate::error::Result;
-use crate::limits::Limits;
-use crate::plan::constraints::Rules;
-use crate::plan::context::Context;
-use crate::types::id::{ObjectId, SchemaVersion, TableId};
-use crate::types::overlay::TemporaryRows;
-use crate::types::value::{Row, Value};
-use snapshot::{Snapshot, Tables, missing};
-use store::{Counted, Store};
-pub use table::TemporaryTable;
 
 /// The approximate memory that the definition of a relation or column takes.
 const DEFINITION_BYTES: usize = 512;

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::TableId;
+use pyql_types::overlay::{FoundRows, Search, TemporaryRows};
 
 use super::table::TemporaryTable;
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::TableId;
-use crate::types::overlay::{FoundRows, Search, TemporaryRows};
 
 /// An index is built when lookups have read a table so many times in vain.
 const SCANS_BEFORE_INDEX: u64 = 4;

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Kept, Limits, TemporaryFile};
 
-use crate::error::{Error, Result, SqlState};
-use crate::leader::cluster::DataCluster;
-use crate::limits::{Kept, Limits, TemporaryFile};
+use crate::cluster::DataCluster;
 
 /// Temporary tables keep so many times as much in memory as a transaction does.
 const MEMORY_FACTOR: usize = 4;

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::spend;
+use pyql_catalog::schema::{IndexKey, Table};
+use pyql_catalog::temporary::OnCommit;
+use pyql_expression::context::Context;
+use pyql_planner::constraints::{Rules, UniqueKey};
+use pyql_types::claim::ClaimKey;
+use pyql_types::compare::compare;
+use pyql_types::overlay::{FoundRows, Search};
+use pyql_types::value::{Row, Value};
+
 use super::store::Store;
 use super::tree::{Entry, Tree};
-use crate::catalog::schema::{IndexKey, Table};
-use crate::catalog::temporary::OnCommit;
-use crate::error::{Error, Result};
-use crate::leader::conversion::TableConversion;
-use crate::limits::spend;
-use crate::plan::constraints::{Rules, UniqueKey};
-use crate::plan::context::Context;
-use crate::types::claim::ClaimKey;
-use crate::types::compare::compare;
-use crate::types::overlay::{FoundRows, Search};
-use crate::types::value::{Row, Value};
+use crate::conversion::TableConversion;
 
 /// The work that reading one row counts as.
 const ROW_UNITS: usize = 64;
@@ -95,7 +96,7 @@ impl TemporaryTable {
                 Some(it) => it.row(&row?, number)?,
                 None => row?,
             };
-            crate::limits::scope::spend(crate::types::row_bytes(&row) / 8)?;
+            pyql_base::limits::scope::spend(pyql_types::row_bytes(&row) / 8)?;
             if let Some(key) = altered.taken_key(&row)? {
                 return Err(rules.duplicate(&key, context));
             }
@@ -115,7 +116,7 @@ impl TemporaryTable {
             store.make_room(|| index.tree.spill())?;
         }
         // Comparisons give wrong results once the statement must end.
-        crate::limits::scope::check()?;
+        pyql_base::limits::scope::check()?;
         let mut table = self.clone();
         table.indexes.push(index);
         Ok(table)

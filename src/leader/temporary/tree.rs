@@ -7,11 +7,12 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use pyql_base::error::Result;
+use pyql_types::compare::compare;
+use pyql_types::encode;
+use pyql_types::value::{Value, row_bytes};
+
 use super::store::{Counted, Page, Store};
-use crate::error::Result;
-use crate::types::compare::compare;
-use crate::types::encode;
-use crate::types::value::{Value, row_bytes};
 
 /// The maximum number of entries or children of a node.
 const WIDTH_MAX: usize = 32;

@@ -1,18 +1,18 @@
 //! COMMIT: logs the changes of a transaction.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::{SchemaChange, SchemaStep};
+use pyql_log::command::{PieceList, SchemaEntry};
+use pyql_parser::command::Isolation;
+use pyql_types::id::Index;
+use pyql_types::write::Write;
 use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
-use crate::catalog::change::{SchemaChange, SchemaStep};
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::{ClaimKey, Held, Mode};
-use crate::leader::order::{Completed, Content, Order, ReadSet};
-use crate::leader::refused::Refused;
-use crate::leader::submit::submit;
-use crate::log::command::{PieceList, SchemaEntry};
-use crate::plan::statement::Isolation;
-use crate::types::id::Index;
-use crate::types::write::Write;
+use crate::claim::{ClaimKey, Held, Mode};
+use crate::order::{Completed, Content, Order, ReadSet};
+use crate::refused::Refused;
+use crate::submit::submit;
 
 impl OpenTransaction {
     /// Logs the changes and waits until every in-sync replica has applied them.

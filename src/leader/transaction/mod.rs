@@ -6,12 +6,19 @@
 //! them at once.
 
 mod commit;
-pub use commit::cannot_prepare;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use commit::cannot_prepare;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Kept;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{Overlay, SnapshotId};
+use pyql_parser::command::Isolation;
+use pyql_types::id::{Index, SchemaVersion, TableId, UserId};
+use pyql_types::receipt::Receipt;
 use tokio_util::sync::CancellationToken;
 
 use super::chosen::Chosen;
@@ -24,14 +31,6 @@ use super::replica::Member;
 use super::sequence::OwnSequences;
 use super::temporary::{Objects, Temporary, Uncommitted};
 use super::written::Written;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::Schema;
-use crate::endpoint::{Overlay, SnapshotId};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::Kept;
-use crate::plan::statement::Isolation;
-use crate::types::id::{Index, SchemaVersion, TableId, UserId};
-use crate::types::receipt::Receipt;
 
 /// A transaction that has not ended yet.
 pub struct OpenTransaction {

@@ -15,25 +15,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Limits, TemporaryFile};
+use pyql_endpoint::Overlay;
+use pyql_log::command::PieceList;
+use pyql_planner::constraints::Rules;
+use pyql_sqlite::scratch::Scratch;
+use pyql_types::id::{Index, TableId, TransactionId};
+use pyql_types::overlay::Spilled;
+use pyql_types::piece::Piece;
+use pyql_types::write::RowHash;
+use pyql_types::{Row, Value, encode, piece};
 use tokio::sync::oneshot;
 
 use super::changes::Changes;
-use crate::endpoint::Overlay;
-use crate::engine::sqlite::scratch::Scratch;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::claim::ClaimKey;
-use crate::leader::cluster::DataCluster;
-use crate::leader::conversion::{SchemaChangeEffects, TableConversion};
-use crate::leader::order::Completed;
-use crate::leader::pieces::{abandon, log_piece};
-use crate::limits::{Limits, TemporaryFile};
-use crate::log::command::PieceList;
-use crate::plan::constraints::Rules;
-use crate::types::id::{Index, TableId, TransactionId};
-use crate::types::overlay::Spilled;
-use crate::types::piece::{self, Piece};
-use crate::types::write::RowHash;
-use crate::types::{Row, Value, encode};
+use crate::claim::ClaimKey;
+use crate::cluster::DataCluster;
+use crate::conversion::{SchemaChangeEffects, TableConversion};
+use crate::order::Completed;
+use crate::pieces::{abandon, log_piece};
 
 /// The approximate size of a piece.
 const PIECE_BYTES: usize = 512 << 10;

@@ -6,10 +6,10 @@
 
 use std::collections::HashSet;
 
-use crate::types::id::TableId;
-use crate::types::value::estimated_bytes;
-use crate::types::write::{RowChange, RowHash, Write};
-use crate::types::{Row, Value, encode};
+use pyql_types::id::TableId;
+use pyql_types::value::estimated_bytes;
+use pyql_types::write::{RowChange, RowHash, Write};
+use pyql_types::{Row, Value, encode};
 
 /// The approximate size of a change in addition to its values.
 const CHANGE_OVERHEAD: usize = 24;
@@ -228,8 +228,9 @@ fn runs(
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::piece;
+
     use super::*;
-    use crate::types::piece;
 
     const T: TableId = TableId(1);
 

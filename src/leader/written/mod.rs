@@ -15,18 +15,19 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use bulk::Bulk;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_endpoint::{Overlay, OverlayRow, OverlayTable};
+use pyql_planner::constraints::{Rules, UniqueKey};
+use pyql_types::id::TableId;
+use pyql_types::value::estimated_bytes;
+use pyql_types::write::{RowChange, RowHash, Write};
+use pyql_types::{Row, Value, compare, encode};
+
 use super::claim::ClaimKey;
 use super::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
 use super::temporary::Temporary;
-use crate::catalog::schema::Table;
-use crate::endpoint::{Overlay, OverlayRow, OverlayTable};
-use crate::error::{Error, Result, SqlState};
-use crate::plan::constraints::{Rules, UniqueKey};
-use crate::types::id::TableId;
-use crate::types::value::estimated_bytes;
-use crate::types::write::{RowChange, RowHash, Write};
-use crate::types::{Row, Value, compare, encode};
-use bulk::Bulk;
 
 /// The approximate maximum size of an open transaction in memory if its rows
 /// cannot be moved to a file.

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::super::command::{Answer, Command};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::joins::Joins;
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Cluster, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
+use pyql_types::id::{ClusterId, Index, ReplicaId, UserId};
+
 use super::{Machine, no_cluster};
-use crate::catalog::joins::Joins;
-use crate::catalog::schema::Schema;
-use crate::catalog::{Cluster, Place, Replica, ReplicaState, SYSTEM_CLUSTER, User, UserKind};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, Index, ReplicaId, UserId};
+use crate::command::{Answer, Command};
 
 /// The number of lost votes that are stored for a replica. Three within an hour
 /// bar it.

@@ -17,6 +17,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Catalog, Cluster, SchemaUndo, Settled};
+use pyql_types::id::{
+    Boot, ClusterId, Index, NodeId, ObjectId, SchemaVersion, Term, TransactionId,
+};
+use pyql_types::piece::Piece;
 use serde::{Deserialize, Serialize};
 
 pub use self::receipts::LoggedReceipt;
@@ -24,13 +31,6 @@ pub(super) use self::receipts::Receipts;
 use self::recent::{Recent, Seen};
 pub use self::signals::Signals;
 use super::command::{Answer, Batch, Command, PieceEntry, PieceList, SchemaEntry};
-use crate::catalog::schema::Schema;
-use crate::catalog::{Catalog, Cluster, SchemaUndo, Settled};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{
-    Boot, ClusterId, Index, NodeId, ObjectId, SchemaVersion, Term, TransactionId,
-};
-use crate::types::piece::Piece;
 
 /// The number of reverted schema versions that are stored for each data
 /// cluster. Entries that were written with such a version follow it closely.
@@ -115,8 +115,8 @@ impl Machine {
         self.applied = index;
         self.term = term;
         let newest = self.opening.map(|opening| opening.index);
-        #[cfg(test)]
-        let opening = opening.filter(|_| !crate::runtime::Rule::Fence.is_off());
+        #[cfg(any(test, feature = "testing"))]
+        let opening = opening.filter(|_| !pyql_base::runtime::Rule::Fence.is_off());
         let result = match command {
             None => Ok(Answer::default()),
             Some(command) if opening.is_some() && opening != newest => {

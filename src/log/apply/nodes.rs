@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::super::command::Command;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::{Epoch, SKIPPED_IDS};
+use pyql_catalog::{Node, Place, ReplicaState};
+use pyql_types::id::{ClusterId, Index, NodeId};
+
 use super::Machine;
-use crate::catalog::group::{Epoch, SKIPPED_IDS};
-use crate::catalog::{Node, Place, ReplicaState};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, Index, NodeId};
+use crate::command::Command;
 
 impl Machine {
     pub(super) fn add_node(&mut self, index: Index, command: &Command) -> Result<()> {

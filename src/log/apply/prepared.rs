@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::two_phase::{Phase, PreparedTransaction, Step};
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::{Index, TransactionId};
-use crate::types::two_phase::{Phase, PreparedTransaction, Step};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Prepared {
@@ -55,8 +54,9 @@ impl Prepared {
 
 #[cfg(test)]
 mod tests {
+    use pyql_types::id::{Boot, NodeId, UserId};
+
     use super::*;
-    use crate::types::id::{Boot, NodeId, UserId};
 
     fn id(number: u64) -> TransactionId {
         TransactionId {

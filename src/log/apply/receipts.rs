@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_types::id::{Boot, ClusterId, Index, NodeId, TransactionId};
+use pyql_types::receipt::{Receipt, Relayed};
 use serde::{Deserialize, Serialize};
 
 use super::signals::Signals;
-use crate::types::id::{Boot, ClusterId, Index, NodeId, TransactionId};
-use crate::types::receipt::{Receipt, Relayed};
 
 /// The number of relayed sessions whose last receipt is kept.
 const SESSIONS_MAX: usize = 16_384;
@@ -49,7 +49,7 @@ impl LoggedReceipt {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::log) struct Receipts {
+pub(crate) struct Receipts {
     sessions: Newest<u64>,
     clients: BTreeMap<ClusterId, Newest<u128>>,
     /// Whether the leader logs receipts. Older versions do not.
@@ -75,30 +75,22 @@ struct Newest<K: Ord> {
 }
 
 impl Receipts {
-    pub(in crate::log) fn of_client(
-        &self,
-        cluster: ClusterId,
-        request: u128,
-    ) -> Option<LoggedReceipt> {
+    pub(crate) fn of_client(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
         self.clients.get(&cluster)?.by_key.get(&request).cloned()
     }
 
     /// The last receipt of a session; `None` if it is unknown whether it has one after `since`.
-    pub(in crate::log) fn of_session(
-        &self,
-        session: u64,
-        since: Index,
-    ) -> Option<Option<LoggedReceipt>> {
+    pub(crate) fn of_session(&self, session: u64, since: Index) -> Option<Option<LoggedReceipt>> {
         let found = self.sessions.by_key.get(&session).cloned();
         (self.are_logged && (found.is_some() || since >= self.sessions.forgotten)).then_some(found)
     }
 
     /// Whether every request for which the catalog was changed after an entry has a receipt.
-    pub(in crate::log) fn cover_catalog_after(&self, since: Index) -> bool {
+    pub(crate) fn cover_catalog_after(&self, since: Index) -> bool {
         self.catalog_since.is_some_and(|it| it <= since)
     }
 
-    pub(in crate::log) fn with_signals<T>(
+    pub(crate) fn with_signals<T>(
         &self,
         cluster: ClusterId,
         read: impl FnOnce(&Signals) -> T,
@@ -168,7 +160,7 @@ impl Receipts {
         }
     }
 
-    pub(in crate::log) fn note_catalog_change(&mut self, index: Index, request: Relayed) {
+    pub(crate) fn note_catalog_change(&mut self, index: Index, request: Relayed) {
         let logged = LoggedReceipt {
             index,
             transaction: NO_TRANSACTION,

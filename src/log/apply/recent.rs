@@ -8,9 +8,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use pyql_types::id::{Boot, Index, NodeId, TransactionId};
 use serde::{Deserialize, Serialize};
-
-use crate::types::id::{Boot, Index, NodeId, TransactionId};
 
 /// The number of entries that the memory covers.
 pub(super) const WINDOW: u64 = 16_384;

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::User;
+use pyql_catalog::actor::memberships;
+use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::role::{Granted, RoleChange};
+use pyql_types::id::{ClusterId, UserId};
+
 use super::{Machine, no_cluster};
-use crate::catalog::User;
-use crate::catalog::actor::memberships;
-use crate::catalog::privilege::{Privileges, Role};
-use crate::catalog::role::{Granted, RoleChange};
-use crate::error::{Error, Result, SqlState};
-use crate::types::id::{ClusterId, UserId};
 
 impl Machine {
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<()> {
@@ -113,7 +114,7 @@ impl Machine {
         }
     }
 
-    /// Computes [`crate::catalog::Cluster::guests`] again.
+    /// Computes [`pyql_catalog::Cluster::guests`] again.
     pub(super) fn admit_guests(&mut self) {
         let users = self.catalog.users.clone();
         let members = users.values().filter(|it| !it.options.member_of.is_empty());

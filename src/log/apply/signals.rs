@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_types::id::{Index, TransactionId};
+use pyql_types::signal::{HeldLock, Notification, Signal, Turn};
 use serde::{Deserialize, Serialize};
 
 use super::prepared::Prepared;
-use crate::types::id::{Index, TransactionId};
-use crate::types::signal::{HeldLock, Notification, Signal, Turn};
 
 /// The size of the notifications that are kept for listeners that change their leader.
 const NOTIFICATION_BYTES_MAX: usize = 4 << 20;

@@ -2,11 +2,11 @@
 //! snapshots.
 
 use proptest::prelude::*;
+use pyql_catalog::{Counter, Place, ReplicaState, UserKind};
+use pyql_types::id::{Incarnation, ObjectId, ReplicaId, SchemaVersion, UserId};
 
 use super::*;
-use crate::catalog::{Counter, Place, ReplicaState, UserKind};
-use crate::log::codec;
-use crate::types::id::{Incarnation, ObjectId, ReplicaId, SchemaVersion, UserId};
+use crate::codec;
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(100));
 const OWNER: UserId = user(1);
@@ -59,7 +59,7 @@ fn replica(number: u64, state: ReplicaState) -> Command {
 }
 
 fn batch(numbers: &[u64]) -> Batch {
-    let transaction = |number: &u64| crate::types::write::Transaction {
+    let transaction = |number: &u64| pyql_types::write::Transaction {
         id: id(*number),
         writes: Vec::new(),
     };
@@ -297,13 +297,13 @@ fn counters_and_settled_chains_are_stored() {
 
 #[test]
 fn a_schema_change_applies_once_and_to_one_version() {
-    use crate::catalog::change::SchemaChange;
-    use crate::catalog::schema::Sequence;
+    use pyql_catalog::change::SchemaChange;
+    use pyql_catalog::schema::Sequence;
     let sequence = |number| Sequence {
         namespace: Default::default(),
         id: ObjectId(number),
         name: format!("s{number}"),
-        ty: crate::types::Type::Int8,
+        ty: pyql_types::Type::Int8,
         start: 1,
         increment: 1,
         min: 1,
@@ -331,7 +331,7 @@ fn a_schema_change_applies_once_and_to_one_version() {
         }))
     };
     let create = |number| vec![SchemaChange::CreateSequence(sequence(number))];
-    let first = crate::catalog::schema::FIRST_USER_OID;
+    let first = pyql_catalog::schema::FIRST_USER_OID;
     let mut run = Run::ready();
     let made = entry(1, 0, create(first));
     assert_eq!(run.apply(&made), Answer::default());

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use pyql_vfs::{gather, wal_index};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
-use super::super::codec;
-use crate::engine::sqlite::{gather, wal_index};
+use crate::codec;
 
 /// `PRAGMA application_id`, which identifies the file as a log of pyql.
 const APPLICATION_ID: i32 = 0x7079_716c;

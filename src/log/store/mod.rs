@@ -21,6 +21,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use pyql_base::runtime::{DirectoryLock, Disk, Runtime, Worker};
+use pyql_vfs::wal_index::reading;
 use rusqlite::Connection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,8 +35,6 @@ use self::writer::{Done, Job, Removal};
 use super::codec;
 use super::disk_space::Room;
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
-use crate::engine::sqlite::wal_index::reading;
-use crate::runtime::{DirectoryLock, Disk, Runtime, Worker};
 
 /// The name of the database in the log's directory.
 const FILE: &str = "log.db";

@@ -7,10 +7,10 @@ use std::ops::{Bound, RangeBounds};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 
-use super::super::raft::{Entry, Group, LogId, StorageError, Vote};
 use super::database::{Change, Key};
 use super::writer::{Done, Job};
 use super::{Progress, Store, encode, meta};
+use crate::raft::{Entry, Group, LogId, StorageError, Vote};
 
 /// The maximum size of the entries in one message to a follower; a single entry
 /// may be larger.

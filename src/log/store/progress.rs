@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::raft::{LogId, Vote};
+use crate::raft::{LogId, Vote};
 
 /// The latest leader or candidate that a node has accepted, and the last entry of that leader.
 ///
 /// It never decreases, not even by a crash: entries are only replaced after a later vote was stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::log) struct Progress {
+pub(crate) struct Progress {
     term: u64,
     leader: u64,
     index: u64,

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::super::command::Command;
-use super::super::raft::Entry;
+use crate::command::Command;
+use crate::raft::Entry;
 
 /// The maximum size of the entries in memory. Only entries that are not on disk
 /// yet may exceed it.
@@ -98,7 +98,7 @@ impl Tail {
 /// How often the bytes of an entry are in memory. Pieces are in memory twice:
 /// encoded and decoded.
 fn copies(entry: &Entry) -> usize {
-    match super::super::state_machine::command(entry).map(Arc::as_ref) {
+    match crate::state_machine::command(entry).map(Arc::as_ref) {
         Some(Command::Piece(_)) => 2,
         _ => 1,
     }

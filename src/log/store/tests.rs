@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::testing::{StoreBuilder, Suite, blank_ent};
 
 use super::*;
-use crate::log::state_machine::StateMachine;
+use crate::state_machine::StateMachine;
 
 const IDENTITY: Identity = Identity {
     group: uuid::Uuid::nil(),
@@ -19,10 +19,10 @@ fn any(stored: Option<Identity>) -> Result<Identity, String> {
 
 struct Builder;
 
-impl StoreBuilder<super::super::raft::Group, Store, StateMachine, tempfile::TempDir> for Builder {
+impl StoreBuilder<crate::raft::Group, Store, StateMachine, tempfile::TempDir> for Builder {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, Store, StateMachine), super::super::raft::StorageError> {
+    ) -> Result<(tempfile::TempDir, Store, StateMachine), crate::raft::StorageError> {
         let directory = tempfile::tempdir().expect("temporary directories can be made");
         let runtime = Runtime::real();
         let (store, _) = Store::open(&runtime, directory.path(), any)
@@ -144,7 +144,7 @@ fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {
 }
 
 /// Makes every later write to the log in this directory fail.
-pub(in crate::log) fn break_writes(directory: &Path) {
+pub(crate) fn break_writes(directory: &Path) {
     sql("ALTER TABLE entries RENAME TO elsewhere")(&directory.join(FILE));
 }
 

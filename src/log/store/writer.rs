@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
+use pyql_base::runtime::{DirectoryLock, Next, Runtime, Worker};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::super::disk_space::Room;
-use super::super::raft::{Group, LogId};
 use super::database::{self, Change, Checkpoint};
 use super::progress::Progress;
 use super::tail::Tail;
-use crate::runtime::{DirectoryLock, Next, Runtime, Worker};
+use crate::disk_space::Room;
+use crate::raft::{Group, LogId};
 
 /// The number of entries deleted in one transaction.
 const REMOVE_AT_ONCE: u64 = 256;

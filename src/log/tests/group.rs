@@ -157,7 +157,7 @@ fn a_group_survives_the_loss_of_its_leader() {
         let refused = follower.expect("there are two").propose(write(99)).await;
         assert_eq!(
             refused.map_err(|it| it.kind()),
-            Err(crate::error::Kind::Unavailable)
+            Err(pyql_base::error::Kind::Unavailable)
         );
         for other in 1..=3 {
             group.wait_for(other, applied).await;
@@ -224,7 +224,7 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
         group.links.lock().isolated.clear();
         assert_eq!(
             unknown.map_err(|it| it.kind()),
-            Err(crate::error::Kind::OutcomeUnknown)
+            Err(pyql_base::error::Kind::OutcomeUnknown)
         );
         group.wait_for(old.node().0, done.index).await;
         assert_eq!(numbers(&old).await, [2], "the uncommitted entry is removed");
@@ -336,9 +336,9 @@ fn a_node_joins_a_running_group() {
 /// A transaction whose entry has this size.
 fn large(number: u64, bytes: usize) -> Command {
     let mut batch = batch(number);
-    let text = crate::types::Value::Text("x".repeat(bytes).into());
+    let text = pyql_types::Value::Text("x".repeat(bytes).into());
     batch.transactions[0].writes = vec![Write::Insert {
-        table: crate::types::id::TableId(1),
+        table: pyql_types::id::TableId(1),
         rows: vec![vec![text]],
     }];
     Command::Batch(Arc::new(batch))
@@ -414,7 +414,7 @@ async fn propose_until_acknowledged(group: &Group, number: u64) {
         let limit = Duration::from_secs(1);
         match group.runtime.timeout(limit, proposing).await {
             Ok(Ok(done)) => return done.answer.check().expect("nothing is in its way"),
-            Ok(Err(error)) => assert!(error.kind() != crate::error::Kind::Internal, "{error}"),
+            Ok(Err(error)) => assert!(error.kind() != pyql_base::error::Kind::Internal, "{error}"),
             Err(_) => {}
         }
     }

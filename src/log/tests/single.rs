@@ -2,10 +2,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pyql_types::id::TableId;
+use pyql_types::piece;
+use pyql_types::piece::Piece;
+
 use super::*;
-use crate::log::command::{PieceEntry, PieceList};
-use crate::types::id::TableId;
-use crate::types::piece::{self, Piece};
+use crate::command::{PieceEntry, PieceList};
 
 /// Runs on the real runtime, in a temporary directory.
 fn run<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf, Runtime) -> F) {
@@ -54,7 +56,7 @@ fn a_single_node_leads_and_restores_its_state() {
         log.shutdown().await;
         assert_eq!(
             log.propose(write(1)).await.map_err(|it| it.kind()),
-            Err(crate::error::Kind::Unavailable)
+            Err(pyql_base::error::Kind::Unavailable)
         );
         drop(log);
 
@@ -125,8 +127,8 @@ fn the_size_of_an_entry_is_limited() {
         let insert = |bytes| {
             let mut batch = batch(bytes as u64);
             batch.transactions[0].writes = vec![Write::Insert {
-                table: crate::types::id::TableId(1),
-                rows: vec![vec![crate::types::Value::Text("x".repeat(bytes).into())]],
+                table: pyql_types::id::TableId(1),
+                rows: vec![vec![pyql_types::Value::Text("x".repeat(bytes).into())]],
             }];
             log.propose(Command::Batch(Arc::new(batch)))
         };
@@ -146,15 +148,15 @@ fn a_log_that_cannot_write_stops_and_reports_it() {
             .await
             .expect("opens");
         make_cluster(&log).await.expect("it leads");
-        crate::log::store::tests::break_writes(&path);
+        crate::store::tests::break_writes(&path);
         let kind = |result: Result<Proposed>| result.map(|_| ()).map_err(|it| it.kind());
         let unknown = kind(log.propose(write(1)).await);
-        assert_eq!(unknown, Err(crate::error::Kind::OutcomeUnknown));
+        assert_eq!(unknown, Err(pyql_base::error::Kind::OutcomeUnknown));
         let failed = runtime.timeout(Duration::from_secs(5), log.failed()).await;
         let message = failed.expect("it fails in time").to_string();
         assert!(message.contains("cannot be written"), "{message}");
         let refused = kind(log.propose(write(2)).await);
-        assert_eq!(refused, Err(crate::error::Kind::Unavailable));
+        assert_eq!(refused, Err(pyql_base::error::Kind::Unavailable));
         // The leadership changes a little later.
         let mut leadership = log.watch_leadership();
         let changed = leadership.wait_for(|leadership| !leadership.leads);
@@ -277,12 +279,12 @@ fn the_wal_is_copied_and_its_size_stays_limited() {
             .await
             .expect("opens");
         make_cluster(&log).await.expect("it leads");
-        let value = crate::types::Value::Text("x".repeat(1 << 20).into());
+        let value = pyql_types::Value::Text("x".repeat(1 << 20).into());
         let mut longest = 0;
         for number in 0..120 {
             let mut batch = batch(number);
             batch.transactions[0].writes = vec![Write::Insert {
-                table: crate::types::id::TableId(1),
+                table: pyql_types::id::TableId(1),
                 rows: vec![vec![value.clone()]],
             }];
             let done = log.propose(Command::Batch(Arc::new(batch))).await;

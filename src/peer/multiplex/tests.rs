@@ -1,10 +1,10 @@
 //! Tests of streams that share a connection.
 
 use futures::FutureExt;
+use pyql_base::runtime::Task;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::runtime::Task;
 
 /// Returns the end that opens streams, the streams at the other end, and the task of both.
 fn connect() -> (Multiplexer, mpsc::Receiver<Stream>, Task<()>) {

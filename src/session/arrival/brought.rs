@@ -4,10 +4,10 @@
 //! types nor the ranks of their labels. Generated values come, too, but only for the hash: it
 //! shows that the data cluster computes the same.
 
-use crate::catalog::schema::{Column, Table};
-use crate::error::{Error, Result, SqlState};
-use crate::types::settings::Io;
-use crate::types::{Row, Type, Value, text};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Column, Table};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value, text};
 
 fn columns(table: &Table) -> impl Iterator<Item = &Column> {
     table.columns.iter().filter(|it| !it.hidden)
@@ -81,10 +81,11 @@ pub(super) fn from_stored(table: &Table, mut rows: Vec<Row>) -> Vec<Row> {
 mod tests {
     use std::sync::Arc;
 
+    use pyql_catalog::schema::{Namespace, PrimaryKey};
+    use pyql_types::id::{ColumnId, TableId};
+    use pyql_types::value::Array;
+
     use super::*;
-    use crate::catalog::schema::{Namespace, PrimaryKey};
-    use crate::types::id::{ColumnId, TableId};
-    use crate::types::value::Array;
 
     #[test]
     fn forged_rows_are_refused() {

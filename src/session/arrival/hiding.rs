@@ -3,23 +3,22 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::Schema;
-use crate::error::{Error, Result, SqlState};
-use crate::plan::statement::Statement;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
+use pyql_planner::statement::Statement;
 
 /// What a session sees of a schema.
 #[derive(Default)]
-pub(in crate::session) struct Hiding {
+pub(crate) struct Hiding {
     /// Whether the session runs a join, and so may use the tables that are still hidden.
-    pub(in crate::session) sees_all: bool,
+    pub(crate) sees_all: bool,
     /// The last schema that had hidden tables, and the same without them.
     last: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
 }
 
 impl Hiding {
-    pub(in crate::session) fn visible(&self, schema: &Arc<Schema>) -> Arc<Schema> {
+    pub(crate) fn visible(&self, schema: &Arc<Schema>) -> Arc<Schema> {
         if schema.arrivals.is_empty() || self.sees_all {
             return schema.clone();
         }
@@ -32,7 +31,7 @@ impl Hiding {
 
 /// Fails with 55006 if a statement changes a type while there are hidden tables. They may use
 /// it, and the statement was planned without them.
-pub(in crate::session) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()> {
+pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()> {
     let Statement::Schema(statement) = statement else {
         return Ok(());
     };

@@ -5,18 +5,19 @@
 
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Namespace, Table};
+use pyql_dispatch::read::count;
+use pyql_dispatch::seed::Seed;
+use pyql_endpoint::RowStream;
+use pyql_endpoint::message::SeedPage;
+use pyql_leader::refused::cancelled;
+use pyql_types::digest::Digest;
+
 use super::brought::{from_stored, to_copied};
-use crate::catalog::schema::{Namespace, Table};
-use crate::dispatch::read::count;
-use crate::dispatch::seed::Seed;
-use crate::endpoint::RowStream;
-use crate::endpoint::message::SeedPage;
-use crate::error::{Error, Result, SqlState};
-use crate::leader::refused::cancelled;
-use crate::session::Session;
-use crate::session::cancel::check_cancel;
-use crate::session::reply::Reply;
-use crate::types::digest::Digest;
+use crate::Session;
+use crate::cancel::check_cancel;
+use crate::reply::Reply;
 
 /// While clients write, each page is followed by a pause as long as its commit, up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

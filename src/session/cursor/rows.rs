@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Kept, Limits};
+use pyql_endpoint::RowStream;
+use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::endpoint::RowStream;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{Kept, Limits};
-use crate::session::cancel::check_cancel;
-use crate::types::{Row, Value};
+use crate::cancel::check_cancel;
 
 /// The maximum size of the rows that the cursors of a session keep: enough for
 /// results that people scroll through, and small enough for many sessions at
@@ -28,13 +28,13 @@ pub(super) const RECENT_BYTES_MAX: usize = 1024 * 1024;
 /// The size of the rows that all cursors of a session keep, and the limits of
 /// the session.
 #[derive(Clone, Default)]
-pub(in crate::session) struct Budget {
+pub(crate) struct Budget {
     bytes: Arc<AtomicUsize>,
     limits: Arc<Limits>,
 }
 
 impl Budget {
-    pub(in crate::session) fn new(limits: &Arc<Limits>) -> Budget {
+    pub(crate) fn new(limits: &Arc<Limits>) -> Budget {
         Budget {
             bytes: Arc::default(),
             limits: limits.clone(),
@@ -44,14 +44,14 @@ impl Budget {
 
 /// Which of the fetched rows a cursor keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) enum Keep {
+pub(crate) enum Keep {
     Nothing,
     /// All rows until they exceed [`RECENT_BYTES_MAX`], and then none.
     Recent,
     All,
 }
 
-pub(in crate::session) struct CursorRows {
+pub(crate) struct CursorRows {
     /// The rows from number `dropped + 1` on.
     kept: VecDeque<Row>,
     dropped: u64,
@@ -71,12 +71,7 @@ pub(in crate::session) struct CursorRows {
 type Passed = (u64, Vec<Row>);
 
 impl CursorRows {
-    pub(in crate::session) fn new(
-        rows: RowStream,
-        width: usize,
-        keep: Keep,
-        budget: Budget,
-    ) -> CursorRows {
+    pub(crate) fn new(rows: RowStream, width: usize, keep: Keep, budget: Budget) -> CursorRows {
         CursorRows {
             kept: VecDeque::new(),
             dropped: 0,
@@ -92,7 +87,7 @@ impl CursorRows {
     }
 
     /// The hidden columns of the current row, if the cursor is on a row.
-    pub(in crate::session) fn hidden(&self) -> Option<&[Value]> {
+    pub(crate) fn hidden(&self) -> Option<&[Value]> {
         match self.position.checked_sub(self.dropped + 1) {
             Some(place) => self.kept.get(place as usize)?.get(self.width..),
             None => (self.position > 0).then_some(&self.last_hidden),
@@ -101,7 +96,7 @@ impl CursorRows {
 
     /// Moves by `count` rows, backward if it is negative. 0 returns the current
     /// row again.
-    pub(in crate::session) async fn step(
+    pub(crate) async fn step(
         &mut self,
         count: i64,
         take: bool,
@@ -116,7 +111,7 @@ impl CursorRows {
 
     /// Moves to the row with this number. Negative numbers count from the end,
     /// and 0 is the position before the first row.
-    pub(in crate::session) async fn absolute(
+    pub(crate) async fn absolute(
         &mut self,
         place: i64,
         take: bool,
@@ -142,7 +137,7 @@ impl CursorRows {
     }
 
     /// Moves by `by` rows and returns only the last of them.
-    pub(in crate::session) async fn relative(
+    pub(crate) async fn relative(
         &mut self,
         by: i64,
         take: bool,
@@ -164,7 +159,7 @@ impl CursorRows {
 
     /// Returns all remaining rows. If there are many and none have to be kept,
     /// returns the first ones and the stream of the others.
-    pub(in crate::session) async fn take_all(
+    pub(crate) async fn take_all(
         &mut self,
         token: &CancellationToken,
     ) -> Result<(Vec<Row>, Option<mpsc::Receiver<Result<Vec<Row>>>>)> {
@@ -191,7 +186,7 @@ impl CursorRows {
     }
 
     /// Reads all remaining rows into memory without changing the position.
-    pub(in crate::session) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
+    pub(crate) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
         if self.keep == Keep::Recent {
             self.keep = Keep::All;
         }
@@ -378,8 +373,9 @@ fn value_bytes(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use pyql_parser::command::FetchCount;
+
     use super::*;
-    use crate::plan::statement::FetchCount;
 
     fn cursor(count: i64, keep: Keep) -> CursorRows {
         let rows = (1..=count).map(|n| vec![Value::Int(n)]).collect();

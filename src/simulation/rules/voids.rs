@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use pyql_base::runtime::{Rule, Task};
+
 use super::{ANSWER_MAX, acknowledged, begin_write, needs, require, tell_stable, write};
-use crate::runtime::{Rule, Task};
-use crate::simulation::client::{Lists, Way};
-use crate::simulation::history::Effect;
-use crate::simulation::world::World;
-use crate::simulation::{Verdict, simulate};
+use crate::client::{Lists, Way};
+use crate::history::Effect;
+use crate::world::World;
+use crate::{Verdict, simulate};
 
 /// No replica can apply a write. They recover just when it is voided, of which node 3 hears late.
 async fn recover_at_the_void(world: Arc<World>, repeated_percent: u64) -> Verdict {

@@ -1,15 +1,15 @@
 //! The relation `information_schema.columns`.
 
-use super::super::CatalogView;
-use super::super::object;
-use super::super::relation::Rows;
-use super::super::value::yes_or_no;
+use pyql_catalog::properties::Collation;
+use pyql_catalog::schema::{Column, Identity};
+use pyql_expression::function::names;
+use pyql_types::ty::Shape;
+use pyql_types::{Row, Type, Value};
+
 use super::catalog;
-use crate::catalog::properties::Collation;
-use crate::catalog::schema::{Column, Identity};
-use crate::plan::function::names;
-use crate::types::ty::Shape;
-use crate::types::{Row, Type, Value};
+use crate::relation::Rows;
+use crate::value::yes_or_no;
+use crate::{CatalogView, object};
 
 const COLUMNS: &[&str] = &[
     "table_catalog",
@@ -49,7 +49,7 @@ const COLUMNS: &[&str] = &[
     "collation_name",
 ];
 
-pub(crate) fn columns(view: &CatalogView) -> Rows {
+pub(super) fn columns(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::relations(view).filter(|shown| shown.kind != 'm') {
         let columns = shown.columns();

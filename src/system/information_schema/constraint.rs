@@ -1,13 +1,14 @@
 //! Constraints in information_schema.
 
-use super::super::CatalogView;
-use super::super::object::{self, Shown};
-use super::super::relation::Rows;
-use super::super::value::yes_or_no;
+use pyql_catalog::schema::{Action, Column, IndexKey, Table};
+use pyql_types::id::ColumnId;
+use pyql_types::{Row, Value};
+
 use super::catalog;
-use crate::catalog::schema::{Action, Column, IndexKey, Table};
-use crate::types::id::ColumnId;
-use crate::types::{Row, Value};
+use crate::object::Shown;
+use crate::relation::Rows;
+use crate::value::yes_or_no;
+use crate::{CatalogView, object};
 
 /// The catalog, schema and name of a table or of one of its constraints.
 fn named(view: &CatalogView, table: &Table, name: &str) -> Row {

@@ -11,10 +11,11 @@ mod table;
 mod user_type;
 mod view;
 
+use pyql_catalog::schema::Namespace;
+use pyql_types::Value;
+
 use super::CatalogView;
 use super::relation::{Relation, Rows, Source, described};
-use crate::catalog::schema::Namespace;
-use crate::types::Value;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/information_schema.txt` but not in this list are empty, because

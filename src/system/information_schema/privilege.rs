@@ -1,14 +1,15 @@
 //! The roles of the current user, and the grants that these have made or got.
 
-use super::super::CatalogView;
-use super::super::object::{self, Shown};
-use super::super::relation::Rows;
-use super::super::value::yes_or_no;
-use crate::catalog::actor::{Actor, memberships};
-use crate::catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
-use crate::plan::function::names::SYSTEM_ROLE_NAME;
-use crate::plan::function::roles;
-use crate::types::{Row, Value};
+use pyql_catalog::actor::{Actor, memberships};
+use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_expression::function::names::SYSTEM_ROLE_NAME;
+use pyql_expression::function::roles;
+use pyql_types::{Row, Value};
+
+use crate::object::Shown;
+use crate::relation::Rows;
+use crate::value::yes_or_no;
+use crate::{CatalogView, object};
 
 fn name(view: &CatalogView, role: Role) -> Value {
     match role {

@@ -1,15 +1,16 @@
 //! The routines and triggers of users.
 
-use super::super::CatalogView;
-use super::super::relation::Rows;
-use super::super::value::{int, optional, yes_or_no};
+use pyql_catalog::routine::{Mode, Routine, pseudo_type_name};
+use pyql_catalog::schema::Table;
+use pyql_catalog::trigger::{Event, Trigger};
+use pyql_expression::function::routine_text;
+use pyql_types::{Row, Value};
+
 use super::catalog;
 use super::column::{type_facts, type_path};
-use crate::catalog::routine::{Mode, Routine, pseudo_type_name};
-use crate::catalog::schema::Table;
-use crate::catalog::trigger::{Event, Trigger};
-use crate::plan::function::routine_text;
-use crate::types::{Row, Value};
+use crate::CatalogView;
+use crate::relation::Rows;
+use crate::value::{int, optional, yes_or_no};
 
 pub(super) fn routines(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[

@@ -1,12 +1,12 @@
 //! Schemas, tables, views, sequences and privileges on them.
 
-use super::super::CatalogView;
-use super::super::object::{self};
-use super::super::relation::Rows;
-use super::super::value::yes_or_no;
+use pyql_catalog::schema::Namespace;
+use pyql_types::{Type, Value};
+
 use super::catalog;
-use crate::catalog::schema::Namespace;
-use crate::types::{Type, Value};
+use crate::relation::Rows;
+use crate::value::yes_or_no;
+use crate::{CatalogView, object};
 
 pub(crate) fn catalog_name(view: &CatalogView) -> Rows {
     Rows::new(&["catalog_name"], vec![vec![catalog(view)]])
@@ -26,7 +26,7 @@ pub(crate) fn schemata(view: &CatalogView) -> Rows {
     )
 }
 
-pub(crate) fn tables(view: &CatalogView) -> Rows {
+pub(super) fn tables(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "table_catalog",
         "table_schema",
@@ -60,7 +60,7 @@ pub(crate) fn tables(view: &CatalogView) -> Rows {
     )
 }
 
-pub(crate) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "sequence_catalog",
         "sequence_schema",
@@ -80,7 +80,7 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
         let mut columns = object::tables(view).flat_map(|shown| &shown.table.columns);
         columns.any(|column| column.identity.as_ref().is_some_and(|it| it.sequence == id))
     };
-    let row = |sequence: &crate::catalog::schema::Sequence| {
+    let row = |sequence: &pyql_catalog::schema::Sequence| {
         let bits = match sequence.ty {
             Type::Int2 => 16,
             Type::Int4 => 32,

@@ -1,12 +1,13 @@
 //! Domains and composite types.
 
+use pyql_catalog::user_type::UserType;
+use pyql_types::ty::Shape;
+use pyql_types::{Type, Value};
+
 use super::column::{type_facts, type_path};
-use crate::catalog::user_type::UserType;
-use crate::system::relation::Rows;
-use crate::system::value::{optional, yes_or_no};
-use crate::system::{CatalogView, object};
-use crate::types::ty::Shape;
-use crate::types::{Type, Value};
+use crate::relation::Rows;
+use crate::value::{optional, yes_or_no};
+use crate::{CatalogView, object};
 
 /// The domains, each with the type over which it is defined.
 fn all_domains(view: &CatalogView) -> impl Iterator<Item = (&UserType, &Type)> {
@@ -63,7 +64,7 @@ pub(crate) fn bases(view: &CatalogView) -> Rows {
     Rows::new(&[], rows.collect())
 }
 
-pub(crate) fn constraints(view: &CatalogView) -> Rows {
+pub(super) fn constraints(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for (domain, _) in all_domains(view) {
         let path = type_path(view, &domain.ty());

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::super::CatalogView;
-use super::super::object;
-use super::super::relation::Rows;
-use super::super::value::yes_or_no;
-use crate::catalog::schema::Table;
-use crate::catalog::trigger::Event;
-use crate::types::id::{ColumnId, TableId};
-use crate::types::{Row, Value};
+use pyql_catalog::schema::Table;
+use pyql_catalog::trigger::Event;
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::{Row, Value};
 
-pub(crate) fn views(view: &CatalogView) -> Rows {
+use crate::relation::Rows;
+use crate::value::yes_or_no;
+use crate::{CatalogView, object};
+
+pub(super) fn views(view: &CatalogView) -> Rows {
     let views = object::relations(view).filter(|shown| shown.kind == 'v');
     let rows = views.map(|object::Shown { table, .. }| {
         let option = view

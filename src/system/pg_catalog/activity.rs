@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 
-use super::super::CatalogView;
-use super::super::relation::Rows;
-use super::super::value::{int, oid, optional};
-use super::super::work::{Awaited, SessionView, TransactionView};
-use crate::catalog::UserKind;
-use crate::plan::function::monitor;
-use crate::types::id::TableId;
-use crate::types::{Row, Value};
+use pyql_catalog::UserKind;
+use pyql_expression::function::monitor;
+use pyql_types::id::TableId;
+use pyql_types::{Row, Value};
+
+use crate::CatalogView;
+use crate::relation::Rows;
+use crate::value::{int, oid, optional};
+use crate::work::{Awaited, SessionView, TransactionView};
 
 /// Stands for a statement that the user may not see.
 pub(super) const HIDDEN: &str = "<insufficient privilege>";
@@ -28,7 +29,7 @@ fn is_own(view: &CatalogView, session: &SessionView) -> bool {
     session.user == view.user.name && process == Some(session.id.to_string())
 }
 
-pub(crate) fn sessions(view: &CatalogView) -> Rows {
+pub(super) fn sessions(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "datid",
         "datname",

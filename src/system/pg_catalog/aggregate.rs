@@ -1,11 +1,12 @@
 //! `pg_aggregate`. Built-in aggregates have no functions for their steps.
 
-use super::super::CatalogView;
-use super::super::relation::Rows;
-use super::super::value::{letter, oid, optional};
-use crate::catalog::routine::Callee;
-use crate::plan::function::{oids, registry};
-use crate::types::Value;
+use pyql_catalog::routine::Callee;
+use pyql_expression::function::{oids, registry};
+use pyql_types::Value;
+
+use crate::CatalogView;
+use crate::relation::Rows;
+use crate::value::{letter, oid, optional};
 
 const COLUMNS: &[&str] = &[
     "aggfnoid",

@@ -1,21 +1,21 @@
 //! Tables, columns, defaults and indexes, which `\d` of psql reads first.
 
-use super::super::CatalogView;
-use super::super::access;
-use super::super::object::{self, Shown, ShownIndex};
-use super::super::pg_type;
-use super::super::relation::Rows;
-use super::super::value::{int2_vector, letter, list, oid, oid_vector, optional};
-use crate::catalog::index_method::{IndexMethod, OperatorClass};
-use crate::catalog::properties::Collation;
-use crate::catalog::schema::FIRST_USER_OID;
-use crate::catalog::schema::{Column, CommentTarget, IndexKey, Namespace, Sequence, Table};
-use crate::catalog::user_type::UserType;
-use crate::plan::bind;
-use crate::plan::function::oids;
-use crate::plan::function::shown::CONVERTED;
-use crate::types::id::TEMPORARY_IDS;
-use crate::types::{Row, Type, Value};
+use pyql_catalog::index_method::{IndexMethod, OperatorClass};
+use pyql_catalog::properties::Collation;
+use pyql_catalog::schema::{
+    Column, CommentTarget, FIRST_USER_OID, IndexKey, Namespace, Sequence, Table,
+};
+use pyql_catalog::user_type::UserType;
+use pyql_expression::function::oids;
+use pyql_expression::function::shown::CONVERTED;
+use pyql_planner::bind;
+use pyql_types::id::TEMPORARY_IDS;
+use pyql_types::{Row, Type, Value};
+
+use crate::object::{Shown, ShownIndex};
+use crate::relation::Rows;
+use crate::value::{int2_vector, letter, list, oid, oid_vector, optional};
+use crate::{CatalogView, access, object, pg_type};
 
 const HEAP: u32 = 2;
 
@@ -370,7 +370,7 @@ fn dropped(relation: u32, number: u16) -> Row {
     row
 }
 
-pub(crate) fn defaults(view: &CatalogView) -> Rows {
+pub(super) fn defaults(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for shown in object::tables(view) {
         for column in shown.columns() {
@@ -453,7 +453,7 @@ pub(crate) fn indexes(view: &CatalogView) -> Rows {
     for shown in object::tables(view) {
         for index in object::indexes(shown.table) {
             let types = index.attributes(shown.table, &view.schema);
-            let option = |column: &crate::catalog::schema::IndexColumn| {
+            let option = |column: &pyql_catalog::schema::IndexColumn| {
                 i64::from(column.descending) | (i64::from(column.nulls_first) << 1)
             };
             let expressions = index.columns.iter().filter_map(|column| match &column.key {
@@ -512,7 +512,7 @@ const SEQUENCE_COLUMNS: &[&str] = &[
     "seqcycle",
 ];
 
-pub(crate) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> Rows {
     let row = |sequence: &Sequence| {
         vec![
             oid(sequence.id.0),
@@ -536,7 +536,7 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
     )
 }
 
-pub(crate) fn namespaces(view: &CatalogView) -> Rows {
+pub(super) fn namespaces(view: &CatalogView) -> Rows {
     let row = |(namespace, owner): (Namespace, u32)| {
         vec![
             oid(namespace.oid()),
@@ -550,6 +550,6 @@ pub(crate) fn namespaces(view: &CatalogView) -> Rows {
 }
 
 /// Column numbers as an int2[].
-pub(crate) fn numbers(ids: impl IntoIterator<Item = i64>) -> Value {
+pub(super) fn numbers(ids: impl IntoIterator<Item = i64>) -> Value {
     list(Type::Int2, ids.into_iter().map(Value::Int))
 }

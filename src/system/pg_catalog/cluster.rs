@@ -7,18 +7,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::super::access;
-use super::super::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
-use super::super::relation::Rows;
-use super::super::value::{letter, oid};
-use super::super::{CatalogView, Setting};
+use pyql_catalog::defaults::Sessions;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::role::RoleOptions;
+use pyql_catalog::{Cluster, User, UserKind, actor};
+use pyql_expression::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
+use pyql_types::{Array, Row, Type, Value};
+
 use super::class::options;
-use crate::catalog::defaults::Sessions;
-use crate::catalog::privilege::Role;
-use crate::catalog::role::RoleOptions;
-use crate::catalog::{Cluster, User, UserKind, actor};
-use crate::plan::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
-use crate::types::{Array, Row, Type, Value};
+use crate::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use crate::relation::Rows;
+use crate::value::{letter, oid};
+use crate::{CatalogView, Setting, access};
 
 /// The tablespace pg_default.
 const TABLESPACE: u32 = 1663;
@@ -91,7 +91,7 @@ fn visible_users(view: &CatalogView) -> Vec<&User> {
 
 const HIDDEN_PASSWORD: &str = "********";
 
-pub(crate) fn roles(view: &CatalogView) -> Rows {
+pub(super) fn roles(view: &CatalogView) -> Rows {
     roles_with(view, &Value::text(HIDDEN_PASSWORD))
 }
 
@@ -152,7 +152,7 @@ fn own_settings(view: &CatalogView, user: &User) -> Value {
     }))
 }
 
-pub(crate) fn defaults(view: &CatalogView) -> Rows {
+pub(super) fn defaults(view: &CatalogView) -> Rows {
     let users = visible_users(view);
     let all = view.catalog.defaults.iter().filter(|it| {
         it.of
@@ -203,7 +203,7 @@ pub(crate) fn users(view: &CatalogView) -> Rows {
 }
 
 /// The memberships among the visible users. Who has granted them is not recorded.
-pub(crate) fn memberships(view: &CatalogView) -> Rows {
+pub(super) fn memberships(view: &CatalogView) -> Rows {
     let (users, mut rows) = (visible_users(view), Vec::new());
     let visible: BTreeSet<_> = users.iter().map(|it| it.id).collect();
     for member in users {
@@ -216,7 +216,7 @@ pub(crate) fn memberships(view: &CatalogView) -> Rows {
     Rows::new(&["roleid", "member", "grantor", "admin_option"], rows)
 }
 
-pub(crate) fn settings(view: &CatalogView) -> Rows {
+pub(super) fn settings(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "name",
         "setting",

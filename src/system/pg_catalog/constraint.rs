@@ -1,14 +1,15 @@
 //! Constraints.
 
-use super::super::CatalogView;
-use super::super::object::{self, Shown};
-use super::super::relation::Rows;
-use super::super::value::{letter, list, oid, optional};
+use pyql_catalog::schema::{Action, ForeignKey};
+use pyql_expression::function::{oids, resolve};
+use pyql_types::{Row, Type, Value};
+
 use super::class::numbers;
 use super::operator_class::Equalities;
-use crate::catalog::schema::{Action, ForeignKey};
-use crate::plan::function::{oids, resolve};
-use crate::types::{Row, Type, Value};
+use crate::object::Shown;
+use crate::relation::Rows;
+use crate::value::{letter, list, oid, optional};
+use crate::{CatalogView, object};
 
 const COLUMNS: &[&str] = &[
     "oid",
@@ -37,7 +38,7 @@ const COLUMNS: &[&str] = &[
     "conexclop",
 ];
 
-pub(crate) fn constraints(view: &CatalogView) -> Rows {
+pub(super) fn constraints(view: &CatalogView) -> Rows {
     let (mut rows, equalities) = (Vec::new(), Equalities::new());
     for shown in object::tables(view) {
         for index in object::indexes(shown.table)

@@ -5,26 +5,27 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::super::object::{self, ShownIndex};
-use super::super::relation::Rows;
-use super::super::value::{letter, oid};
-use super::super::{CatalogView, columns_in};
+use pyql_catalog::extension::OWN_EXTENSION;
+use pyql_catalog::partition::KeyPart;
+use pyql_catalog::routine::{Language, called_in};
+use pyql_catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Table};
+use pyql_expression::function::{names, oids};
+use pyql_expression::procedure::Procedure;
+use pyql_parser::parse::casts;
+use pyql_planner::bind;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::ty::Shape;
+
 use super::catalog_oid::{
     CLASS, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE, NAMESPACE,
     OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
 };
 use super::extension::members;
 use super::partition::links;
-use crate::catalog::extension::OWN_EXTENSION;
-use crate::catalog::partition::KeyPart;
-use crate::catalog::routine::{Language, called_in};
-use crate::catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Table};
-use crate::plan::bind;
-use crate::plan::function::{names, oids};
-use crate::plan::parse::casts;
-use crate::plan::procedure::Procedure;
-use crate::types::id::{ColumnId, ObjectId, TableId};
-use crate::types::ty::Shape;
+use crate::object::ShownIndex;
+use crate::relation::Rows;
+use crate::value::{letter, oid};
+use crate::{CatalogView, columns_in, object};
 
 /// The oid of a catalog, that of an object in it, and the number of a column or 0.
 type Address = (u32, u32, u16);
@@ -38,7 +39,7 @@ const MEMBER: char = 'e';
 const INHERITED: char = 'P';
 const OF_PARTITION: char = 'S';
 
-pub(crate) fn dependencies(view: &CatalogView) -> Rows {
+pub(super) fn dependencies(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "classid",
         "objid",

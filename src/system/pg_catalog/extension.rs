@@ -1,19 +1,20 @@
 //! Extensions and their members.
 
-use super::super::CatalogView;
-use super::super::object::SYSTEM_ROLE;
-use super::super::relation::Rows;
-use super::super::value::{oid, optional};
+use pyql_catalog::extension::{AVAILABLE, Available, OWN_EXTENSION};
+use pyql_catalog::index_method::OperatorClass;
+use pyql_catalog::routine::Language;
+use pyql_expression::function::{oids, registry};
+use pyql_types::{Row, Value};
+
 use super::catalog_oid::{
     EXTENSION, FUNCTION, LANGUAGE, OPERATOR, OPERATOR_CLASS, OPERATOR_FAMILY,
 };
-use crate::catalog::extension::{AVAILABLE, Available, OWN_EXTENSION};
-use crate::catalog::index_method::OperatorClass;
-use crate::catalog::routine::Language;
-use crate::plan::function::{oids, registry};
-use crate::types::{Row, Value};
+use crate::CatalogView;
+use crate::object::SYSTEM_ROLE;
+use crate::relation::Rows;
+use crate::value::{oid, optional};
 
-pub(crate) fn extensions(view: &CatalogView) -> Rows {
+pub(super) fn extensions(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "oid",
         "extname",
@@ -52,7 +53,7 @@ pub(crate) fn extensions(view: &CatalogView) -> Rows {
     Rows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn available(view: &CatalogView) -> Rows {
+pub(super) fn available(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &["name", "default_version", "comment", "installed_version"];
     let row = |it: &Available| {
         let mut row = described(it);
@@ -62,7 +63,7 @@ pub(crate) fn available(view: &CatalogView) -> Rows {
     Rows::new(COLUMNS, AVAILABLE.iter().map(row).collect())
 }
 
-pub(crate) fn versions(view: &CatalogView) -> Rows {
+pub(super) fn versions(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "name",
         "version",

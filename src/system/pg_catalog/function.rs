@@ -1,14 +1,15 @@
 //! Functions and operators, from the registry of the planner.
 
-use super::super::CatalogView;
-use super::super::object::SYSTEM_ROLE;
-use super::super::relation::Rows;
-use super::super::value::{letter, list, oid, oid_vector};
-use crate::catalog::schema::Namespace;
-use crate::plan::function::built_in::Types;
-use crate::plan::function::{Function, Returns, Volatility, names, oids, registry};
-use crate::plan::procedure::Procedure;
-use crate::types::{Row, Type, Value};
+use pyql_catalog::schema::Namespace;
+use pyql_expression::function::built_in::Types;
+use pyql_expression::function::{Function, Returns, Volatility, names, oids, registry};
+use pyql_expression::procedure::Procedure;
+use pyql_types::{Row, Type, Value};
+
+use crate::CatalogView;
+use crate::object::SYSTEM_ROLE;
+use crate::relation::Rows;
+use crate::value::{letter, list, oid, oid_vector};
 
 const COLUMNS: &[&str] = &[
     "oid",
@@ -193,7 +194,7 @@ pub(crate) fn operators(view: &CatalogView) -> Rows {
         "oprcode",
     ];
     let called = registry::all().filter_map(|function| Some((function, function.0.operator?)));
-    let row = |(function, symbol): (crate::plan::function::FunctionRef, &str)| {
+    let row = |(function, symbol): (pyql_expression::function::FunctionRef, &str)| {
         let types = Types::of(&function, &view.schema);
         let [left, right] = types.operands();
         Some(vec![

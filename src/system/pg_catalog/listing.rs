@@ -1,15 +1,15 @@
 //! PostgreSQL's views over its catalogs: pg_tables, pg_indexes, pg_sequences.
 
-use super::super::CatalogView;
-use super::super::object;
-use super::super::relation::Rows;
-use super::super::value::{oid, optional};
-use super::catalog_oid::{CLASS, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
-use crate::catalog::schema::{CommentTarget, Namespace};
-use crate::plan::function::{definitions, names};
-use crate::types::{Row, Value};
+use pyql_catalog::schema::{CommentTarget, Namespace};
+use pyql_expression::function::{definitions, names};
+use pyql_types::{Row, Value};
 
-pub(crate) fn tables(view: &CatalogView) -> Rows {
+use super::catalog_oid::{CLASS, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
+use crate::relation::Rows;
+use crate::value::{oid, optional};
+use crate::{CatalogView, object};
+
+pub(super) fn tables(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "schemaname",
         "tablename",
@@ -145,7 +145,7 @@ pub(crate) fn user_indexes(view: &CatalogView) -> Rows {
     Rows::new(COLUMNS, rows)
 }
 
-pub(crate) fn sequences(view: &CatalogView) -> Rows {
+pub(super) fn sequences(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "schemaname",
         "sequencename",
@@ -159,7 +159,7 @@ pub(crate) fn sequences(view: &CatalogView) -> Rows {
         "cache_size",
         "last_value",
     ];
-    let row = |sequence: &crate::catalog::schema::Sequence| {
+    let row = |sequence: &pyql_catalog::schema::Sequence| {
         let counter = view.cluster.counters.get(&sequence.id);
         let called = counter.filter(|it| it.is_called && view.may_see_position(sequence.id));
         vec![

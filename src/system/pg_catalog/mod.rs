@@ -26,9 +26,10 @@ mod support;
 mod user_type;
 mod view;
 
+use pyql_catalog::schema::Namespace;
+
 use super::pg_type;
 use super::relation::{Relation, Rows, Source, described};
-use crate::catalog::schema::Namespace;
 
 /// The source of each relation's rows. Relations that are in
 /// `columns/pg_catalog.txt` but not in this list are empty, because they

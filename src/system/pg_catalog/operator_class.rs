@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::super::CatalogView;
-use super::super::object::SYSTEM_ROLE;
-use super::super::relation::Rows;
-use super::super::value::{letter, oid};
-use crate::catalog::index_method::{IndexMethod, OperatorClass};
-use crate::catalog::schema::Namespace;
-use crate::plan::function::built_in;
-use crate::types::{Row, Type, Value};
+use pyql_catalog::index_method::{IndexMethod, OperatorClass};
+use pyql_catalog::schema::Namespace;
+use pyql_expression::function::built_in;
+use pyql_types::{Row, Type, Value};
+
+use crate::CatalogView;
+use crate::object::SYSTEM_ROLE;
+use crate::relation::Rows;
+use crate::value::{letter, oid};
 
 /// One operator of a family per line: oid, family, left type, right type, strategy, operator, method.
 const OPERATORS: &str = include_str!("../columns/amop.txt");

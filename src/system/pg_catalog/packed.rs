@@ -1,14 +1,14 @@
 //! The range types and the objects of text search.
 
-use super::super::CatalogView;
-use super::super::object::SYSTEM_ROLE;
-use super::super::pg_type;
-use super::super::relation::Rows;
-use super::super::value::{built_in, function, oid, optional};
-use crate::plan::function::search::dictionary::{Dictionary, PARSER};
-use crate::types::Value;
-use crate::types::packed::configuration::Configuration;
-use crate::types::packed::{Kind, Subtype};
+use pyql_expression::function::search::dictionary::{Dictionary, PARSER};
+use pyql_types::Value;
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::{Kind, Subtype};
+
+use crate::object::SYSTEM_ROLE;
+use crate::relation::Rows;
+use crate::value::{built_in, function, oid, optional};
+use crate::{CatalogView, pg_type};
 
 pub(crate) fn ranges(_: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[

@@ -1,15 +1,15 @@
 //! The relations that list partitioned tables and their partitions.
 
-use super::super::CatalogView;
-use super::super::pg_type;
-use super::super::relation::Rows;
-use super::super::value::{int, int2_vector, letter, oid, oid_vector, optional};
-use crate::catalog::index_method::IndexMethod;
-use crate::catalog::partition::{KeyPart, Strategy};
-use crate::catalog::schema::Schema;
-use crate::types::id::ObjectId;
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::partition::{KeyPart, Strategy};
+use pyql_catalog::schema::Schema;
+use pyql_types::id::ObjectId;
 
-pub(crate) fn tables(view: &CatalogView) -> Rows {
+use crate::relation::Rows;
+use crate::value::{int, int2_vector, letter, oid, oid_vector, optional};
+use crate::{CatalogView, pg_type};
+
+pub(super) fn tables(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "partrelid",
         "partstrat",

@@ -1,14 +1,15 @@
 //! Policies and default privileges.
 
-use super::super::relation::Rows;
-use super::super::value::{letter, list, oid, optional};
-use super::super::{CatalogView, access};
-use crate::catalog::privilege::{Privileges, Role};
-use crate::catalog::rights::{Condition, DefaultGrants, Policy};
-use crate::catalog::schema::Table;
-use crate::plan::function::{roles, shown};
-use crate::types::id::{ObjectId, TableId};
-use crate::types::{Type, Value};
+use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::rights::{Condition, DefaultGrants, Policy};
+use pyql_catalog::schema::Table;
+use pyql_expression::function::{roles, shown};
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::{Type, Value};
+
+use crate::relation::Rows;
+use crate::value::{letter, list, oid, optional};
+use crate::{CatalogView, access};
 
 fn all(view: &CatalogView) -> impl Iterator<Item = (&Table, &Policy)> {
     let tables = view.schema.rights.iter();

@@ -1,13 +1,14 @@
 //! The routines and triggers of users, with their comments.
 
-use super::super::CatalogView;
-use super::super::relation::Rows;
-use super::super::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
+use pyql_catalog::routine::{Mode, Routine};
+use pyql_expression::function::names::INTERNAL_LANGUAGE;
+use pyql_expression::function::string::quote_identifier;
+use pyql_types::{Row, Type, Value};
+
 use super::catalog_oid::{FUNCTION, POLICY, TRIGGER};
-use crate::catalog::routine::{Mode, Routine};
-use crate::plan::function::names::INTERNAL_LANGUAGE;
-use crate::plan::function::string::quote_identifier;
-use crate::types::{Row, Type, Value};
+use crate::CatalogView;
+use crate::relation::Rows;
+use crate::value::{int, int2_vector, letter, list, oid, oid_vector, optional};
 
 /// A row of `pg_proc`, with the columns that [`super::function`] lists.
 pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
@@ -75,11 +76,11 @@ pub(super) fn described(routine: &Routine, view: &CatalogView) -> Row {
         int(defaults.len() as u64),
         only_if(!defaults.is_empty(), Value::text(defaults.join(", "))),
         only_if(!options.settings.is_empty(), list(Type::Text, settings)),
-        super::super::access::object(view, routine.id.0),
+        crate::access::object(view, routine.id.0),
     ]
 }
 
-pub(crate) fn triggers(view: &CatalogView) -> Rows {
+pub(super) fn triggers(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "oid",
         "tgrelid",

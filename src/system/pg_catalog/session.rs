@@ -1,9 +1,10 @@
 //! The prepared statements and cursors of the session.
 
-use super::super::relation::Rows;
-use super::super::value::{list, oid};
-use super::super::{CatalogView, CursorView, PreparedView};
-use crate::types::{Type, Value};
+use pyql_types::{Type, Value};
+
+use crate::relation::Rows;
+use crate::value::{list, oid};
+use crate::{CatalogView, CursorView, PreparedView};
 
 pub(crate) fn prepared_statements(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[

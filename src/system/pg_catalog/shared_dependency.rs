@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::super::CatalogView;
-use super::super::object::{self, DATABASE_OWNER_ROLE, SYSTEM_ROLE};
-use super::super::relation::Rows;
-use super::super::value::{letter, oid};
+use pyql_catalog::privilege::{Grants, Role};
+use pyql_expression::function::roles;
+
 use super::catalog_oid::{
     CLASS, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, NAMESPACE, POLICY, ROLE, TYPE,
 };
-use crate::catalog::privilege::{Grants, Role};
-use crate::plan::function::roles;
+use crate::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
+use crate::relation::Rows;
+use crate::value::{letter, oid};
+use crate::{CatalogView, object};
 
-pub(crate) fn dependencies(view: &CatalogView) -> Rows {
+pub(super) fn dependencies(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "dbid",
         "classid",

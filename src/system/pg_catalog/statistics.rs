@@ -3,19 +3,20 @@
 //! What happens inside the engines, such as scans and reads of blocks, is not counted and is NULL.
 //! What cannot happen here, such as a vacuum, is counted as 0.
 
-use super::super::CatalogView;
-use super::super::object;
-use super::super::relation::{Relation, Rows};
-use super::super::statistics::{RowCounts, StatementCounts};
-use super::super::value::{int, oid};
+use pyql_auth::rights::is_admin;
+use pyql_catalog::Cluster;
+use pyql_catalog::extension::STATEMENTS;
+use pyql_catalog::schema::{Namespace, Sequence};
+use pyql_types::datetime::zone;
+use pyql_types::datetime::zone::Listed;
+use pyql_types::interval::Interval;
+use pyql_types::{Row, Type, Value};
+
 use super::activity::HIDDEN;
-use crate::auth::rights::is_admin;
-use crate::catalog::Cluster;
-use crate::catalog::extension::STATEMENTS;
-use crate::catalog::schema::{Namespace, Sequence};
-use crate::types::datetime::zone::{self, Listed};
-use crate::types::interval::Interval;
-use crate::types::{Row, Type, Value};
+use crate::relation::{Relation, Rows};
+use crate::statistics::{RowCounts, StatementCounts};
+use crate::value::{int, oid};
+use crate::{CatalogView, object};
 
 const ZERO: Value = Value::Int(0);
 

@@ -1,16 +1,18 @@
 //! Access methods, collations, conversions, languages, tablespaces and casts.
 
-use super::super::CatalogView;
-use super::super::object::SYSTEM_ROLE;
-use super::super::relation::Rows;
-use super::super::value::{built_in, function, letter, oid, optional};
-use crate::catalog::index_method::IndexMethod;
-use crate::catalog::properties::Collation;
-use crate::catalog::routine::Language;
-use crate::catalog::schema::Namespace;
-use crate::plan::coerce::{self, Strength};
-use crate::plan::function::names::{INTERNAL_LANGUAGE, TABLESPACES};
-use crate::types::{Type, Value};
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::properties::Collation;
+use pyql_catalog::routine::Language;
+use pyql_catalog::schema::Namespace;
+use pyql_expression::coerce;
+use pyql_expression::coerce::Strength;
+use pyql_expression::function::names::{INTERNAL_LANGUAGE, TABLESPACES};
+use pyql_types::{Type, Value};
+
+use crate::CatalogView;
+use crate::object::SYSTEM_ROLE;
+use crate::relation::Rows;
+use crate::value::{built_in, function, letter, oid, optional};
 
 /// The call handler, the inline handler and the validator of PL/pgSQL.
 pub(super) const PLPGSQL_FUNCTIONS: [&str; 3] = [
@@ -125,7 +127,7 @@ pub(crate) fn languages(_: &CatalogView) -> Rows {
     Rows::new(COLUMNS, rows)
 }
 
-pub(crate) fn tablespaces(_: &CatalogView) -> Rows {
+pub(super) fn tablespaces(_: &CatalogView) -> Rows {
     let row = |(number, name): (u32, &str)| vec![oid(number), Value::text(name), oid(SYSTEM_ROLE)];
     Rows::new(
         &["oid", "spcname", "spcowner"],

@@ -1,11 +1,12 @@
 //! The labels of enums.
 
-use crate::system::CatalogView;
-use crate::system::relation::Rows;
-use crate::system::value::oid;
-use crate::types::{Value, label};
+use pyql_types::{Value, label};
 
-pub(crate) fn labels(view: &CatalogView) -> Rows {
+use crate::CatalogView;
+use crate::relation::Rows;
+use crate::value::oid;
+
+pub(super) fn labels(view: &CatalogView) -> Rows {
     let mut rows = Vec::new();
     for user in view.schema.types.values() {
         let mut labels: Vec<_> = user.defined.labels().iter().collect();

@@ -1,12 +1,13 @@
 //! Views and materialized views, and the rules as which PostgreSQL stores their queries.
 
-use super::super::CatalogView;
-use super::super::object::{self, Shown};
-use super::super::relation::Rows;
-use super::super::value::{letter, oid};
-use crate::types::{Row, Value};
+use pyql_types::{Row, Value};
 
-pub(crate) fn views(view: &CatalogView) -> Rows {
+use crate::object::Shown;
+use crate::relation::Rows;
+use crate::value::{letter, oid};
+use crate::{CatalogView, object};
+
+pub(super) fn views(view: &CatalogView) -> Rows {
     let views = object::relations(view).filter(|shown| shown.kind == 'v');
     Rows::new(
         &["schemaname", "viewname", "viewowner", "definition"],
@@ -45,7 +46,7 @@ fn listed(view: &CatalogView, shown: Shown<'_>) -> Row {
     ]
 }
 
-pub(crate) fn rules(view: &CatalogView) -> Rows {
+pub(super) fn rules(view: &CatalogView) -> Rows {
     const COLUMNS: &[&str] = &[
         "oid",
         "rulename",

@@ -1,8 +1,8 @@
 //! Binary formats against PostgreSQL's bytes, and against damaged ones.
 
 use super::*;
-use crate::types::settings::{Io, Settings};
-use crate::types::testing::{cases, ty};
+use crate::settings::{Io, Settings};
+use crate::testing::{cases, ty};
 
 const CASES: &str = include_str!("../cases/binary.txt");
 
@@ -21,10 +21,7 @@ fn agrees_with_postgresql() {
         let hexadecimal: String = out.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hexadecimal, expected, "{ty} {text}");
         let received = receive(&out, &ty).unwrap();
-        assert!(
-            crate::types::compare::is_equal(&received, &value),
-            "{ty} {text}"
-        );
+        assert!(crate::compare::is_equal(&received, &value), "{ty} {text}");
         // Cut short or with rubbish, it is an error or another value, never a panic.
         for length in 0..out.len() {
             let _ = receive(&out[..length], &ty);

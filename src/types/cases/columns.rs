@@ -2,7 +2,7 @@
 //! and escaped as COPY writes them; `#` starts a comment.
 
 /// Returns the columns of each case.
-pub(crate) fn cases(file: &str) -> impl Iterator<Item = Vec<String>> {
+pub(super) fn cases(file: &str) -> impl Iterator<Item = Vec<String>> {
     let lines = file.lines().filter(|line| !line.starts_with('#'));
     lines.map(|line| line.split('\t').map(unescape).collect())
 }

@@ -1,8 +1,8 @@
 //! Casts against PostgreSQL's answers.
 
 use super::*;
-use crate::types::settings::Settings;
-use crate::types::testing::{cases, ty};
+use crate::settings::Settings;
+use crate::testing::{cases, ty};
 
 const CASES: &str = include_str!("../cases/cast.txt");
 

@@ -1,12 +1,13 @@
 //! Sums and differences of dates, times and intervals.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::zone::Zone;
 use super::{
     Civil, MICROSECONDS_PER_DAY, check_date, check_timestamp, date_out_of_range, date_to_timestamp,
     days_of_month, interval_out_of_range, is_infinite, is_infinite_date, timestamp_out_of_range,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::interval::{Interval, MONTHS_PER_YEAR};
+use crate::interval::{Interval, MONTHS_PER_YEAR};
 
 /// `date + integer`; infinities do not change.
 pub fn date_plus_days(date: i32, days: i64) -> Result<i32> {

@@ -1,6 +1,7 @@
 //! Fields of dates, times and intervals: extract, date_part, date_trunc, date_bin.
 
 use num_bigint::BigInt;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::zone::Zone;
 use super::{
@@ -8,11 +9,10 @@ use super::{
     MICROSECONDS_PER_SECOND, UNIX_EPOCH, check_timestamp, is_infinite, is_infinite_date,
     timestamp_out_of_range, weekday,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::interval::parse::{Unit, unit};
-use crate::types::interval::{Interval, MONTHS_PER_YEAR};
-use crate::types::settings::Io;
-use crate::types::{Numeric, Type, Value, text};
+use crate::interval::parse::{Unit, unit};
+use crate::interval::{Interval, MONTHS_PER_YEAR};
+use crate::settings::Io;
+use crate::{Numeric, Type, Value, text};
 
 /// A field for `extract`. `date_trunc` accepts some of them as well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

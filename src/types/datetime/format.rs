@@ -5,7 +5,7 @@ use super::{
     Civil, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND, weekday,
 };
-use crate::types::settings::{DateFormat, DateOrder, DateStyle, Settings};
+use crate::settings::{DateFormat, DateOrder, DateStyle, Settings};
 
 pub const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",

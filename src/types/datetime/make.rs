@@ -1,13 +1,14 @@
 //! Dates and times from numbers: make_date and similar functions, to_timestamp.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::zone::Zone;
 use super::{
     Civil, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND, UNIX_EPOCH, check_date, check_timestamp, days_of_month,
     interval_out_of_range,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::interval::{Interval, MONTHS_PER_YEAR};
+use crate::interval::{Interval, MONTHS_PER_YEAR};
 
 /// Creates a date; negative years are BC.
 pub fn make_date(year: i32, month: i32, day: i32) -> Result<i32> {
@@ -114,7 +115,7 @@ pub fn from_unix(seconds: f64) -> Result<i64> {
     }
     let out_of_range = || {
         let mut shown = String::new();
-        crate::types::float::write_f64(seconds, -9, &mut shown);
+        crate::float::write_f64(seconds, -9, &mut shown);
         Error::new(
             SqlState::DATETIME_FIELD_OVERFLOW,
             format!("timestamp out of range: \"{shown}\""),

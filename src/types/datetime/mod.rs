@@ -14,7 +14,7 @@ mod posix;
 pub mod timetz;
 pub mod zone;
 
-use crate::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState};
 
 pub const MICROSECONDS_PER_SECOND: i64 = 1_000_000;
 pub const MICROSECONDS_PER_MINUTE: i64 = 60 * MICROSECONDS_PER_SECOND;

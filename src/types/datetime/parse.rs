@@ -9,16 +9,17 @@ mod parts;
 mod token;
 mod word;
 
+use decode::{Decoded, NamedTime};
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::zone::Zone;
 use super::{
     Civil, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND, check_date, check_timestamp, days_of_month, timestamp_to_date,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::Type;
-use crate::types::datetime::timetz::Timetz;
-use crate::types::settings::Io;
-use decode::{Decoded, NamedTime};
+use crate::Type;
+use crate::datetime::timetz::Timetz;
+use crate::settings::Io;
 
 /// The type that is read, which error messages name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use super::zone::Zone;
 use super::*;
-use crate::types::settings::{Io, Settings};
-use crate::types::testing::{cases, ty};
-use crate::types::{Interval, Type, Value, text};
+use crate::settings::{Io, Settings};
+use crate::testing::{cases, ty};
+use crate::{Interval, Type, Value, text};
 
 const CASES: &str = include_str!("../cases/datetime.txt");
 

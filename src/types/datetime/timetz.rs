@@ -1,10 +1,10 @@
 //! `time with time zone`: a time of day with an offset from UTC.
 
+use pyql_base::error::{Error, Result, SqlState};
 use serde::{Deserialize, Serialize};
 
 use super::zone::Zone;
 use super::{MICROSECONDS_PER_DAY, MICROSECONDS_PER_SECOND, format};
-use crate::error::{Error, Result, SqlState};
 
 /// Offsets are less than this many seconds, as in PostgreSQL's input formats.
 const OFFSET_LIMIT: i64 = 16 * 3600;

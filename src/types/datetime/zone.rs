@@ -10,6 +10,7 @@ use std::sync::Arc;
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, ToSpan};
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::abbreviation::Abbreviation;
 use super::posix::PosixZone;
@@ -17,9 +18,8 @@ use super::{
     Civil, DAYS_PER_CYCLE, MICROSECONDS_PER_DAY, MICROSECONDS_PER_SECOND, UNIX_EPOCH,
     check_timestamp, is_infinite, timestamp_out_of_range,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::types::interval::Interval;
-use crate::types::settings::IntervalStyle;
+use crate::interval::Interval;
+use crate::settings::IntervalStyle;
 
 /// The largest number of hours in an offset, as in PostgreSQL.
 const OFFSET_HOURS_MAX: u32 = 15;

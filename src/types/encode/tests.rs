@@ -2,7 +2,7 @@
 //! and hashes of older ones. They may change only with a new version byte.
 
 use super::*;
-use crate::types::compare;
+use crate::compare;
 
 fn numeric(text: &str) -> Value {
     Value::Numeric(Numeric::parse(text).unwrap())
@@ -53,7 +53,7 @@ fn golden() -> Vec<(Value, &'static str)> {
         ),
         (array(vec![]), "0f170000"),
         (Value::Record([Value::Null].into()), "100100"),
-        (crate::types::packed::money::pack(1), "22ac0c 01 0302"),
+        (crate::packed::money::pack(1), "22ac0c 01 0302"),
         (numeric("NaN"), "11"),
         (numeric("-inf"), "12"),
         (numeric("inf"), "13"),

@@ -2,10 +2,11 @@
 //!
 //! What does not have the expected form is copied unchanged, for its reader to refuse.
 
-use crate::error::Result;
-use crate::types::Type;
-use crate::types::packed::Kind;
-use crate::types::ty::Shape;
+use pyql_base::error::Result;
+
+use crate::Type;
+use crate::packed::Kind;
+use crate::ty::Shape;
 
 /// Appends a text in another encoding.
 type Convert<'a> = &'a dyn Fn(&[u8], &mut Vec<u8>) -> Result<()>;

@@ -8,10 +8,11 @@ mod names;
 
 use std::borrow::Cow;
 
-use super::Type;
-use crate::error::{Error, Result, SqlState};
 use charset::Charset;
 use names::{Conversion, ENCODINGS};
+use pyql_base::error::{Error, Result, SqlState};
+
+use super::Type;
 
 /// An encoding, by its number in PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -231,7 +232,7 @@ mod tests {
 
     #[test]
     fn texts_in_binary_values_are_converted() {
-        use crate::types::{Value, binary};
+        use crate::{Value, binary};
         let latin = Encoding::named("iso-8859-1").unwrap();
         let ty = Type::Array(Box::new(Type::Text));
         let mut sent = Vec::new();

@@ -1,10 +1,10 @@
 //! PostgreSQL's encodings.
 
+use Conversion::{Missing, Unchanged};
 use encoding_rs as rs;
 
 use super::charset::Form::{Euc, EucJp, Gb18030, Iso, Pair, ShiftJis, Ukrainian, Windows};
 use super::charset::{Charset, Form};
-use Conversion::{Missing, Unchanged};
 
 #[derive(Clone, Copy)]
 pub(super) enum Conversion {

@@ -1,8 +1,9 @@
 //! Sums, multiples and justification of intervals.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::{DAYS_PER_MONTH, Interval};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::{MICROSECONDS_PER_DAY, interval_out_of_range};
+use crate::datetime::{MICROSECONDS_PER_DAY, interval_out_of_range};
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
 

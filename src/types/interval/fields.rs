@@ -1,9 +1,10 @@
 //! Intervals of certain fields: `interval '1:30' minute to second`.
 
+use pyql_base::error::Result;
+
 use super::{Interval, MONTHS_PER_YEAR};
-use crate::error::Result;
-use crate::types::datetime::{MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE};
-use crate::types::settings::IntervalStyle;
+use crate::datetime::{MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE};
+use crate::settings::IntervalStyle;
 
 impl Interval {
     /// Reads a text of the fields from `first` to `last`: a number without a

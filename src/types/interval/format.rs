@@ -3,11 +3,9 @@
 use std::fmt::Write;
 
 use super::{Interval, MONTHS_PER_YEAR};
-use crate::types::datetime::format::{write_fraction, write_two};
-use crate::types::datetime::{
-    MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE, MICROSECONDS_PER_SECOND,
-};
-use crate::types::settings::IntervalStyle;
+use crate::datetime::format::{write_fraction, write_two};
+use crate::datetime::{MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE, MICROSECONDS_PER_SECOND};
+use crate::settings::IntervalStyle;
 
 /// The parts as they are printed. Hours, minutes, seconds and fraction have the
 /// same sign.

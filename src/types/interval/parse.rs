@@ -6,12 +6,13 @@
 
 use std::borrow::Cow;
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::{DAYS_PER_MONTH, Interval};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::{
+use crate::datetime::{
     MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE, MICROSECONDS_PER_SECOND,
 };
-use crate::types::settings::IntervalStyle;
+use crate::settings::IntervalStyle;
 
 impl Interval {
     /// Reads an interval. `style` affects only signs: in the SQL standard's

@@ -35,7 +35,7 @@ fn overflow_is_an_error() {
 
 #[test]
 fn every_style_prints_the_extremes() {
-    use crate::types::settings::IntervalStyle;
+    use crate::settings::IntervalStyle;
     for extreme in [
         interval(i32::MIN, i32::MIN, i64::MIN),
         interval(i32::MAX, i32::MIN, i64::MAX),

@@ -1,9 +1,9 @@
 //! Conversion of SQL values to JSON: `to_json` and the functions based on it.
 
 use super::{navigate, quote};
-use crate::types::hstore::Hstore;
-use crate::types::settings::{DateFormat, DateOrder, DateStyle, Io, Settings};
-use crate::types::{Array, Type, Value, text};
+use crate::hstore::Hstore;
+use crate::settings::{DateFormat, DateOrder, DateStyle, Io, Settings};
+use crate::{Array, Type, Value, text};
 
 /// Appends a value as JSON text, as `to_json` does: numbers and booleans
 /// without quotes, json unchanged, dates in ISO 8601 with `T`, the rest as

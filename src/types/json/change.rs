@@ -1,8 +1,9 @@
 //! Modification of jsonb values: `||`, `-`, `#-`, jsonb_set, jsonb_insert,
 //! strip_nulls, pretty.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::{Json, key_order, quote};
-use crate::error::{Error, Result, SqlState};
 
 /// The indentation of each level in `jsonb_pretty`.
 const INDENTATION: usize = 4;
@@ -289,7 +290,7 @@ fn filled_element(
             "path element at position {position} is out of range: {index}"
         )));
     };
-    crate::limits::check_allocation(at * size_of::<Json>())?;
+    pyql_base::limits::check_allocation(at * size_of::<Json>())?;
     values.resize(at + 1, Json::Null);
     Ok((&mut values[at], true))
 }

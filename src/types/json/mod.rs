@@ -9,18 +9,18 @@
 pub mod build;
 pub mod change;
 pub mod navigate;
-mod parse;
+pub mod parse;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use super::numeric::Numeric;
-use crate::error::Result;
-use crate::limits::{sorted, spend};
-
 pub use parse::{parse, validate};
+use pyql_base::error::Result;
+use pyql_base::limits::{sorted, spend};
+
+use super::numeric::Numeric;
 
 /// The work that printing or comparing one value counts as.
 const VALUE_UNITS: usize = 8;

@@ -5,8 +5,9 @@
 
 use std::borrow::Cow;
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::{Json, parse};
-use crate::error::{Error, Result, SqlState};
 
 /// The kind of a JSON value, determined by its first character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

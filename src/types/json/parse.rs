@@ -1,9 +1,10 @@
 //! A JSON parser with PostgreSQL's error messages.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{push, spend};
+
 use super::Json;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{push, spend};
-use crate::types::numeric::Numeric;
+use crate::numeric::Numeric;
 
 /// The maximum nesting depth. PostgreSQL refuses deeper text when it reaches
 /// its stack limit.

@@ -2,7 +2,7 @@
 
 use super::navigate::{array_length, as_text, element, entries, field, path};
 use super::*;
-use crate::types::testing::cases;
+use crate::testing::cases;
 
 #[test]
 fn canonical_text() {
@@ -170,8 +170,8 @@ fn changes() {
 
 #[test]
 fn to_json() {
-    use crate::types::settings::{Io, Settings};
-    use crate::types::{Type, Value, text};
+    use crate::settings::{Io, Settings};
+    use crate::{Type, Value, text};
     let settings = Settings {
         time_zone: "Asia/Kolkata".to_owned(),
         ..Settings::default()

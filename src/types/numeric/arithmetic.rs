@@ -2,12 +2,12 @@
 
 use num_bigint::BigInt;
 use num_traits::{Signed, Zero};
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::{
     GROUP_DIGITS, MAXIMUM_DISPLAY_SCALE, MAXIMUM_SCALE, MINIMUM_SIGNIFICANT_DIGITS, Numeric,
     power_of_ten,
 };
-use crate::error::{Error, Result, SqlState};
 
 impl Numeric {
     pub fn add(&self, other: &Numeric) -> Result<Numeric> {

@@ -6,12 +6,12 @@ use std::str::FromStr;
 
 use num_bigint::BigInt;
 use num_traits::{Signed, ToPrimitive};
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::arithmetic::rescale;
 use super::{
     MAXIMUM_INTEGER_DIGITS, MAXIMUM_SCALE, Numeric, decimal_length, overflow, power_of_ten,
 };
-use crate::error::{Error, Result, SqlState};
 
 /// An exponent of this size is out of range for any digits.
 const MAXIMUM_EXPONENT: u64 = i32::MAX as u64 / 2;
@@ -222,7 +222,7 @@ fn assemble(negative: bool, integer: &str, fraction: &str, exponent: i64) -> Res
     };
     // A few characters can stand for a number whose digits take milliseconds to compute.
     let zeros = (-scale).clamp(0, MAXIMUM_INTEGER_DIGITS) as usize;
-    crate::limits::spend((zeros * zeros) >> 12)?;
+    pyql_base::limits::spend((zeros * zeros) >> 12)?;
     Numeric::finite(if negative { -digits } else { digits }, scale)
 }
 

@@ -6,14 +6,14 @@
 
 use num_bigint::BigInt;
 use num_traits::{One, Zero};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
 
 use super::arithmetic::rescale;
 use super::{
     GROUP_DIGITS, MAXIMUM_DISPLAY_SCALE, MAXIMUM_INTEGER_DIGITS, MAXIMUM_RESULT_SCALE,
     MINIMUM_SIGNIFICANT_DIGITS, Numeric, decimal_length, leading_digits, overflow, power_of_ten,
 };
-use crate::error::{Error, Result, SqlState};
-use crate::limits::spend;
 
 /// Digits that are computed in addition to those of the result.
 const GUARD_DIGITS: i64 = 25;

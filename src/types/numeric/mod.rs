@@ -9,18 +9,16 @@ mod convert;
 mod function;
 mod short;
 
-pub(crate) use convert::cut_to_scale;
-pub use short::{PRINTED_BYTES, ShortDecimal};
-
 use std::cmp::Ordering;
 use std::fmt;
 
+pub(crate) use convert::cut_to_scale;
 use num_bigint::{BigInt, Sign};
 use num_traits::{Signed, ToPrimitive, Zero};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
 use serde::{Deserialize, Serialize};
-
-use crate::error::{Error, Result, SqlState};
-use crate::limits::spend;
+pub use short::{PRINTED_BYTES, ShortDecimal};
 
 /// The maximum number of digits before the decimal point.
 pub const MAXIMUM_INTEGER_DIGITS: i64 = 131_072;

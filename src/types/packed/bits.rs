@@ -1,10 +1,11 @@
 //! bit and varbit. The parts are the bytes, filled up with zeros, and the number of bits.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::check_value;
+
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::check_value;
-use crate::types::reading::{invalid, put_i32, take_bytes, take_i32};
-use crate::types::{Type, Value};
+use crate::reading::{invalid, put_i32, take_bytes, take_i32};
+use crate::{Type, Value};
 
 /// The maximum number of bits, which PostgreSQL has only for modifiers.
 pub const LENGTH_MAX: usize = 83_886_080;
@@ -107,7 +108,7 @@ impl Bits {
 }
 
 /// Applies the modifier of bit(n) or varbit(n). Only an explicit cast changes the length.
-pub(crate) fn fit(value: Value, kind: Kind, limit: usize, explicit: bool) -> Result<Value> {
+pub fn fit(value: Value, kind: Kind, limit: usize, explicit: bool) -> Result<Value> {
     let length = value.integer_at(1) as usize;
     match kind {
         _ if length == limit || (kind == Kind::Varbit && length < limit) => Ok(value),

@@ -1,12 +1,13 @@
 //! The casts from and to packed types that do not go through the text of a value.
 
+use pyql_base::error::Result;
+
 use super::bits::Bits;
 use super::configuration::Configuration;
 use super::kind::Kind;
 use super::network::Network;
 use super::{mac, money};
-use crate::error::Result;
-use crate::types::{Numeric, Type, Value};
+use crate::{Numeric, Type, Value};
 
 /// Casts a value without applying the modifier of `to`. `None` if there is no such cast.
 pub(crate) fn cast(value: &Value, to: &Type) -> Result<Option<Value>> {

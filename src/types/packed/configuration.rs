@@ -1,6 +1,6 @@
 //! The configurations of text search, which are the values of `regconfig`.
 
-use crate::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result, SqlState};
 
 /// The other configurations that PostgreSQL 15 has.
 const UNBUILT: &str = "arabic armenian basque catalan danish dutch finnish french german greek \

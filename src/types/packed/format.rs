@@ -1,5 +1,8 @@
 //! The text and binary formats of all packed types.
 
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::check_value;
+
 use super::bits::Bits;
 use super::configuration::Configuration;
 use super::kind::Kind;
@@ -9,11 +12,9 @@ use super::range_format::{self, Reading, Writing};
 use super::tsquery::Query;
 use super::tsvector::{self, Vector};
 use super::{jsonpath, mac, money, tsquery_text, xml};
-use crate::error::{Error, Result};
-use crate::limits::check_value;
-use crate::types::Value;
-use crate::types::reading::{take, take_text};
-use crate::types::settings::Io;
+use crate::Value;
+use crate::reading::{take, take_text};
+use crate::settings::Io;
 
 /// The byte before the text of a path in binary format.
 const JSONPATH_VERSION: u8 = 1;

@@ -1,9 +1,10 @@
 //! macaddr and macaddr8. The only part has the six or eight bytes.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::types::Value;
-use crate::types::reading::{invalid_syntax, take_bytes};
+use crate::Value;
+use crate::reading::{invalid_syntax, take_bytes};
 
 /// The bytes in the middle of an address that was extended from six bytes to eight.
 const FILLER: [u8; 2] = [0xff, 0xfe];

@@ -1,9 +1,10 @@
 //! money, as in the locale C. The only part is the number of cents.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::types::reading::invalid_syntax;
-use crate::types::{Numeric, Value};
+use crate::reading::invalid_syntax;
+use crate::{Numeric, Value};
 
 pub fn cents(value: &Value) -> i64 {
     value.integer_at(0)

@@ -3,10 +3,11 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::types::Value;
-use crate::types::reading::{invalid, invalid_syntax, take, take_bytes};
+use crate::Value;
+use crate::reading::{invalid, invalid_syntax, take, take_bytes};
 
 /// The numbers of the families in the binary format.
 const IPV4: u8 = 2;

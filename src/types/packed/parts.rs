@@ -2,7 +2,7 @@
 
 use super::configuration::Configuration;
 use super::kind::Kind;
-use crate::types::{Type, Value};
+use crate::{Type, Value};
 
 impl Type {
     /// A packed type without a modifier.

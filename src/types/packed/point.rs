@@ -1,9 +1,10 @@
 //! point. The only part is its binary format, which keeps the sign of a zero.
 
+use pyql_base::error::{Result, SqlState};
+
 use super::kind::Kind;
-use crate::error::{Result, SqlState};
-use crate::types::reading::{invalid_syntax, take};
-use crate::types::{Value, float};
+use crate::reading::{invalid_syntax, take};
+use crate::{Value, float};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Point {

@@ -6,11 +6,12 @@
 
 use std::cmp::Ordering;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{sorted, spend};
+
 use super::kind::{Kind, Subtype};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{sorted, spend};
-use crate::types::compare::compare;
-use crate::types::{Type, Value, datetime};
+use crate::compare::compare;
+use crate::{Type, Value, datetime};
 
 /// The work that a step over a list of spans counts as.
 const SPAN_UNITS: usize = 32;

@@ -1,17 +1,18 @@
 //! The text and binary formats of ranges and multiranges.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{push, spend};
+
 use super::kind::{Kind, Subtype};
 use super::range::{Span, pack, spans, union};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{push, spend};
-use crate::types::reading::{TRAILING, invalid, put_i32, take, take_bytes, take_i32};
-use crate::types::{Type, Value};
+use crate::reading::{TRAILING, invalid, put_i32, take, take_bytes, take_i32};
+use crate::{Type, Value};
 
 /// Reads a bound from its text or bytes.
-pub(crate) type Reading<'a, T> = &'a dyn Fn(&T, &Type) -> Result<Value>;
+pub(super) type Reading<'a, T> = &'a dyn Fn(&T, &Type) -> Result<Value>;
 
 /// Appends a bound to a text or to bytes.
-pub(crate) type Writing<'a, T> = &'a dyn Fn(&Value, &Type, &mut T);
+pub(super) type Writing<'a, T> = &'a dyn Fn(&Value, &Type, &mut T);
 
 /// The flags of the binary format. Those of the upper bound are the next higher bits.
 const EMPTY: u8 = 1;

@@ -1,11 +1,12 @@
 //! What all packed types must have in common. Their answers are compared with PostgreSQL's by
 //! the scripts in `sql-tests/objects`.
 
-use crate::error::SqlState;
-use crate::types::compare::compare;
-use crate::types::encode::{decode_row, encode_key, encode_row};
-use crate::types::settings::Io;
-use crate::types::{Type, Value, binary, ordered, text};
+use pyql_base::error::SqlState;
+
+use crate::compare::compare;
+use crate::encode::{decode_row, encode_key, encode_row};
+use crate::settings::Io;
+use crate::{Type, Value, binary, ordered, text};
 
 /// For each type, values in PostgreSQL's order.
 const ASCENDING: &[(&str, &[&str])] = &[

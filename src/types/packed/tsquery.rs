@@ -6,11 +6,12 @@
 //! `a & (b & c)` becomes `a & b & c`, and likewise with `|`. Both have the same text, which is
 //! all that some engines store.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::kind::Kind;
 use super::word::{self, VALUE_BYTES_MAX};
-use crate::error::{Error, Result, SqlState};
-use crate::types::Value;
-use crate::types::reading::{invalid, take, take_i32, take_terminated};
+use crate::Value;
+use crate::reading::{invalid, take, take_i32, take_terminated};
 
 /// The maximum distance of a phrase operator.
 pub const DISTANCE_MAX: u16 = 1 << 14;

@@ -1,9 +1,10 @@
 //! The text of tsquery, and how queries are put together from operands that may be left out.
 
+use pyql_base::error::Result;
+
 use super::kind::Kind;
 use super::tsquery::{DEPTH_MAX, Node, Operator, Query, Word, too_large};
 use super::word::{self, Reader};
-use crate::error::Result;
 
 /// A part of a query. The words that were left out at its edges still count for the distances
 /// of the phrases around it.

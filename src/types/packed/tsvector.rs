@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{push, spend};
+
 use super::kind::Kind;
 use super::word::{self, Reader, VALUE_BYTES_MAX};
-use crate::error::{Error, Result, SqlState};
-use crate::limits::{push, spend};
-use crate::types::Value;
-use crate::types::reading::{invalid, put_i32, take, take_i32, take_terminated};
+use crate::Value;
+use crate::reading::{invalid, put_i32, take, take_i32, take_terminated};
 
 /// The last position. All later words of a document have it, too.
 pub const PLACE_MAX: u16 = (1 << 14) - 1;
@@ -148,10 +149,7 @@ impl Vector {
             while reader.take(if positions.is_empty() { ':' } else { ',' }) {
                 push(&mut positions, read_position(&mut reader)?)?;
             }
-            if !positions.is_empty()
-                && reader
-                    .next_if(|it| !crate::types::unicode::is_space(it))
-                    .is_some()
+            if !positions.is_empty() && reader.next_if(|it| !crate::unicode::is_space(it)).is_some()
             {
                 return Err(reader.syntax_error());
             }

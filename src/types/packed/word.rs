@@ -1,9 +1,10 @@
 //! The lexemes in the texts of tsvector and tsquery.
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
+
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::spend;
-use crate::types::unicode::is_space;
+use crate::unicode::is_space;
 
 /// The maximum length of a lexeme in bytes.
 pub const WORD_BYTES_MAX: usize = 2046;

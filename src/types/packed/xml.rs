@@ -6,12 +6,12 @@
 
 use std::collections::HashSet;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
 use xmlparser::{ElementEnd, StrSpan, Stream, Token, Tokenizer, XmlCharExt};
 
 use super::kind::Kind;
-use crate::error::{Error, Result, SqlState};
-use crate::limits::spend;
-use crate::types::Value;
+use crate::Value;
 
 /// The maximum nesting of elements, and the maximum length of a name in bytes. Both are
 /// below those of PostgreSQL's parser.

@@ -6,8 +6,8 @@
 
 mod alphabet;
 
-use crate::error::{Error, Result, SqlState};
 pub use alphabet::Alphabet;
+use pyql_base::error::{Error, Result, SqlState};
 
 /// The options in the flags argument.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

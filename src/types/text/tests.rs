@@ -1,8 +1,8 @@
 //! Input and output against PostgreSQL's answers, and against damaged texts.
 
 use super::*;
-use crate::types::settings::{DateFormat, DateOrder, IntervalStyle, Settings};
-use crate::types::testing::{cases, ty};
+use crate::settings::{DateFormat, DateOrder, IntervalStyle, Settings};
+use crate::testing::{cases, ty};
 
 const CASES: &str = include_str!("../cases/text.txt");
 

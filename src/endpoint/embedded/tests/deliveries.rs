@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use pyql_types::id::{ClusterId, Incarnation, Index, SchemaVersion, TableId, Term};
+use pyql_types::write::{Transaction, Write};
+
 use super::{Replica, id, insert, schema};
-use crate::endpoint::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
-use crate::types::id::{ClusterId, Incarnation, Index, SchemaVersion, TableId, Term};
-use crate::types::write::{Transaction, Write};
+use crate::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
 
 #[tokio::test]
 async fn a_delivery_that_was_overtaken_has_no_effect() {
     let replica = Replica::new().await;
     let here = replica.position().await;
     let attempt = |opening, number, entries| Apply {
-        attempt: Some(crate::endpoint::Attempt {
+        attempt: Some(crate::Attempt {
             opening: Index(opening),
             number,
         }),
@@ -45,7 +46,7 @@ async fn a_delivery_that_was_overtaken_has_no_effect() {
 
 #[tokio::test]
 async fn a_deposed_leader_installs_no_copy() {
-    use crate::endpoint::fenced::Fenced;
+    use crate::fenced::Fenced;
 
     let replica = Replica::new().await;
     replica.apply(vec![schema(5)]).await.unwrap();

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_types::Value;
+use pyql_types::id::Index;
+use pyql_types::write::Write;
+
 use super::{Replica, TABLE, insert, schema, select};
-use crate::endpoint::{DeliveryContent, Endpoint, Fault, Level};
-use crate::types::Value;
-use crate::types::id::Index;
-use crate::types::write::Write;
+use crate::{DeliveryContent, Endpoint, Fault, Level};
 
 #[tokio::test]
 async fn a_restart_keeps_rows_and_changes_the_incarnation() {

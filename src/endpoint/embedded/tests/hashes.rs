@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use pyql_types::id::Index;
+
 use super::{Replica, hash_request, insert, schema};
-use crate::endpoint::{Endpoint, Fault};
-use crate::types::id::Index;
+use crate::{Endpoint, Fault};
 
 #[tokio::test]
 async fn rows_are_hashed_at_the_place_that_was_asked_for() {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use pyql_types::Value;
+use pyql_types::id::{Incarnation, Index, SchemaVersion};
+
 use super::{Replica, insert, schema, select};
-use crate::endpoint::embedded::Embedded;
-use crate::endpoint::{Endpoint, Grant, Level, Read, ReadError, ReadNow, RowStream};
-use crate::types::Value;
-use crate::types::id::{Incarnation, Index, SchemaVersion};
+use crate::embedded::Embedded;
+use crate::{Endpoint, Grant, Level, Read, ReadError, ReadNow, RowStream};
 
 /// The ids that a read returns.
 async fn ids(embedded: &Embedded, read: Read) -> Result<Vec<i64>, ReadError> {

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-
-use super::super::*;
-use crate::catalog::change::SchemaChange;
-use crate::catalog::schema::{Namespace, PrimaryKey, Table};
-use crate::catalog::{EngineKind, Place, UserKind};
-use crate::endpoint::{
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
+use pyql_catalog::{EngineKind, Place, UserKind};
+use pyql_endpoint::{
     Applied, Apply, Copied, CopySource, DeliveryContent, Fault, HashRequest, TableHash,
 };
-use crate::log::LogConfig;
-use crate::log::command::{Batch, SchemaEntry};
-use crate::types::id::{Boot, NodeId, SchemaVersion, TableId, Term, UserId};
-use crate::types::write::{Applied as Done, RowHash, Transaction, Write};
+use pyql_log::LogConfig;
+use pyql_log::command::{Batch, SchemaEntry};
+use pyql_types::id::{Boot, NodeId, SchemaVersion, TableId, Term, UserId};
+use pyql_types::write::{Applied as Done, RowHash, Transaction, Write};
+
+use super::super::*;
 
 pub(super) const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(100));
 

@@ -1,17 +1,18 @@
 //! Interprets the fields of a date or time by PostgreSQL's heuristics.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::parts::{self, DateParts, Invalid, set_once};
 use super::token::{Token, tokens};
 use super::word::Word;
 use super::{Target, bad_format, field_overflow};
-use crate::error::{Error, Result, SqlState};
-use crate::types::datetime::abbreviation::Abbreviation;
-use crate::types::datetime::zone::{self, InvalidOffset, Zone};
-use crate::types::datetime::{
+use crate::datetime::abbreviation::Abbreviation;
+use crate::datetime::zone::{InvalidOffset, Zone};
+use crate::datetime::{
     JULIAN_EPOCH_DAYS, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, UNIX_EPOCH_DAYS,
-    timestamp_out_of_range, timestamp_to_date,
+    timestamp_out_of_range, timestamp_to_date, zone,
 };
-use crate::types::settings::Io;
+use crate::settings::Io;
 
 /// The meaning of a text.
 pub(super) enum NamedTime {

@@ -1,12 +1,13 @@
 //! Collects the year, month and day of a date, and reads times of day.
 
+use pyql_base::error::Error;
+
 use super::word::Word;
-use crate::error::Error;
-use crate::types::datetime::{
+use crate::datetime::{
     Civil, MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE,
     MICROSECONDS_PER_SECOND, days_of_month,
 };
-use crate::types::settings::DateOrder;
+use crate::settings::DateOrder;
 
 /// The reason why a text is no date or time.
 pub(super) enum Invalid {

@@ -1,16 +1,16 @@
 //! The paths of SQL/JSON. A value is the text that PostgreSQL prints for one.
 
-mod parse;
+pub mod parse;
 mod print;
 mod token;
 mod tree;
 
-use super::kind::Kind;
-use crate::error::Result;
-use crate::types::Value;
-
 pub use parse::parse;
+use pyql_base::error::Result;
 pub use tree::{Condition, LAST_LEVEL, Method, Path, Step, Term};
+
+use super::kind::Kind;
+use crate::Value;
 
 /// Reads a path.
 pub(super) fn input(text: &str) -> Result<Value> {

@@ -1,10 +1,11 @@
 //! Parses a path.
 
+use pyql_base::error::{Error, Result, SqlState};
+
 use super::token::{Token, tokens, unexpected};
 use super::tree::{Condition, LAST_LEVEL, Method, Path, SIGN, Step, Term, priority};
-use crate::error::{Error, Result, SqlState};
-use crate::types::json::Json;
-use crate::types::regex::{Flags, translate};
+use crate::json::Json;
+use crate::regex::{Flags, translate};
 
 /// The maximum depth of parentheses, filters and signs.
 const DEPTH_MAX: usize = 64;

@@ -3,7 +3,8 @@
 use std::fmt::{self, Display, Formatter};
 
 use super::tree::{Condition, LAST_LEVEL, Path, SIGN, Step, Term, priority};
-use crate::types::json::{self, Json};
+use crate::json;
+use crate::json::Json;
 
 /// A term or condition with the priority of its operator, inside an operator with another one.
 /// It has parentheses unless its own is higher.

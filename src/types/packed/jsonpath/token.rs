@@ -1,7 +1,8 @@
 //! Splits a path into tokens.
 
-use crate::error::{Error, Result, SqlState};
-use crate::types::Numeric;
+use pyql_base::error::{Error, Result, SqlState};
+
+use crate::Numeric;
 
 /// The maximum number of tokens. It also bounds the depth of a path.
 const TOKENS_MAX: usize = 1000;

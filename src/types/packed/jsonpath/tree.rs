@@ -1,6 +1,6 @@
 //! A parsed path.
 
-use crate::types::json::Json;
+use crate::json::Json;
 
 /// Stands for `last` among the levels of `.**`.
 pub const LAST_LEVEL: u32 = u32::MAX;

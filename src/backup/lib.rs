@@ -1,0 +1,152 @@
+//! Backups and restores, on the node that leads. A client such as `pyql backup` moves the
+//! parts ([`format`](mod@format)); no node knows where they are stored.
+//!
+//! A backup ([`export`]) takes the same copy of a replica as a repair does, and reads its
+//! parts from that.
+//!
+//! A restore ([`import`]) trusts nothing in the parts. It checks the definitions ([`check`]),
+//! parses the values, and collects the rows in a file ([`stage`]), to which it may apply the
+//! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
+//! ([`load`]). Replicas apply it like any other that creates and fills tables.
+//!
+//! Each is a [`job`] that outlasts its client for a while, so that another one can resume it.
+//! A job ends with the term of its leader.
+//!
+//! It knows no protocol: the HTTP front end carries the parts.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod changes;
+mod check;
+mod export;
+pub mod format;
+mod history;
+mod import;
+pub mod job;
+mod load;
+pub mod message;
+pub mod reader;
+mod renumber;
+mod rights;
+mod rows;
+mod stage;
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use job::{Job, no_job};
+use message::Request;
+use parking_lot::Mutex;
+use pyql_auth::audit::{Entry, Outcome};
+use pyql_auth::rights::is_admin;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::User;
+use pyql_dispatch::Dispatch;
+use pyql_types::id::UserId;
+use uuid::Uuid;
+
+/// The maximum number of jobs of a user, and of all users, which does not hold back admins.
+/// Each has a copy on disk.
+const USER_JOBS_MAX: usize = 4;
+const JOBS_MAX: usize = 32;
+
+/// After this time without a client, a job gives way to a new one of its user.
+const YIELDS_AFTER: Duration = Duration::from_secs(10);
+
+type Jobs = HashMap<(UserId, Uuid), Arc<Job>>;
+
+/// The backups and restores of a term.
+pub struct Backups {
+    dispatch: Arc<Dispatch>,
+    jobs: Arc<Mutex<Jobs>>,
+}
+
+impl Backups {
+    pub fn new(dispatch: Arc<Dispatch>) -> Backups {
+        Backups {
+            dispatch,
+            jobs: Arc::default(),
+        }
+    }
+
+    /// Starts a job under an id that the client has chosen, or returns the one that runs.
+    /// Fails with 57P03 while there are too many.
+    pub fn begin(
+        &self,
+        user: &User,
+        client: Option<SocketAddr>,
+        id: Uuid,
+        request: Request,
+    ) -> Result<Arc<Job>> {
+        let (key, mut jobs) = ((user.id, id), self.jobs.lock());
+        if let Some(known) = jobs.get(&key) {
+            if known.request == request && !known.has_ended() {
+                known.touch();
+                return Ok(known.clone());
+            }
+            known.cancel.cancel();
+            return Err(Error::unavailable("an earlier job with this id is ending"));
+        }
+        let mut entry = audit_entry(user, client, &request);
+        if let Err(error) = make_room(&jobs, user) {
+            entry.end_with(Some(&error));
+            return Err(error);
+        }
+        entry.pend(Outcome::Unknown);
+        let (job, mut calls) = Job::new(&self.dispatch, user, id, request);
+        jobs.insert(key, job.clone());
+        let (own, all) = (job.clone(), self.jobs.clone());
+        self.dispatch.spawn("backup or restore", async move {
+            let work = async {
+                match &own.request {
+                    Request::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
+                    Request::Restore(restore) => import::run(&own, restore, &mut calls).await,
+                }
+            };
+            // The client must get an answer, and the job must give up its place.
+            let ended = AssertUnwindSafe(work).catch_unwind().await;
+            let ended = ended.unwrap_or_else(|_| Err(Error::internal("the job has failed")));
+            entry.end_with(ended.as_ref().err());
+            own.end(ended, &mut calls).await;
+            all.lock().remove(&key);
+        });
+        Ok(job)
+    }
+
+    /// Finds a job of this user.
+    pub fn find(&self, user: &User, id: Uuid) -> Result<Arc<Job>> {
+        let job = self.jobs.lock().get(&(user.id, id)).cloned();
+        let job = job.filter(|it| !it.cancel.is_cancelled());
+        job.inspect(|it| it.touch()).ok_or_else(no_job)
+    }
+}
+
+fn audit_entry(user: &User, client: Option<SocketAddr>, request: &Request) -> Entry {
+    let (action, cluster) = match request {
+        Request::Backup { cluster } => ("backup", cluster),
+        Request::Restore(restore) if restore.replace => ("restore in place", &restore.cluster),
+        Request::Restore(restore) => ("restore", &restore.cluster),
+    };
+    let mut entry = Entry::begin(action.to_owned(), Some(&user.name), client);
+    entry.database = Some(cluster.clone());
+    entry
+}
+
+fn make_room(jobs: &Jobs, user: &User) -> Result<()> {
+    let own = || jobs.values().filter(|it| it.user == user.id);
+    if own().count() < USER_JOBS_MAX && (jobs.len() < JOBS_MAX || is_admin(user)) {
+        return Ok(());
+    }
+    let oldest = own().max_by_key(|it| it.silence());
+    if let Some(job) = oldest.filter(|it| it.silence() > YIELDS_AFTER) {
+        job.cancel.cancel();
+    }
+    Err(Error::unavailable(format!(
+        "at most {USER_JOBS_MAX} backups and restores of a user run at once, and {JOBS_MAX} of all users"
+    )))
+}

@@ -1,0 +1,14 @@
+//! What every other crate uses: the one [`error`] type, the [`limits`] on memory and work,
+//! [`metrics`], [`tls`], and the [`runtime`] through which all code gets its clock, randomness,
+//! disk and tasks.
+//!
+//! It knows nothing of SQL, data clusters or nodes.
+//!
+//! The feature `testing` adds the hooks of the simulation, here and in the crates above. They do
+//! nothing unless a test installs them, and no release has them.
+
+pub mod error;
+pub mod limits;
+pub mod metrics;
+pub mod runtime;
+pub mod tls;

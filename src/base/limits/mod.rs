@@ -1,0 +1,474 @@
+//! Limits for statements: computing time on shared threads, memory and
+//! temporary files.
+//!
+//! Each session has [`Limits`]. Work for a statement first runs on the calling
+//! thread with a small budget. If it exceeds the budget, it starts again on a
+//! thread of its own ([`Limits::run`]). There it checks for cancel requests and
+//! time limits, and fails with 53200 when it holds more memory than `work_mem`
+//! allows, or when the whole process holds too much.
+//!
+//! The allocator counts the memory ([`memory`]), so nothing has to be
+//! estimated.
+//!
+//! Not handled: a single call of a library function, such as a search in a text
+//! of a gigabyte, is not interrupted.
+
+mod kept;
+pub(crate) mod machine;
+pub mod memory;
+pub mod network;
+pub mod scope;
+mod sort;
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+pub use kept::Kept;
+use parking_lot::Mutex;
+pub use scope::{append, check_allocation, check_value, push, spend};
+pub use sort::sorted;
+
+use crate::error::{Error, Result, SqlState};
+use crate::runtime::{Instant, apart};
+
+/// The memory that every statement may use, which includes SQLite's page cache.
+pub const STATEMENT_BYTES_MIN: usize = 16 << 20;
+
+/// The share of the available memory that all statements together may use, in
+/// percent. The rest is for caches, the log and fragmentation.
+const PROCESS_PERCENT: u64 = 60;
+
+/// One statement may use the memory of all statements divided by this number.
+const STATEMENT_PART: usize = 4;
+
+/// The temporary files of one session may use the free disk space divided by
+/// this number; those of all sessions together may use twice as much.
+const TEMPORARY_PART: u64 = 4;
+
+/// The size that a row of a recursive query counts as: that of a small row in PostgreSQL.
+const RECURSION_ROW_BYTES: u64 = 32;
+
+const MIB: usize = 1 << 20;
+
+/// Bytes per unit of `work_mem` and `temp_file_limit`.
+pub const KIB: u64 = 1024;
+
+/// Values of at least this size are read and written outside the runtime's
+/// worker threads.
+const LARGE_BYTES: usize = 1 << 20;
+
+/// Runs work on so many bytes, outside the runtime's worker threads if they are
+/// many. Frontends use it to read and write large values of a user.
+pub fn apart_if_large<T: Send>(
+    user: &str,
+    bytes: usize,
+    work: impl FnOnce() -> T + Send,
+) -> Result<T> {
+    match bytes < LARGE_BYTES {
+        true => Ok(work()),
+        false => apart(&Arc::from(user), work).map_err(not_started),
+    }
+}
+
+fn not_started(error: std::io::Error) -> Error {
+    let message = format!("the calculation cannot be started: {error}");
+    Error::new(SqlState::INSUFFICIENT_RESOURCES, message)
+}
+
+/// The limits that all sessions of a node share.
+#[derive(Debug)]
+pub struct NodeLimits {
+    /// The memory of the process, in bytes, above which large statements fail.
+    pub process_bytes: usize,
+    /// The initial value of `work_mem` in a new session, in bytes.
+    pub statement_bytes: usize,
+    /// The initial value of `temp_file_limit` in a new session, in bytes.
+    pub session_temporary_bytes: u64,
+    /// The initial value of `log_min_duration_statement` in a new session.
+    pub slow_statement: Option<std::time::Duration>,
+    /// The initial value of `log_statement` in a new session.
+    pub log_statement: String,
+    /// The maximum size of the temporary files of all sessions, in bytes.
+    temporary_bytes: u64,
+    temporary_used: AtomicU64,
+    kept: Mutex<KeptByAll>,
+}
+
+impl NodeLimits {
+    /// Computes the limits from the memory for all statements (`None`: a share
+    /// of the available memory) and from the free space on the disk that holds
+    /// temporary files.
+    pub fn new(process_bytes: Option<usize>, temporary: &Path) -> NodeLimits {
+        let share = || usize::try_from(machine::memory() / 100 * PROCESS_PERCENT);
+        let process_bytes = process_bytes.unwrap_or_else(|| share().unwrap_or(usize::MAX));
+        let free = machine::free_disk(temporary).unwrap_or(u64::MAX);
+        NodeLimits {
+            process_bytes,
+            // Whole MiB, because `SHOW` displays the value.
+            statement_bytes: (process_bytes / STATEMENT_PART / MIB * MIB).max(STATEMENT_BYTES_MIN),
+            session_temporary_bytes: free / TEMPORARY_PART / MIB as u64 * MIB as u64,
+            slow_statement: None,
+            log_statement: "none".to_owned(),
+            temporary_bytes: free / TEMPORARY_PART * 2,
+            temporary_used: AtomicU64::new(0),
+            kept: Mutex::default(),
+        }
+    }
+
+    /// Fails if the process would exceed its limit by allocating so many more
+    /// bytes.
+    pub fn check_available(&self, more: usize) -> Result<()> {
+        match memory::of_process().saturating_add(more) > self.process_bytes {
+            true => Err(out_of_memory(
+                "All clients together need more memory than the server gives them.".to_owned(),
+                "Try again when fewer large statements run.",
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The memory that all sessions keep, in bytes.
+#[derive(Debug, Default)]
+struct KeptByAll {
+    all: usize,
+    /// Users who keep nothing are removed.
+    by_user: HashMap<Arc<str>, usize>,
+}
+
+/// The memory that one session keeps, in bytes.
+#[derive(Debug, Default)]
+struct KeptBySession {
+    bytes: usize,
+    /// The part that is included in [`KeptByAll`].
+    counted: usize,
+}
+
+/// The limits for the statements of one session.
+pub struct Limits {
+    node: Option<Arc<NodeLimits>>,
+    /// The user whose share of the threads for long work is used.
+    user: Arc<str>,
+    is_cancelled: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The time at which the running statement is cancelled.
+    deadline: Mutex<Option<Instant>>,
+    statement_bytes: AtomicUsize,
+    temporary_bytes: AtomicU64,
+    temporary_used: AtomicU64,
+    kept: Mutex<KeptBySession>,
+    /// The number of times that the limits may be checked during one piece of
+    /// work, which bounds its length on machines of any speed.
+    checks_max: usize,
+}
+
+/// The maximum work for one part of a row's unique key, as the number of checks
+/// of the limits. It takes about a tenth of a second.
+const KEY_CHECKS_MAX: usize = 64;
+
+/// Returns whether the work must stop.
+pub type Stop = Box<dyn Fn() -> bool + Send>;
+
+/// The limits of work that may take long, and a condition that stops it.
+pub struct Allowance {
+    limits: Arc<Limits>,
+    /// Checked in addition to the session's own cancel requests.
+    stop: Option<Stop>,
+    /// The number of checks so far.
+    checks: Cell<usize>,
+}
+
+impl Default for Limits {
+    /// No limits: for computations of replicas that apply the log, and for
+    /// tests.
+    fn default() -> Limits {
+        Limits {
+            node: None,
+            user: Arc::from(""),
+            is_cancelled: Box::new(|| false),
+            deadline: Mutex::new(None),
+            statement_bytes: AtomicUsize::new(usize::MAX),
+            temporary_bytes: AtomicU64::new(u64::MAX),
+            temporary_used: AtomicU64::new(0),
+            kept: Mutex::default(),
+            checks_max: usize::MAX,
+        }
+    }
+}
+
+impl Limits {
+    /// The limits of a session. `is_cancelled` returns whether its running
+    /// statement was cancelled.
+    pub fn new(
+        node: Arc<NodeLimits>,
+        is_cancelled: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Limits {
+        Limits {
+            statement_bytes: AtomicUsize::new(node.statement_bytes),
+            temporary_bytes: AtomicU64::new(node.session_temporary_bytes),
+            node: Some(node),
+            is_cancelled: Box::new(is_cancelled),
+            ..Limits::default()
+        }
+    }
+
+    /// The limits of files that all sessions use together.
+    pub fn shared(node: &Arc<NodeLimits>) -> Limits {
+        Limits::new(node.clone(), || false)
+    }
+
+    /// The same limits for the work of a user.
+    pub fn of_user(self, user: &str) -> Limits {
+        Limits {
+            user: Arc::from(user),
+            ..self
+        }
+    }
+
+    /// The limits for computing the unique keys of a row. They do not depend on
+    /// this session, since several use the same constraints, and they bound the
+    /// work, because replicas repeat it while other writes wait.
+    pub fn for_keys(&self) -> Limits {
+        match &self.node {
+            Some(node) => Limits {
+                checks_max: KEY_CHECKS_MAX,
+                ..Limits::new(node.clone(), || false).of_user(&self.user)
+            },
+            None => Limits::default(),
+        }
+    }
+
+    /// Sets `work_mem` and `temp_file_limit`, in bytes. `None` means no limit.
+    pub fn set(&self, statement_bytes: usize, temporary_bytes: Option<u64>) {
+        let statement_bytes = statement_bytes.max(STATEMENT_BYTES_MIN);
+        self.statement_bytes
+            .store(statement_bytes, Ordering::Relaxed);
+        let temporary_bytes = temporary_bytes.unwrap_or(u64::MAX);
+        self.temporary_bytes
+            .store(temporary_bytes, Ordering::Relaxed);
+    }
+
+    /// Sets the time at which the running statement is cancelled.
+    pub fn set_deadline(&self, deadline: Option<Instant>) {
+        *self.deadline.lock() = deadline;
+    }
+
+    pub fn has_deadline(&self) -> bool {
+        self.deadline.lock().is_some()
+    }
+
+    /// The memory that one statement may use, in bytes.
+    pub fn statement_bytes(&self) -> usize {
+        self.statement_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Applies these limits to the work of the current thread until the result
+    /// is dropped. `stop` can end the work in addition to the session's cancel
+    /// requests.
+    pub fn enter(self: &Arc<Limits>, stop: Option<Stop>) -> scope::Entered {
+        scope::enter(Allowance {
+            limits: self.clone(),
+            stop,
+            checks: Cell::new(0),
+        })
+    }
+
+    /// Runs work for a statement: on this thread if it is short, otherwise
+    /// again from the start on a thread of its own, while other tasks of this
+    /// thread continue.
+    pub fn run<T: Send>(self: &Arc<Limits>, work: impl Fn() -> Result<T> + Sync) -> Result<T> {
+        self.run_on(0, work)
+    }
+
+    /// Like [`Limits::run`], for work on so many bytes. Much work does not begin
+    /// on this thread.
+    pub fn run_on<T: Send>(
+        self: &Arc<Limits>,
+        bytes: usize,
+        work: impl Fn() -> Result<T> + Sync,
+    ) -> Result<T> {
+        if self.node.is_none() || scope::is_entered() {
+            return work();
+        }
+        if bytes < LARGE_BYTES {
+            let entered = scope::enter_brief(scope::BRIEF_UNITS);
+            let done = work();
+            if entered.ended().is_none() {
+                return done;
+            }
+        }
+        self.run_long(&work)
+    }
+
+    /// Runs work that cannot be started again on a thread of its own.
+    pub fn run_long<T: Send>(
+        self: &Arc<Limits>,
+        work: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<T> {
+        let long = || {
+            let entered = self.enter(None);
+            let done = work();
+            match entered.ended() {
+                Some(error) => Err(error),
+                None => done,
+            }
+        };
+        apart(&self.user, long).map_err(not_started)?
+    }
+
+    /// Fails if a statement may not collect rows of so many bytes in memory.
+    pub fn check_gathered(&self, bytes: usize) -> Result<()> {
+        self.check_memory(bytes, 0)
+    }
+
+    /// Fails if a statement may not hold `held` bytes, of which `more` are not
+    /// allocated yet.
+    fn check_memory(&self, held: usize, more: usize) -> Result<()> {
+        let limit = self.statement_bytes();
+        if held > limit {
+            return Err(out_of_memory(
+                format!(
+                    "The statement needs more than work_mem ({} kB).",
+                    limit / 1024
+                ),
+                "Raise work_mem, or let the statement handle less at once.",
+            ));
+        }
+        let Some(node) = &self.node else {
+            return Ok(());
+        };
+        // Small statements continue even if large ones use all the memory.
+        match held > STATEMENT_BYTES_MIN {
+            true => node.check_available(more),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails with 53400 if so many rows of a recursive query would not fit into the session's
+    /// temporary files. This also ends an endless recursion whose rows are not stored.
+    pub fn check_recursion(&self, rows: u64) -> Result<()> {
+        let limit = self.temporary_bytes.load(Ordering::Relaxed);
+        let rows_max = limit.max(STATEMENT_BYTES_MIN as u64) / RECURSION_ROW_BYTES;
+        if rows <= rows_max {
+            return Ok(());
+        }
+        let message = format!("a recursive query has more than {rows_max} rows");
+        Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+            .hint("Check that the recursion ends, or raise temp_file_limit."))
+    }
+
+    /// Adds bytes to the size of the session's temporary files. Fails with
+    /// 53400 and changes nothing if that exceeds a limit.
+    fn grow_temporary(&self, bytes: u64) -> Result<()> {
+        let used = self.temporary_used.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let limit = self.temporary_bytes.load(Ordering::Relaxed);
+        let all = self.node.as_ref().map_or(0, |node| {
+            node.temporary_used.fetch_add(bytes, Ordering::Relaxed) + bytes
+        });
+        let all_limit = self
+            .node
+            .as_ref()
+            .map_or(u64::MAX, |node| node.temporary_bytes);
+        if used <= limit && all <= all_limit {
+            return Ok(());
+        }
+        self.shrink_temporary(bytes);
+        let state = SqlState::CONFIGURATION_LIMIT_EXCEEDED;
+        Err(match used > limit {
+            true => {
+                let limit = limit / KIB;
+                let message = format!("temporary file size exceeds temp_file_limit ({limit}kB)");
+                Error::new(state, message)
+            }
+            false => Error::new(state, "temporary files of all sessions take too much room"),
+        })
+    }
+
+    /// Subtracts bytes from the size of the session's temporary files.
+    fn shrink_temporary(&self, bytes: u64) {
+        self.temporary_used.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(node) = &self.node {
+            node.temporary_used.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The size of a temporary file, which counts towards the limits of its session
+/// until it is dropped.
+pub struct TemporaryFile {
+    limits: Arc<Limits>,
+    bytes: u64,
+}
+
+impl TemporaryFile {
+    /// Registers an empty file.
+    pub fn new(limits: &Arc<Limits>) -> TemporaryFile {
+        TemporaryFile {
+            limits: limits.clone(),
+            bytes: 0,
+        }
+    }
+
+    /// Registers a new length of the file. Fails with 53400 if the length
+    /// exceeds a limit.
+    pub fn resize(&mut self, bytes: u64) -> Result<()> {
+        match bytes > self.bytes {
+            true => self.limits.grow_temporary(bytes - self.bytes)?,
+            false => self.limits.shrink_temporary(self.bytes - bytes),
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        self.limits.shrink_temporary(self.bytes);
+    }
+}
+
+impl Allowance {
+    /// Fails if the work must stop or may not hold `held` bytes, of which
+    /// `more` are not allocated yet.
+    fn check(&self, held: usize, more: usize) -> Result<()> {
+        let stopped = self.stop.as_ref().is_some_and(|stop| stop());
+        if stopped || (self.limits.is_cancelled)() {
+            return Err(Error::new(
+                SqlState::QUERY_CANCELED,
+                "canceling statement due to user request",
+            ));
+        }
+        self.checks.set(self.checks.get() + 1);
+        if self.checks.get() > self.limits.checks_max {
+            let message = "an expression of a unique index takes too long";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let deadline = *self.limits.deadline.lock();
+        if deadline.is_some_and(|deadline| Instant::current() >= deadline) {
+            return Err(Error::new(
+                SqlState::QUERY_CANCELED,
+                "canceling statement due to statement timeout",
+            ));
+        }
+        self.check_memory(held, more)
+    }
+
+    fn check_memory(&self, held: usize, more: usize) -> Result<()> {
+        self.limits.check_memory(held, more)
+    }
+}
+
+fn out_of_memory(detail: String, hint: &str) -> Error {
+    Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+        .detail(detail)
+        .hint(hint)
+}
+
+#[cfg(test)]
+mod tests;

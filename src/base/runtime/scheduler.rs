@@ -1,0 +1,227 @@
+//! Runs the tasks of several simulated processes in an order that depends only on a seed.
+//! It exists only in unit tests, and does nothing on a thread that has not called [`install`].
+//!
+//! tokio wakes the receivers of a `watch` channel in a random order that cannot be seeded. So a
+//! task that is woken is only noted as ready. Whenever tokio is idle, one ready task gets a turn.
+//! A task belongs to the process that has spawned it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures::future::BoxFuture;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+/// More steps than this without time passing are taken for an endless loop.
+const STEPS_AT_ONCE_MAX: u64 = 50_000;
+
+/// One start of a simulated program. The default is the test itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pid {
+    pub machine: u64,
+    pub start: u64,
+}
+
+type Answer = BoxFuture<'static, io::Result<Vec<u8>>>;
+
+/// Carries a call to the replica at a place.
+pub type Carrier = Arc<dyn Fn(&str, Vec<u8>) -> Answer + Send + Sync>;
+
+#[derive(Default)]
+struct Scheduler {
+    random: Option<StdRng>,
+    tasks: BTreeMap<u64, (Pid, &'static str, Waker)>,
+    last_id: u64,
+    ready: BTreeSet<u64>,
+    /// Tasks that are ready but held.
+    waiting: BTreeSet<u64>,
+    turn: Option<u64>,
+    current: Pid,
+    held: BTreeSet<(Pid, Option<&'static str>)>,
+    failing: BTreeSet<Pid>,
+    carrier: Option<Carrier>,
+    steps_at_once: u64,
+    summary: Summary,
+}
+
+/// What has run so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub steps: u64,
+    /// A hash over the order of all steps.
+    pub order: u64,
+    /// The name of a task that has panicked.
+    pub panicked: Option<&'static str>,
+}
+
+thread_local! {
+    static SCHEDULER: RefCell<Scheduler> = RefCell::default();
+}
+
+fn with<T: Default>(act: impl FnOnce(&mut Scheduler) -> T) -> T {
+    SCHEDULER
+        .try_with(|it| act(&mut it.borrow_mut()))
+        .unwrap_or_default()
+}
+
+/// Takes over the tasks that this thread spawns from now on, and their calls to replicas.
+pub fn install(seed: u64, carrier: Carrier) {
+    with(|it| (it.random, it.carrier) = (Some(StdRng::seed_from_u64(!seed)), Some(carrier)));
+}
+
+pub fn carrier() -> Option<Carrier> {
+    with(|it| it.carrier.clone())
+}
+
+pub fn summary() -> Summary {
+    with(|it| it.summary)
+}
+
+impl Pid {
+    pub fn current() -> Pid {
+        with(|it| it.current)
+    }
+
+    /// Runs code as a part of this process.
+    pub fn enter<T>(self, act: impl FnOnce() -> T) -> T {
+        let before = with(|it| std::mem::replace(&mut it.current, self));
+        let result = act();
+        with(|it| it.current = before);
+        result
+    }
+
+    /// Stops its tasks and workers with this name, or all of them.
+    pub fn hold(self, name: Option<&'static str>) {
+        with(|it| it.held.insert((self, name)));
+    }
+
+    /// Lets its databases fail at every transaction.
+    pub fn fail(self) {
+        with(|it| it.failing.insert(self));
+    }
+
+    pub fn is_failing(self) -> bool {
+        with(|it| it.failing.contains(&self))
+    }
+
+    /// Ends [`Pid::hold`] and [`Pid::fail`].
+    pub fn recover(self) {
+        with(|it| {
+            it.held.retain(|(pid, _)| *pid != self);
+            it.failing.remove(&self);
+            it.ready.append(&mut it.waiting);
+        });
+    }
+}
+
+impl Scheduler {
+    fn pick(&mut self) -> Option<Waker> {
+        while self.turn.is_none() && !self.ready.is_empty() {
+            let place = self.random.as_mut()?.random_range(0..self.ready.len());
+            let id = *self.ready.iter().nth(place)?;
+            self.ready.remove(&id);
+            let (pid, name, _) = self.tasks[&id];
+            if self.held.contains(&(pid, None)) || self.held.contains(&(pid, Some(name))) {
+                self.waiting.insert(id);
+                continue;
+            }
+            self.turn = Some(id);
+            self.summary.steps += 1;
+            self.summary.order = self.summary.order.wrapping_mul(31).wrapping_add(id);
+            self.steps_at_once += 1;
+            assert!(
+                self.steps_at_once < STEPS_AT_ONCE_MAX,
+                "the task {name:?} of {pid:?} never waits"
+            );
+        }
+        Some(self.tasks[&self.turn?].2.clone())
+    }
+}
+
+/// Gives a task its turn, after letting time pass until one is ready. Returns `false` if this
+/// thread has no scheduler.
+pub(super) fn next_turn(advance: impl Fn()) -> bool {
+    while with(|it| it.random.is_some()) {
+        if let Some(waker) = with(Scheduler::pick) {
+            waker.wake();
+            return true;
+        }
+        with(|it| it.steps_at_once = 0);
+        advance();
+    }
+    false
+}
+
+/// A future that is only polled when it has the turn.
+pub struct Scheduled<T> {
+    /// `None` only while it is dropped.
+    future: Option<BoxFuture<'static, T>>,
+    task: Option<(u64, Pid, Waker)>,
+}
+
+pub fn scheduled<T>(name: &'static str, future: BoxFuture<'static, T>) -> Scheduled<T> {
+    let task = with(|it| {
+        it.random.as_ref()?;
+        it.last_id += 1;
+        it.tasks
+            .insert(it.last_id, (it.current, name, Waker::noop().clone()));
+        it.ready.insert(it.last_id);
+        Some((it.last_id, it.current, Arc::new(Ready(it.last_id)).into()))
+    });
+    Scheduled {
+        future: Some(future),
+        task,
+    }
+}
+
+impl<T> Future for Scheduled<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let this = self.get_mut();
+        let future = this.future.as_mut().expect("it is not dropped").as_mut();
+        let Some((id, pid, waker)) = &this.task else {
+            return future.poll(context);
+        };
+        let turn = with(|it| {
+            it.tasks.get_mut(id)?.2.clone_from(context.waker());
+            it.turn.take_if(|turn| turn == id)
+        });
+        match turn {
+            Some(_) => pid.enter(|| future.poll(&mut Context::from_waker(waker))),
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl<T> Drop for Scheduled<T> {
+    fn drop(&mut self) {
+        let Some((id, pid, _)) = self.task else {
+            return;
+        };
+        // Destructors may spawn tasks.
+        pid.enter(|| self.future = None);
+        with(|it| {
+            it.ready.remove(&id);
+            it.waiting.remove(&id);
+            it.turn.take_if(|turn| *turn == id);
+            let task = it.tasks.remove(&id)?;
+            if std::thread::panicking() {
+                it.summary.panicked.get_or_insert(task.1);
+            }
+            Some(task)
+        });
+    }
+}
+
+struct Ready(u64);
+
+impl Wake for Ready {
+    fn wake(self: Arc<Self>) {
+        with(|it| it.tasks.contains_key(&self.0) && it.ready.insert(self.0));
+    }
+}

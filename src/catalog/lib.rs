@@ -1,0 +1,544 @@
+//! The replicated catalog: data clusters and their schemas, users, nodes and
+//! replicas.
+//!
+//! Only the state machine of the log changes it. All other code reads immutable
+//! snapshots.
+//!
+//! It is only data: it does no I/O, and keeps expressions as text that it never parses.
+
+pub mod actor;
+mod apply;
+pub mod arrival;
+mod author_lookup;
+pub mod authors;
+pub mod budget;
+mod budget_lookup;
+mod certificate;
+pub mod change;
+mod default_lookup;
+pub mod defaults;
+pub mod extension;
+pub mod group;
+pub mod index_method;
+mod indexed;
+pub mod joins;
+mod namespace;
+mod naming;
+mod orphans;
+pub mod partition;
+mod partition_lookup;
+pub mod privilege;
+pub mod properties;
+pub mod rights;
+mod rights_lookup;
+pub mod role;
+pub mod routine;
+mod routine_lookup;
+mod row_type;
+pub mod schema;
+mod search;
+mod shared_map;
+pub mod temporary;
+pub mod trigger;
+mod type_lookup;
+pub mod user_type;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::{
+    Boot, ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
+    UserId,
+};
+use schema::Schema;
+use serde::{Deserialize, Serialize};
+use shared_map::SharedMap;
+
+/// The name of the data cluster that shows the system itself.
+pub const SYSTEM_CLUSTER: &str = "pyql";
+
+/// The names by which SQL clients reach the system cluster. PostgreSQL's own
+/// programs connect to the last two by default.
+pub const SYSTEM_NAMES: [&str; 3] = [SYSTEM_CLUSTER, "postgres", "template1"];
+
+/// The replicated state, without the rows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Catalog {
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// Behind an `Arc`, since every write takes a new snapshot of the catalog.
+    pub users: Arc<BTreeMap<UserId, Arc<User>>>,
+    pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
+    /// The key that signs user and join tokens; `None` until it is generated.
+    pub token_key: Option<TokenKey>,
+    /// The id of the system cluster `pyql` in the REST API.
+    pub system_cluster: Option<ClusterId>,
+    pub next_replica: u64,
+    /// The nodes that were removed. Their ids and certificates are refused.
+    #[serde(default)]
+    pub removed: Arc<Vec<KnownNode>>,
+    /// The last recovery from the loss of a majority.
+    #[serde(default)]
+    pub epoch: Option<group::Epoch>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub defaults: Arc<Vec<defaults::Defaults>>,
+    #[serde(default)]
+    pub joins: Arc<joins::Joins>,
+    /// What the plain names of data clusters mean to users, the oldest first.
+    #[serde(default)]
+    pub names: Arc<Vec<NameBinding>>,
+    /// The limits that admins have set.
+    #[serde(default)]
+    pub limits: Arc<Vec<budget::Setting>>,
+}
+
+/// The users for whom the plain name of a data cluster means that of one owner.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct NameBinding {
+    pub name: String,
+    pub owner: UserId,
+    pub users: BTreeSet<UserId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Node {
+    pub id: NodeId,
+    /// The node's name in the REST API: a uuid as text.
+    pub name: String,
+    /// The host and port at which REST clients reach it.
+    pub address: String,
+    /// How other nodes reach it. `None` if it works alone.
+    #[serde(default)]
+    pub peer: Option<PeerAddress>,
+    /// The number of replicas of each data cluster that it keeps in its process.
+    #[serde(default)]
+    pub replicas: u32,
+    /// The memory in bytes that its process may use; 0 if it has not told.
+    #[serde(default)]
+    pub memory: u64,
+    /// The index of the entry with these addresses.
+    #[serde(default)]
+    pub since: Index,
+    /// The boot of its sequencer that the log recorded last.
+    pub boot: Option<Boot>,
+    /// `None` for programs that tell no version.
+    #[serde(default)]
+    pub version: Option<group::Version>,
+    /// Whether its removal has begun, which cannot be undone.
+    #[serde(default)]
+    pub is_leaving: bool,
+    /// A node that has joined under the address of this one.
+    #[serde(default)]
+    pub successor: Option<NodeId>,
+}
+
+/// Where other nodes reach a node, and how they recognise it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerAddress {
+    /// The host and port.
+    pub address: String,
+    /// Its self-signed certificate (DER).
+    #[serde(with = "certificate")]
+    pub certificate: Vec<u8>,
+}
+
+/// A node that others can reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownNode {
+    pub id: NodeId,
+    pub peer: PeerAddress,
+    /// The index of the log entry with this address.
+    pub since: Index,
+}
+
+/// The secret that signs tokens. `Debug` does not print it.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct TokenKey(#[serde(with = "serde_bytes")] pub Vec<u8>);
+
+impl std::fmt::Debug for TokenKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TokenKey(…)")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct User {
+    pub id: UserId,
+    pub name: String,
+    pub email: Option<String>,
+    pub kind: UserKind,
+    /// The user on whose behalf a service account acts.
+    pub parent: Option<UserId>,
+    /// `None`: without a password nobody can log in as this user. Service
+    /// accounts never have one.
+    pub verifier: Option<ScramVerifier>,
+    #[serde(default, skip_serializing_if = "role::RoleOptions::is_default")]
+    pub options: role::RoleOptions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserKind {
+    Admin,
+    User,
+    Service,
+}
+
+/// The SCRAM-SHA-256 verifier (RFC 5802, RFC 7677), stored instead of the
+/// password.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct ScramVerifier {
+    pub iterations: u32,
+    #[serde(with = "serde_bytes")]
+    pub salt: Vec<u8>,
+    #[serde(with = "serde_bytes")]
+    pub stored_key: Vec<u8>,
+    #[serde(with = "serde_bytes")]
+    pub server_key: Vec<u8>,
+}
+
+impl std::fmt::Debug for ScramVerifier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ScramVerifier(…)")
+    }
+}
+
+/// A data cluster: a set of tables of which every replica has a full copy.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cluster {
+    pub id: ClusterId,
+    pub name: String,
+    pub owner: UserId,
+    /// The users with whom the owner shares it. They have the owner's privileges in it.
+    pub access: Vec<UserId>,
+    /// What GRANT … ON DATABASE has given to roles.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub granted: BTreeMap<UserId, privilege::Privileges>,
+    /// The users who may connect because of such a grant, or as members of a role that may.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guests: BTreeSet<UserId>,
+    /// The date of creation: `YYYY-MM-DD`.
+    pub created: String,
+    /// The endpoint or node that created it.
+    pub created_by: String,
+    pub schema: Arc<Schema>,
+    /// The position of each sequence.
+    pub counters: Counters,
+    pub replicas: BTreeMap<ReplicaId, Replica>,
+    /// Whether it lives on joined databases alone: nodes keep no replicas of it, once
+    /// a database has one in sync.
+    #[serde(default)]
+    pub no_embedded: bool,
+    /// The chain on which the in-sync replicas last agreed.
+    pub settled: Option<Settled>,
+    /// Transactions that every replica skips, by the index of their entry. Kept
+    /// while a replica may still have to apply that entry.
+    pub voids: BTreeMap<Index, Vec<TransactionId>>,
+    /// For each void, from the voided entry to the entry with the void, in the order of the
+    /// latter. They outlast the floor, since a replica may be away for any time.
+    #[serde(default)]
+    pub void_spans: Vec<Range<Index>>,
+    /// How to revert the last schema change if no replica is able to apply it.
+    #[serde(default)]
+    pub undo: Option<SchemaUndo>,
+    /// Schema versions that were reverted. Writes planned against them have no
+    /// effect.
+    #[serde(default)]
+    pub voided_versions: Vec<SchemaVersion>,
+    /// The index of the entry that created the data cluster. Its replicas start
+    /// after it.
+    #[serde(rename = "born")]
+    pub created_at: Index,
+    /// The index of the last entry with writes or schema changes of this data
+    /// cluster.
+    pub last_write: Index,
+}
+
+/// The state before a schema change, from which it can be reverted.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SchemaUndo {
+    /// The index of the entry with the change, and its transaction.
+    pub index: Index,
+    pub transaction: TransactionId,
+    pub schema: Arc<Schema>,
+    pub counters: Counters,
+}
+
+/// The position of a sequence: PostgreSQL's `last_value` and `is_called`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counter {
+    pub last_value: i64,
+    pub is_called: bool,
+}
+
+/// The positions of sequences.
+pub type Counters = SharedMap<ObjectId, Counter>;
+
+impl Counter {
+    /// The position of a sequence from which no value was taken yet.
+    pub fn before_first(sequence: &schema::Sequence) -> Counter {
+        Counter {
+            last_value: sequence.start,
+            is_called: false,
+        }
+    }
+}
+
+/// The chain on which the in-sync replicas agreed at an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settled {
+    pub index: Index,
+    pub chain: u128,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Replica {
+    pub id: ReplicaId,
+    /// The endpoint's uuid in the REST API.
+    pub endpoint: uuid::Uuid,
+    pub engine: EngineKind,
+    pub place: Place,
+    pub state: ReplicaState,
+    /// The incarnation of its database to which `state` applies.
+    pub incarnation: Option<Incarnation>,
+    /// The index of the entry that set `state`.
+    pub since: Index,
+    /// The times of recently lost votes, in microseconds since 1970. Three
+    /// within an hour bar the replica.
+    #[serde(default)]
+    pub lost_votes_at: Vec<i64>,
+    /// Why it is not in sync, as text for the operator.
+    pub reason: Option<String>,
+}
+
+impl Replica {
+    /// The number of votes that it has lost in the hour before `now`, in microseconds
+    /// since 1970.
+    pub fn lost_votes(&self, now: i64) -> usize {
+        const HOUR_MICROS: i64 = 3_600_000_000;
+        self.lost_votes_at
+            .iter()
+            .filter(|at| **at > now - HOUR_MICROS)
+            .count()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EngineKind {
+    Sqlite,
+    Mysql,
+    Postgres,
+}
+
+impl EngineKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            EngineKind::Sqlite => "sqlite",
+            EngineKind::Mysql => "mysql",
+            EngineKind::Postgres => "postgres",
+        }
+    }
+}
+
+/// The location of a replica's endpoint.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Place {
+    /// In the process of this node, in a file named after the replica's id.
+    Embedded(NodeId),
+    /// In the database beside which this program runs.
+    Remote(Program),
+}
+
+/// The program beside a database (`pyql rest`), which serves a replica.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Program {
+    /// The host and port of its HTTP interface.
+    pub address: String,
+    pub engine: EngineKind,
+    /// The token that it accepts. `Debug` does not print it.
+    pub token: String,
+}
+
+impl std::fmt::Debug for Program {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Program({} {})", self.engine.name(), self.address)
+    }
+}
+
+impl Place {
+    pub fn engine(&self) -> EngineKind {
+        match self {
+            Place::Embedded(_) => EngineKind::Sqlite,
+            Place::Remote(program) => program.engine,
+        }
+    }
+
+    /// Whether the replica is in a database of a user.
+    pub fn is_remote(&self) -> bool {
+        matches!(self, Place::Remote(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaState {
+    /// Registered, but holds no rows yet.
+    New,
+    /// Receives a snapshot of another replica.
+    Copying,
+    /// Applies the log entries that it lacks.
+    CatchingUp,
+    /// Up to date: takes part in every write and may answer reads.
+    InSync,
+    /// Failed or removed. Its repair starts when it answers again.
+    OutOfSync,
+    /// Lost three votes within an hour: out of sync until an operator admits it
+    /// again.
+    Barred,
+}
+
+impl ReplicaState {
+    pub fn name(self) -> &'static str {
+        match self {
+            ReplicaState::New => "new",
+            ReplicaState::Copying => "copying",
+            ReplicaState::CatchingUp => "catching_up",
+            ReplicaState::InSync => "in_sync",
+            ReplicaState::OutOfSync => "out_of_sync",
+            ReplicaState::Barred => "barred",
+        }
+    }
+}
+
+impl Catalog {
+    /// The highest id that a node may ever have had.
+    pub fn last_node(&self) -> NodeId {
+        let ids = self
+            .nodes
+            .keys()
+            .copied()
+            .chain(self.removed.iter().map(|it| it.id));
+        ids.chain(self.epoch.map(|it| it.last_node))
+            .max()
+            .unwrap_or(NodeId(0))
+    }
+
+    pub fn was_removed(&self, node: NodeId) -> bool {
+        self.removed.iter().any(|it| it.id == node)
+    }
+
+    /// Whether a place is on a node that is being removed, or was removed.
+    pub fn is_leaving(&self, place: &Place) -> bool {
+        match place {
+            Place::Embedded(node) => self
+                .nodes
+                .get(node)
+                .map_or_else(|| self.was_removed(*node), |it| it.is_leaving),
+            Place::Remote(_) => false,
+        }
+    }
+
+    pub fn user_named(&self, name: &str) -> Option<&Arc<User>> {
+        self.users
+            .values()
+            .find(|user| user.name == name && user.kind != UserKind::Service)
+    }
+
+    /// The user on whose behalf `id` acts: the user itself, or the parent of a
+    /// service account.
+    pub fn principal(&self, id: UserId) -> Option<&Arc<User>> {
+        let user = self.users.get(&id)?;
+        match user.parent {
+            Some(parent) => self.users.get(&parent),
+            None => Some(user),
+        }
+    }
+
+    /// Whether all nodes have a version that knows a format.
+    pub fn all_nodes_know(&self, format: u32) -> bool {
+        self.nodes
+            .values()
+            .all(|it| group::Version::knows(it.version.as_ref(), format))
+    }
+
+    /// The latest format that all nodes know, and that the data may therefore use.
+    pub fn common_format(&self) -> u32 {
+        let versions = self.nodes.values().map(|it| it.version.as_ref());
+        let formats = versions.map(|it| it.map_or(0, |it| it.format));
+        formats.min().unwrap_or(0)
+    }
+
+    /// Fails if a node has a version that does not know the format of a feature.
+    pub fn expect_format(&self, format: u32, feature: &str) -> Result<()> {
+        let mut nodes = self.nodes.values();
+        let older = nodes.find(|it| !group::Version::knows(it.version.as_ref(), format));
+        older.map_or(Ok(()), |node| {
+            let message = format!("{feature} can be used once all nodes are upgraded");
+            Err(
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .detail(format!("Node {} has an earlier version.", node.id)),
+            )
+        })
+    }
+
+    /// The nodes that others can reach.
+    pub fn reachable(&self) -> Vec<KnownNode> {
+        let known = |node: &Node| {
+            let peer = node.peer.clone()?;
+            Some(KnownNode {
+                id: node.id,
+                peer,
+                since: node.since,
+            })
+        };
+        self.nodes.values().filter_map(known).collect()
+    }
+
+    /// The host and port of the node or program that serves a replica.
+    pub fn address_of<'a>(&'a self, replica: &'a Replica) -> &'a str {
+        match &replica.place {
+            Place::Embedded(node) => self.nodes.get(node).map_or("", |node| &node.address),
+            Place::Remote(program) => &program.address,
+        }
+    }
+
+    pub fn cluster(&self, id: ClusterId) -> Option<&Arc<Cluster>> {
+        self.clusters.get(&id)
+    }
+
+    /// A definition of the system cluster for SQL sessions that connect to it:
+    /// without tables and replicas, owned by the first admin.
+    pub fn system_definition(&self) -> Option<Cluster> {
+        let mut users = self.users.values();
+        let admin = users.find(|user| user.kind == UserKind::Admin)?;
+        Some(Cluster {
+            id: self.system_cluster?,
+            name: SYSTEM_CLUSTER.to_owned(),
+            owner: admin.id,
+            access: Vec::new(),
+            granted: BTreeMap::new(),
+            guests: BTreeSet::new(),
+            created: String::new(),
+            created_by: String::new(),
+            schema: Arc::default(),
+            counters: Counters::default(),
+            replicas: BTreeMap::new(),
+            no_embedded: false,
+            settled: None,
+            voids: BTreeMap::new(),
+            void_spans: Vec::new(),
+            undo: None,
+            voided_versions: Vec::new(),
+            created_at: Index(0),
+            last_write: Index(0),
+        })
+    }
+}
+
+impl Cluster {
+    pub fn in_sync(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas
+            .values()
+            .filter(|replica| replica.state == ReplicaState::InSync)
+    }
+}

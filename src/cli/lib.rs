@@ -1,0 +1,194 @@
+//! The command line: subcommands, their flags and environment variables.
+//!
+//! It turns flags into configurations and prints results. No other crate reads a flag.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod ask;
+mod backup;
+mod doctor;
+mod k8s;
+mod listen;
+mod logging;
+mod manual;
+mod node;
+mod original;
+mod recover;
+mod rest;
+pub mod run;
+mod sandbox;
+mod secret;
+mod status;
+mod times;
+mod tls;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use logging::Logging;
+use pyql_base::error::Error;
+use pyql_base::runtime::Runtime;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Try it: three replicas with sample tables, until Ctrl-C
+  pyql sandbox
+
+  # Found a group of nodes that keeps its data
+  pyql node --init --data /var/lib/pyql
+
+  # Check a running group
+  pyql doctor --user admin --password-file admin-password
+
+  # Read about a command, with examples
+  pyql node --help";
+
+/// A PostgreSQL-compatible endpoint over copies of the same tables.
+///
+/// Clients see one PostgreSQL server and a REST API. Behind them are nodes, which agree on every
+/// write. Each database (a "data cluster") has several full copies (its "replicas"): SQLite files on
+/// the nodes, and PostgreSQL, MariaDB, MySQL or SQLite databases of yours. A replica that fails is
+/// repaired from the others.
+#[derive(Parser)]
+#[command(name = "pyql", version, after_help = EXAMPLES)]
+struct Arguments {
+    /// The form of the log on standard error. RUST_LOG=info logs more
+    #[arg(
+        long,
+        global = true,
+        env = "PYQL_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "text",
+        display_order = 100
+    )]
+    log_format: logging::Format,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Starts a local cluster with three embedded replicas and sample data.
+    ///
+    /// It prints commands for psql and curl, and runs until Ctrl-C. Its passwords are public, so
+    /// it is for trying pyql and for tests.
+    Sandbox(sandbox::Sandbox),
+    /// Starts a node of a group.
+    ///
+    /// The first node founds the group with --init, and the others use --join. Clients may use any
+    /// node. Writes need a majority, so three nodes survive the loss of one. Once a node has data,
+    /// --init and --join have no effect.
+    Node(node::Node),
+    /// Serves the REST API over one SQLite, PostgreSQL, MariaDB or MySQL database.
+    ///
+    /// With --cluster-svc and --cluster, it also makes the database a replica of a data cluster.
+    /// Run "pyql doctor --db" first to learn what would become of its tables.
+    Rest(rest::Rest),
+    /// Shows the nodes, data clusters and replicas.
+    ///
+    /// It also shows open transactions, and how far repairs and joins are, with the time left.
+    Status(status::Status),
+    /// Checks a running group, or a database before it joins, and says what to do.
+    ///
+    /// Of a group it checks the nodes, clocks, disks, versions, certificates, replicas and open
+    /// transactions; this needs an admin. With --db it tells what a data cluster would carry, limit,
+    /// alter or refuse of that database. It changes nothing. The exit code is 0 if nothing needs
+    /// attention, and otherwise 1.
+    Doctor(doctor::Doctor),
+    /// Copies a data cluster to a directory, to S3 or to standard output, while clients work.
+    Backup(backup::Backup),
+    /// Brings a backup back, under a new name or in place of a data cluster.
+    Restore(backup::Restore),
+    /// Makes a stopped node the only one of its group, after most nodes were lost for good.
+    ///
+    /// Writes that only the lost nodes had are gone. Use --dry-run beside each survivor first, and
+    /// recover only the one whose log is the latest.
+    Recover(recover::Recover),
+    /// Generates objects of Kubernetes, and applies them with kubectl.
+    K8s(k8s::K8s),
+    /// Prints a script with which a shell completes commands and flags.
+    Completions(manual::Completions),
+    /// Writes a man page for each command.
+    Man(manual::Man),
+}
+
+/// Runs the command that the arguments select and returns the exit code of the
+/// process.
+pub fn run() -> ExitCode {
+    let matches = Arguments::command()
+        .mut_subcommand("node", original::with_defaults)
+        .get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let serves = matches!(
+        arguments.command,
+        Command::Sandbox(_) | Command::Node(_) | Command::Rest(_)
+    );
+    let logging = Logging::start(arguments.log_format, serves);
+    let runtime = Runtime::real();
+    if !matches!(arguments.command, Command::Man(_)) {
+        runtime.disk().keep_new_files_private();
+    }
+    let ran = runtime.block_on({
+        let runtime = runtime.clone();
+        async move {
+            match arguments.command {
+                Command::Sandbox(sandbox) => sandbox.run(runtime).await,
+                Command::Node(node) => node.run(runtime).await,
+                Command::Rest(rest) => rest.run(runtime).await,
+                Command::Doctor(doctor) => doctor.run(runtime).await,
+                Command::Recover(recover) => recover.run(runtime).await,
+                Command::Backup(backup) => backup.run(runtime).await,
+                Command::Restore(restore) => restore.run(runtime).await,
+                Command::K8s(k8s) => k8s.run(),
+                Command::Status(status) => status.run(runtime).await,
+                Command::Completions(completions) => completions.run(Arguments::command()),
+                Command::Man(man) => man.run(Arguments::command()),
+            }
+        }
+    });
+    let failed = match ran {
+        Ok(Ok(())) => return ExitCode::SUCCESS,
+        Ok(Err(error)) => explained(&error),
+        Err(error) => error.to_string(),
+    };
+    logging.report(&failed);
+    ExitCode::FAILURE
+}
+
+/// Returns the text of an error with its detail and hint.
+fn explained(error: &Error) -> String {
+    let report = error.report();
+    let mut text = error.to_string();
+    for (label, more) in [("DETAIL", &report.detail), ("HINT", &report.hint)] {
+        if let Some(more) = more {
+            text.push_str(&format!("\n{label}:  {more}"));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails unless a command and those below it have examples that can be parsed.
+    fn check_examples(command: &clap::Command) {
+        let text = command.get_after_help().map(ToString::to_string);
+        let text = text.unwrap_or_default().replace("\\\n", " ");
+        let examples = text.lines().filter(|it| it.starts_with("  pyql "));
+        assert!(examples.clone().count() > 0, "{command} has no examples");
+        for example in examples {
+            let words = example.split_whitespace();
+            let parsed = Arguments::try_parse_from(words.take_while(|it| !["|", ">"].contains(it)));
+            let error = parsed.err().filter(|it| it.use_stderr());
+            assert!(error.is_none(), "{example}: {error:?}");
+        }
+        command.get_subcommands().for_each(check_examples);
+    }
+
+    #[test]
+    fn commands_have_valid_examples() {
+        check_examples(&Arguments::command());
+    }
+}

@@ -1,0 +1,322 @@
+//! Tests that deliver the same entries to an embedded replica and to one in a
+//! database server. Outcomes, chains and rows must be equal. Each engine runs them with
+//! [`conformance_tests`](crate::conformance_tests).
+
+#![allow(clippy::unwrap_used, async_fn_in_trait)] // It is only compiled for tests.
+
+/// Defines all tests of the suite for an implementation of [`Running`].
+#[macro_export]
+macro_rules! conformance_tests {
+    ($server:ty) => {
+        $crate::conformance_tests!($server:
+            conditions::conditions_select_the_same_rows_everywhere,
+            conditions::many_rows_are_read_in_parts,
+            copies::hashes_are_those_of_an_embedded_replica,
+            copies::replicas_are_copied_in_both_directions,
+            copies::schema_changes_end_snapshots,
+            entries::pieces_are_one_transaction,
+            entries::a_later_piece_leaves_a_child_without_parent,
+            entries::schema_changes_write_rows,
+            entries::skipped_transactions_leave_no_trace,
+            entries::rows_may_have_several_parents,
+            faults::a_repeated_delivery_changes_nothing,
+            faults::commits_become_durable,
+            random::random_histories_have_the_same_results,
+            #[ignore = "takes minutes"]
+            random::many_random_histories_have_the_same_results,
+            schema::tables_change_in_the_same_way
+        );
+    };
+    ($server:ty: $($(#[$attribute:meta])* $module:ident::$test:ident),*) => {$(
+        #[tokio::test]
+        $(#[$attribute])*
+        async fn $test() {
+            $crate::conformance::$module::$test::<$server>().await;
+        }
+    )*};
+}
+
+pub mod conditions;
+pub mod copies;
+pub mod entries;
+pub mod faults;
+pub mod random;
+pub mod schema;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Namespace, Table};
+use pyql_expression::context::constant_context;
+use pyql_parser::parse::parse;
+use pyql_planner::bind::{Binding, plan};
+use pyql_planner::statement::Statement;
+use pyql_sqlite::apply::{Content, Entry};
+use pyql_sqlite::hash::key_of;
+use pyql_sqlite::writer::{Portion, Writer as EmbeddedWriter};
+use pyql_sqlite::{StorageError, stored_row};
+use pyql_types::encode::encode_key;
+use pyql_types::id::{Boot, Index, NodeId, SchemaVersion, Term, TransactionId};
+use pyql_types::name::quote;
+use pyql_types::settings::{Io, Settings};
+use pyql_types::write::{Outcome, Transaction, Write};
+use pyql_types::{Row, Type, Value, text};
+
+use super::connection::Server;
+use super::writer::Writer;
+use crate::recent::Recent;
+
+/// A running server, which tests share. Each has its own databases.
+pub trait Running {
+    type Config: Server + Clone;
+
+    fn get() -> Arc<Self>;
+
+    /// Creates an empty database.
+    async fn database(&self) -> Self::Config;
+
+    /// Runs statements in a database, in a session of their own.
+    async fn run(&self, config: &Self::Config, sql: &str);
+}
+
+/// Returns the server that other tests are using, or starts one.
+pub fn shared<R>(running: &Mutex<Weak<R>>, start: fn() -> R) -> Arc<R> {
+    let mut running = running.lock();
+    let server = running.upgrade().unwrap_or_else(|| Arc::new(start()));
+    *running = Arc::downgrade(&server);
+    server
+}
+
+/// An embedded replica and one in a server.
+pub struct Pair<R: Running> {
+    pub embedded: EmbeddedWriter,
+    /// The changes of the embedded replica.
+    pub recent: Recent,
+    pub writer: Writer,
+    pub config: R::Config,
+    pub number: u64,
+    pub server: Arc<R>,
+    pub _directory: tempfile::TempDir,
+}
+
+impl<R: Running> Pair<R> {
+    /// Creates two replicas whose tables are those of these statements.
+    pub async fn new(sql: &str) -> Self {
+        let server = R::get();
+        let config = server.database().await;
+        let directory = tempfile::tempdir().unwrap();
+        let mut pair = Pair {
+            embedded: EmbeddedWriter::open(&directory.path().join("r.db"), Index(0)).unwrap(),
+            recent: Recent::default(),
+            writer: open(&config).await,
+            config,
+            number: 0,
+            server,
+            _directory: directory,
+        };
+        pair.define(sql).await;
+        pair
+    }
+
+    /// Applies DDL statements, each as one entry.
+    pub async fn define(&mut self, sql: &str) {
+        for parsed in parse(sql).unwrap() {
+            let schema = self.embedded.schema().clone();
+            let context = constant_context(&schema);
+            let binding = Binding {
+                schema: &context.schema,
+                system: &context.system,
+                context: &context,
+            };
+            let bound = plan(&parsed, &binding, &[]);
+            let bound = bound.unwrap_or_else(|error| panic!("{}: {error}", parsed.text));
+            let Statement::Schema(statement) = bound.statement else {
+                panic!("no DDL: {}", parsed.text);
+            };
+            self.change(&statement.changes, &[]).await;
+            self.compare(&parsed.text).await;
+        }
+    }
+
+    pub async fn change(&mut self, changes: &[SchemaChange], writes: &[Write]) {
+        let (id, before) = (self.id(), self.schema_version());
+        let content = Content::Schema {
+            id,
+            before,
+            changes,
+            writes,
+            then: &[],
+            reverted: false,
+            pieces: None,
+        };
+        let outcomes = self.deliver(vec![content]).await;
+        assert!(outcomes[0].result.is_ok());
+    }
+
+    pub fn schema_version(&self) -> SchemaVersion {
+        self.embedded.standing().schema
+    }
+
+    pub fn id(&mut self) -> TransactionId {
+        self.number += 1;
+        TransactionId {
+            node: NodeId(1),
+            boot: Boot(1),
+            number: self.number,
+        }
+    }
+
+    pub fn transaction(&mut self, writes: Vec<Write>) -> Transaction {
+        let id = self.id();
+        Transaction { id, writes }
+    }
+
+    /// Applies transactions as one entry.
+    pub async fn apply(&mut self, transactions: &[Transaction]) -> Vec<Outcome> {
+        let content = self.batch(transactions);
+        self.deliver(vec![content]).await
+    }
+
+    pub fn batch<'a>(&self, transactions: &'a [Transaction]) -> Content<'a> {
+        Content::Transactions {
+            schema: self.schema_version(),
+            transactions,
+            pieces: None,
+        }
+    }
+
+    /// Delivers entries to both replicas, which must give the same outcomes.
+    pub async fn deliver(&mut self, contents: Vec<Content<'_>>) -> Vec<Outcome> {
+        let before = self.embedded.standing();
+        let portion = portion(before.applied, &contents);
+        self.recent.position();
+        self.recent.expect(&portion.entries, self.embedded.schema());
+        let expected = self.embedded.apply(&portion, &mut |_| {}).unwrap();
+        let found = self.writer.apply(&portion, &mut |_| {}).await.unwrap();
+        assert_eq!(found, expected);
+        assert_eq!(self.writer.standing(), self.embedded.standing());
+        self.compare_recent(before.applied, portion.upto);
+        expected
+    }
+
+    /// The keys that the embedded replica expected to change include all that have
+    /// changed, unless they are not known.
+    pub(crate) fn compare_recent(&self, since: Index, upto: Index) {
+        for table in self.embedded.schema().tables.keys() {
+            let changed = self.writer.recent().since(*table, since, upto);
+            let expected = self.recent.since(*table, since, upto);
+            if let (Some(changed), Some(expected)) = (changed, expected) {
+                let expected: BTreeSet<_> = expected.keys.iter().map(|it| encode_key(it)).collect();
+                let mut keys = changed.keys.iter().map(|it| encode_key(it));
+                assert!(!changed.emptied && keys.all(|key| expected.contains(&key)));
+            }
+        }
+    }
+
+    pub fn table(&self, name: &str) -> Arc<Table> {
+        let table = self.embedded.schema().table_named(Namespace::Public, name);
+        table.cloned().unwrap_or_else(|| panic!("no table {name}"))
+    }
+
+    /// The rows of the embedded replica in the order of their keys.
+    pub fn rows(&self, table: &Table) -> Vec<Row> {
+        let connection = rusqlite::Connection::open(self.embedded.path()).unwrap();
+        pyql_executor::collations::register(&connection).unwrap();
+        let names = |names: Vec<String>| names.join(", ");
+        let all = names(table.columns.iter().map(|it| quote(&it.name)).collect());
+        let key = table.key_positions().into_iter();
+        let key = names(key.map(|it| quote(&table.columns[it].name)).collect());
+        let sql = format!("SELECT {all} FROM {} ORDER BY {key}", quote(&table.name));
+        let mut statement = connection.prepare(&sql).unwrap();
+        let rows = statement.query_map([], |row| Ok(stored_row(row, table).unwrap()));
+        rows.unwrap().map(|row| row.unwrap()).collect()
+    }
+
+    /// Compares all rows of both replicas. Returns their number.
+    pub async fn compare(&self, what: &str) -> usize {
+        let mut session = self.config.reading(&Runtime::real()).await.unwrap();
+        let mut count = 0;
+        for table in self.embedded.schema().tables.values() {
+            let expected = self.rows(table);
+            let pages = session
+                .scan(table, None, u64::from(u32::MAX))
+                .await
+                .unwrap();
+            let found = pages.try_concat().await.unwrap();
+            // NaN is not equal to itself.
+            let (found, wanted) = (format!("{found:#?}"), format!("{expected:#?}"));
+            assert_eq!(found, wanted, "{} after {what}", table.name);
+            count += expected.len();
+        }
+        count
+    }
+
+    /// Opens the database again, as after a restart.
+    pub async fn reopen(self) -> Self {
+        drop(self.writer);
+        let writer = open(&self.config).await;
+        Pair { writer, ..self }
+    }
+}
+
+/// Opens a database. The lock of an earlier session may still be held for a
+/// moment.
+pub async fn open(config: &dyn Server) -> Writer {
+    for _ in 0..200 {
+        match Writer::open(config, &Runtime::real(), Index(0)).await {
+            Ok(writer) => return writer,
+            Err(StorageError::Failed(message)) if message.contains("another endpoint") => {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+            Err(error) => panic!("{error}"),
+        }
+    }
+    panic!("the lock of the earlier session stays");
+}
+
+/// Entries that follow a position.
+pub fn portion<'a>(after: Index, contents: &[Content<'a>]) -> Portion<'a> {
+    let entries = (after.0 + 1..).zip(contents).map(|(index, content)| Entry {
+        index: Index(index),
+        content: *content,
+        skip: &[],
+    });
+    Portion {
+        term: Term(1),
+        after,
+        upto: Index(after.0 + contents.len() as u64),
+        entries: entries.collect(),
+    }
+}
+
+pub fn value(text: &str, ty: &Type) -> Value {
+    let settings = Settings::default();
+    let io = Io {
+        settings: &settings,
+        transaction_time: 0,
+    };
+    let value = text::input(text, ty, io);
+    value.unwrap_or_else(|error| panic!("{text} as {ty}: {error}"))
+}
+
+/// Reads a row, in which `\N` stands for NULL.
+pub fn row(table: &Table, texts: &[&str]) -> Row {
+    assert_eq!(texts.len(), table.columns.len());
+    let columns = table.columns.iter().zip(texts);
+    let read = |(column, text): (&pyql_catalog::schema::Column, &&str)| match *text {
+        "\\N" => Value::Null,
+        text => value(text, &column.ty),
+    };
+    columns.map(read).collect()
+}
+
+pub fn insert(table: &Table, texts: &[&str]) -> Write {
+    Write::Insert {
+        table: table.id,
+        rows: vec![row(table, texts)],
+    }
+}

@@ -1,0 +1,145 @@
+//! Hashes, and copies in both directions.
+
+use pyql_sqlite::hash;
+use pyql_sqlite::hash::{Piece, outcomes};
+
+use super::*;
+use crate::snapshot::{Snapshot, Waiting};
+
+const TABLES: &str = "
+CREATE TABLE t (id numeric PRIMARY KEY, name text, f float8, UNIQUE NULLS NOT DISTINCT (name));
+CREATE INDEX ON t (f);
+CREATE TABLE loose (b jsonb);
+CREATE TABLE refers (a numeric REFERENCES t, b bytea UNIQUE)";
+
+async fn filled<R: Running>() -> Pair<R> {
+    let mut pair = Pair::<R>::new(TABLES).await;
+    let (table, loose, refers) = (pair.table("t"), pair.table("loose"), pair.table("refers"));
+    let mut writes = Vec::new();
+    for number in 0..500 {
+        let key = format!("{}.{}", number / 10, number % 10);
+        let name = format!("name {}", number % 499);
+        writes.push(insert(&table, &[&key, &name, "NaN"]));
+        writes.push(insert(&loose, &["{\"a\": [1.0]}", &number.to_string()]));
+    }
+    writes.push(insert(&table, &["-1.00", "\\N", "-0.5"]));
+    writes.push(insert(&refers, &["-1", "\\x00", "1"]));
+    // One name is used twice.
+    let refused = pair.transaction(writes.clone());
+    writes.remove(2 * 499);
+    let transactions = [refused, pair.transaction(writes)];
+    let outcomes = pair.apply(&transactions).await;
+    assert!(outcomes[0].result.is_err() && outcomes[1].result.is_ok());
+    pair
+}
+
+async fn snapshot(pair: &Pair<impl Running>) -> Snapshot {
+    let waiting = Waiting::connect(&pair.config, &Runtime::real()).await;
+    waiting.unwrap().pin().await.unwrap()
+}
+
+pub async fn hashes_are_those_of_an_embedded_replica<R: Running>() {
+    let pair = filled::<R>().await;
+    let mut found = snapshot(&pair).await;
+    let pinned = hash::Waiting::open(pair.embedded.path()).and_then(hash::Waiting::pin);
+    let pinned = pinned.unwrap();
+    for limit in [7, 1000] {
+        for table in pair.embedded.schema().tables.keys() {
+            let mut piece = Piece {
+                table: *table,
+                after: None,
+                limit,
+            };
+            loop {
+                let sum = found.sum(&piece).await.unwrap();
+                assert_eq!(sum, pinned.sum(&piece).unwrap());
+                piece.after = sum.and_then(|sum| sum.last);
+                if piece.after.is_none() {
+                    break;
+                }
+            }
+        }
+    }
+    let at = pair.writer.standing().applied;
+    for (after, limit) in [(None, 3), (Some(vec![Value::Int(2)]), 100)] {
+        let sum = found.outcomes_sum(at, after.as_deref(), limit).await;
+        let expected = outcomes::sum(&pinned, at, after.as_deref(), limit);
+        assert_eq!(sum, expected);
+    }
+}
+
+/// A copy of the replica in a server is an embedded replica, and the other way
+/// round.
+pub async fn replicas_are_copied_in_both_directions<R: Running>() {
+    let mut pair = filled::<R>().await;
+    let directory = tempfile::tempdir().unwrap();
+    let copy = directory.path().join("copy.db");
+    let told = std::sync::Mutex::new((0, 0));
+    let tell = |rows, of_rows| *told.lock().unwrap() = (rows, of_rows);
+    snapshot(&pair)
+        .await
+        .copy_out(&copy, &pyql_base::runtime::Runtime::real(), &tell)
+        .await
+        .unwrap();
+    assert_eq!(*told.lock().unwrap(), (1001, 1001));
+    let embedded = EmbeddedWriter::open(&copy, Index(0)).unwrap();
+    assert_eq!(embedded.standing(), pair.embedded.standing());
+    assert_eq!(embedded.schema(), pair.embedded.schema());
+    pair.embedded = embedded;
+    assert_eq!(pair.compare("the copy").await, 1001);
+    let table = pair.table("t");
+    let more = [
+        pair.transaction(vec![insert(&table, &["1000", "\\N", "0"])]),
+        pair.transaction(vec![insert(&table, &["1000", "new", "0"])]),
+    ];
+    let outcomes = pair.apply(&more).await;
+    assert!(outcomes[0].result.is_err() && outcomes[1].result.is_ok());
+
+    // Another database, which has other tables, is replaced.
+    let other = pair.server.database().await;
+    let mut writer = open(&other).await;
+    let changes = [SchemaChange::CreateTable(Table::clone(
+        &pair.table("loose"),
+    ))];
+    let created = Content::Schema {
+        id: pair.id(),
+        before: SchemaVersion(0),
+        changes: &changes,
+        writes: &[],
+        then: &[],
+        reverted: false,
+        pieces: None,
+    };
+    let created = portion(Index(0), &[created]);
+    writer.apply(&created, &mut |_| {}).await.unwrap();
+    writer.copy_in(pair.embedded.path(), &|_| {}).await.unwrap();
+    (pair.writer, pair.config) = (writer, other);
+    assert_eq!(pair.writer.standing(), pair.embedded.standing());
+    assert_eq!(pair.compare("the copy in").await, 1002);
+    let again = [pair.transaction(vec![insert(&table, &["1001", "new", "0"])])];
+    assert!(pair.apply(&again).await[0].result.is_err());
+}
+
+/// A schema change does not wait for a snapshot, but ends it.
+pub async fn schema_changes_end_snapshots<R: Running>() {
+    let mut pair = filled::<R>().await;
+    let mut held = snapshot(&pair).await;
+    let table = pair.table("t").id;
+    let piece = Piece {
+        table,
+        after: None,
+        limit: 10,
+    };
+    assert!(held.sum(&piece).await.unwrap().is_some());
+    pair.define("ALTER TABLE t DROP COLUMN f").await;
+    assert!(held.sum(&piece).await.is_err());
+    // After TRUNCATE it has ended, too, or still has the rows.
+    let (mut held, table) = (snapshot(&pair).await, pair.table("loose").id);
+    let emptied = [pair.transaction(vec![Write::Truncate {
+        tables: vec![table],
+    }])];
+    assert!(pair.apply(&emptied).await[0].result.is_ok());
+    if let Ok(sum) = held.sum(&Piece { table, ..piece }).await {
+        assert_eq!(sum.unwrap().rows, 10);
+    }
+}

@@ -1,0 +1,235 @@
+//! What an engine provides for a replica in a database server.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Counters, EngineKind};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::{Search, Step, TableChanges};
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::transfer::Source;
+use pyql_types::Row;
+use pyql_types::fetch::Condition;
+use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
+
+pub type Result<T> = std::result::Result<T, StorageError>;
+
+/// The packed outcomes of entries, in the order of their indexes.
+pub type Outcomes = Vec<(Index, Vec<u8>)>;
+
+/// A search with this many rows is too large for [`Reading::look_up`].
+pub const LOOK_UP_ROWS_MAX: usize = 512;
+
+/// A table of this size on the server's disk is small, in bytes.
+pub const SMALL_BYTES: u64 = 1 << 20;
+
+/// The address of a database in a server.
+#[async_trait]
+pub trait Server: Send + Sync {
+    fn engine(&self) -> EngineKind;
+
+    /// Where the database is, for operators. It has no password.
+    fn place(&self) -> String;
+
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>>;
+
+    /// Fails if another connection of pyql writes to the database. If that is no replica
+    /// yet, makes it one with `born` as its applied index.
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>>;
+}
+
+/// The rows of a table that have one of some lists of values in the columns at `places`.
+#[derive(Clone, Copy)]
+pub struct LookUp<'a> {
+    pub table: &'a Arc<Table>,
+    pub places: &'a [usize],
+    pub values: &'a [Row],
+}
+
+/// A connection that reads. Rows are read in an open snapshot, unless it says otherwise.
+#[async_trait]
+pub trait Reading: Send {
+    /// Whether the connection is known to be lost.
+    fn is_closed(&self) -> bool;
+
+    /// Succeeds if the server responds.
+    async fn ping(&mut self) -> Result<()>;
+
+    /// Fails with [`StorageError::Tampered`] if another program has edited rows.
+    async fn open_snapshot(&mut self) -> Result<LogPosition>;
+
+    async fn close_snapshot(&mut self) -> Result<()>;
+
+    /// Reads the schema, which differs from that of earlier snapshots.
+    async fn load_schema(&mut self) -> Result<Arc<Schema>>;
+
+    /// Looks up rows in one round trip, without a snapshot. Returns `None` if the database
+    /// lacks the entry `applied` or was edited, or if there are many rows.
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>>;
+
+    /// Looks up at most `limit` rows for each list of values.
+    async fn rows_with(&mut self, look_up: LookUp<'_>, limit: u64) -> Result<Vec<Row>>;
+
+    /// Reads the next rows that satisfy the conditions. It is called with the same arguments
+    /// until it returns `None`.
+    async fn rows_where(
+        &mut self,
+        table: &Arc<Table>,
+        conditions: &[Condition],
+    ) -> Result<Option<Vec<Row>>>;
+
+    /// Reads at most `limit` rows in the order of their keys, after the key `after`.
+    async fn page(
+        &mut self,
+        table: &Arc<Table>,
+        after: Option<&Row>,
+        limit: usize,
+    ) -> Result<Vec<Row>>;
+
+    /// Like [`Reading::page`] for more rows than fit into memory.
+    async fn scan<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        after: Option<Row>,
+        limit: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>>;
+
+    /// Whether each table has at most about [`SMALL_BYTES`].
+    async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>>;
+
+    async fn count(&mut self, table: &Arc<Table>) -> Result<u64>;
+
+    /// The number of entries in the side table of an index.
+    async fn count_entries(&mut self, index: ObjectId) -> Result<u64>;
+
+    async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes>;
+}
+
+/// A search for rows or entries that decide outcomes.
+pub struct Searched<'a> {
+    pub search: &'a Search,
+    pub table: &'a Arc<Table>,
+    pub values: &'a [Row],
+    /// The number of rows that are needed for each list of values.
+    pub limit: u64,
+}
+
+/// What is stored together with the rows of a transaction.
+pub struct Commit<'a> {
+    pub position: LogPosition,
+    /// The schema, if it has changed.
+    pub schema: Option<&'a Schema>,
+    pub outcomes: Outcomes,
+    /// The outcomes of entries before this one are deleted.
+    pub oldest_outcomes: Option<Index>,
+}
+
+/// The only connection that writes to a database. Statements may be queued, so that their
+/// errors come with a later call.
+#[async_trait]
+pub trait Writing: Send {
+    /// Whether the connection is known to be lost.
+    fn is_closed(&self) -> bool;
+
+    /// Ends whatever a failed or abandoned call has left. Returns the position with its
+    /// schema, or `None` if another program has damaged one of them.
+    async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>>;
+
+    /// Reads the position. Fails with [`StorageError::Tampered`] if another program has
+    /// edited rows, or if the database lacks the entry `applied`.
+    async fn check(&mut self, applied: Index) -> Result<LogPosition>;
+
+    /// Accepts the rows as other programs have left them.
+    async fn forget_edits(&mut self) -> Result<()>;
+
+    async fn load_cluster(&mut self) -> Result<Option<ClusterId>>;
+
+    async fn store_cluster(&mut self, cluster: ClusterId) -> Result<()>;
+
+    /// The packed outcomes of an entry, if they are still stored.
+    async fn load_outcomes(&mut self, index: Index) -> Result<Option<Vec<u8>>>;
+
+    /// The last entry whose outcomes are stored.
+    async fn last_outcomes(&mut self) -> Result<Option<Index>>;
+
+    /// How far the server's own log is written, and how far it is on disk.
+    async fn log_ends(&mut self) -> Result<(i64, i64)>;
+
+    /// Begins a transaction, which fails as [`Writing::check`] would.
+    async fn begin(&mut self, applied: Index) -> Result<()>;
+
+    /// Returns the rows, or entries with their owners, of each search.
+    async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>>;
+
+    async fn count(&mut self, table: &Arc<Table>) -> Result<u64>;
+
+    async fn write(&mut self, changes: &TableChanges) -> Result<()>;
+
+    /// Called before the steps of a schema entry, which is alone in its transaction.
+    async fn begin_steps(&mut self, _before: &Schema, _steps: &[Step<'_>]) -> Result<()> {
+        Ok(())
+    }
+
+    /// Applies one change of the schema.
+    async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()>;
+
+    /// Called after the steps of a schema entry.
+    async fn end_steps(&mut self, _after: &Schema) -> Result<()> {
+        Ok(())
+    }
+
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<()>;
+
+    /// Replaces the tables of the schema `old`, if that is known, and the position by those
+    /// of a file, all at once. `tell` is called with the number of rows copied so far.
+    async fn replace(
+        &mut self,
+        old: Option<&Schema>,
+        source: &mut Source,
+        tell: &(dyn Fn(u64) + Sync),
+    ) -> Result<()>;
+
+    /// Makes the tables ordinary ones, and removes pyql's own.
+    async fn release(&mut self, schema: &Arc<Schema>, counters: &Counters) -> Result<()>;
+
+    /// Describes some sessions of other programs whose locks may be in the way, without
+    /// their statements, since these may contain secrets.
+    async fn lock_holders(&mut self) -> Result<Vec<String>>;
+}
+
+/// The schemas around a change.
+#[derive(Clone, Copy)]
+pub struct Schemas<'a> {
+    /// The schema before all changes of the step.
+    pub first: &'a Arc<Schema>,
+    pub before: &'a Arc<Schema>,
+    pub after: &'a Arc<Schema>,
+}
+
+/// Returns a table that the schema must have.
+pub fn table_of(schema: &Schema, id: TableId) -> Result<&Arc<Table>> {
+    schema
+        .table(id)
+        .ok_or_else(|| StorageError::failed(format!("no table {id}")))
+}
+
+/// Turns [`StorageError::Unreadable`] into `None`.
+pub fn unless_damaged<T>(loaded: Result<T>) -> Result<Option<T>> {
+    match loaded {
+        Err(StorageError::Unreadable(_)) => Ok(None),
+        loaded => loaded.map(Some),
+    }
+}
+
+/// Converts the error of an expression or schema change that was checked before.
+pub fn failed(error: pyql_base::error::Error) -> StorageError {
+    StorageError::failed(error.to_string())
+}

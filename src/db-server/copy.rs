@@ -1,0 +1,73 @@
+//! Copies a replica to a file of the embedded engine, which is the format in which
+//! replicas are copied.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Table;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::transfer::Builder;
+use pyql_types::Row;
+use tokio::sync::mpsc;
+
+use super::snapshot::Snapshot;
+
+/// The largest limit that all servers accept.
+const ALL: u64 = i64::MAX as u64;
+
+/// The number of pages that wait for the thread that writes the file.
+const PAGES_AHEAD: usize = 4;
+
+type Page = (Arc<Table>, Vec<Row>);
+
+impl Snapshot {
+    /// Writes the replica to the file `target`, which must not exist. Its
+    /// progress is passed to `tell`: the rows copied and the total number of
+    /// rows.
+    pub async fn copy_out(
+        &mut self,
+        target: &Path,
+        runtime: &Runtime,
+        tell: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<(), StorageError> {
+        let mut builder = Builder::create(target, &self.standing, &self.schema)?;
+        let (sender, mut pages) = mpsc::channel::<Page>(PAGES_AHEAD);
+        let built = runtime.blocking(move || {
+            while let Some((table, rows)) = pages.blocking_recv() {
+                builder.add(&table, &rows)?;
+            }
+            Ok::<_, StorageError>(builder)
+        });
+        let (built, sent) = futures::join!(built, self.send_rows(sender, tell));
+        let mut builder = sent.and(built)?;
+        for (index, outcomes) in self.session.outcomes(-1, ALL).await? {
+            builder.add_outcomes(index.0 as i64, &outcomes)?;
+        }
+        builder.finish()
+    }
+
+    /// Sends the rows of all tables in the order of their keys, as long as they are received.
+    async fn send_rows(
+        &mut self,
+        pages: mpsc::Sender<Page>,
+        tell: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<(), StorageError> {
+        let (mut rows, mut of_rows) = (0, 0);
+        for table in self.schema.tables.values() {
+            of_rows += self.session.count(table).await?;
+        }
+        for table in self.schema.tables.values() {
+            let mut stream = self.session.scan(table, None, ALL).await?;
+            while let Some(page) = stream.try_next().await? {
+                rows += page.len() as u64;
+                if pages.send((table.clone(), page)).await.is_err() {
+                    return Ok(());
+                }
+                tell(rows, of_rows);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Divides the entries of a delivery into groups that are decided together.
+
+use pyql_sqlite::apply::{Content, Entry};
+use pyql_types::piece::changes;
+use pyql_types::write::{Transaction, Write};
+
+/// A group has at most about this many changes, which limits the memory for its
+/// rows.
+pub(super) const CHANGES_TOGETHER: u64 = 20_000;
+
+/// Returns the entries in their order. A schema change is alone in its group, and
+/// so is a transaction that has pieces or truncates tables. Other entries may be
+/// divided between groups.
+pub(super) fn groups<'a>(entries: &[Entry<'a>]) -> Vec<Vec<Entry<'a>>> {
+    let mut groups = Groups::default();
+    for entry in entries {
+        let Content::Transactions {
+            schema,
+            transactions,
+            pieces,
+        } = entry.content
+        else {
+            groups.add(*entry, None);
+            continue;
+        };
+        let mut rest = transactions;
+        while !rest.is_empty() {
+            let together = match pieces {
+                Some(_) => 0,
+                None => together(rest),
+            };
+            let (part, later) = rest.split_at(together.max(1));
+            let size: u64 = part.iter().map(|it| changes(&it.writes)).sum();
+            let content = Content::Transactions {
+                schema,
+                transactions: part,
+                pieces,
+            };
+            let part = Entry { content, ..*entry };
+            groups.add(part, (together > 0).then_some(size));
+            rest = later;
+        }
+    }
+    groups.all
+}
+
+/// The number of transactions at the beginning that may be in one group. 0 if
+/// the first one must be alone.
+fn together(transactions: &[Transaction]) -> usize {
+    let mut size = 0;
+    let fits = |transaction: &&Transaction| {
+        let truncates = |write: &Write| matches!(write, Write::Truncate { .. });
+        let is_first = size == 0;
+        size += changes(&transaction.writes).max(1);
+        (is_first || size <= CHANGES_TOGETHER) && !transaction.writes.iter().any(truncates)
+    };
+    transactions.iter().take_while(fits).count()
+}
+
+#[derive(Default)]
+struct Groups<'a> {
+    all: Vec<Vec<Entry<'a>>>,
+    /// The number of changes in the last group. `None` if nothing may be added.
+    size: Option<u64>,
+}
+
+impl<'a> Groups<'a> {
+    /// Adds an entry with this number of changes. `None` if it must be alone.
+    fn add(&mut self, entry: Entry<'a>, size: Option<u64>) {
+        let total = self.size.zip(size).map(|(one, other)| one + other);
+        match (total, self.all.last_mut()) {
+            (Some(total), Some(last)) if total <= CHANGES_TOGETHER => {
+                last.push(entry);
+                self.size = Some(total);
+            }
+            _ => {
+                self.all.push(vec![entry]);
+                self.size = size;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_types::id::{Boot, Index, NodeId, SchemaVersion, TableId, TransactionId};
+
+    use super::*;
+
+    fn transaction(number: u64, write: Write) -> Transaction {
+        Transaction {
+            id: TransactionId {
+                node: NodeId(1),
+                boot: Boot(1),
+                number,
+            },
+            writes: vec![write],
+        }
+    }
+
+    #[test]
+    fn truncating_and_large_transactions_are_apart() {
+        let table = TableId(1);
+        let insert = |number, rows: usize| {
+            let rows = vec![Vec::new(); rows];
+            transaction(number, Write::Insert { table, rows })
+        };
+        let truncate = |number| {
+            let tables = vec![table];
+            transaction(number, Write::Truncate { tables })
+        };
+        let large = CHANGES_TOGETHER as usize + 1;
+        let first = [insert(1, 1), truncate(2), insert(3, 1), insert(4, 1)];
+        let second = [insert(5, 1), insert(6, large), insert(7, 1)];
+        let entry = |index, transactions| Entry {
+            index: Index(index),
+            content: Content::Transactions {
+                schema: SchemaVersion(1),
+                transactions,
+                pieces: None,
+            },
+            skip: &[],
+        };
+        let found = groups(&[entry(1, &first), entry(2, &second), entry(3, &[])]);
+        let numbers = |group: &Vec<Entry<'_>>| -> Vec<u64> {
+            let transactions = group.iter().flat_map(|entry| match entry.content {
+                Content::Transactions { transactions, .. } => transactions,
+                Content::Schema { .. } => &[],
+            });
+            transactions.map(|it| it.id.number).collect()
+        };
+        let found: Vec<Vec<u64>> = found.iter().map(numbers).collect();
+        assert_eq!(found, [vec![1], vec![2], vec![3, 4, 5], vec![6], vec![7]]);
+    }
+}

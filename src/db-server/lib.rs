@@ -1,0 +1,20 @@
+//! A replica in a database server: what is the same for PostgreSQL and MySQL.
+//!
+//! No rule of the server decides an outcome. The rows that entries may touch are fetched
+//! into a [`Partial`](pyql_sqlite::apply::Partial) database, on which the code of
+//! the embedded replicas applies them. The changes are then written in one transaction with
+//! the position, see [`writer`]. Rows are read, hashed and copied in a [`snapshot`].
+//!
+//! This crate has no SQL. An engine provides it by the traits in [`connection`].
+
+#[cfg(any(test, feature = "testing"))]
+pub mod conformance;
+pub mod connection;
+mod copy;
+mod groups;
+mod hash;
+pub mod pages;
+pub mod recent;
+pub mod snapshot;
+pub mod tls;
+pub mod writer;

@@ -1,0 +1,89 @@
+//! Divides the rows of tables into parts of limited size.
+
+use pyql_catalog::schema::Table;
+use pyql_sqlite::hash::key_of;
+use pyql_types::{Row, row_bytes};
+
+/// The maximum number of rows that are read or written by one statement.
+const PAGE_ROWS: usize = 4096;
+
+/// The number of rows in the first page, whose size is not known.
+pub const FIRST_ROWS: usize = 64;
+
+/// Rows of about this size are read or written by one statement.
+const PAGE_BYTES: usize = 8 << 20;
+
+/// How far a table was read, page by page in the order of its key.
+pub struct Pages {
+    /// The key of the last row that was read.
+    after: Option<Row>,
+    limit: usize,
+    /// Whether the last page had fewer rows than it could have.
+    is_at_end: bool,
+}
+
+impl Pages {
+    /// Starts after the row with this key, or with the first row.
+    pub fn after(after: Option<Row>) -> Pages {
+        Pages {
+            after,
+            limit: FIRST_ROWS,
+            is_at_end: false,
+        }
+    }
+
+    /// The key after which the next page begins, and its number of rows. `None` at the end.
+    pub fn wanted(&self) -> Option<(Option<&Row>, usize)> {
+        (!self.is_at_end).then_some((self.after.as_ref(), self.limit))
+    }
+
+    /// Notes the rows of the page that was wanted.
+    pub fn advance(&mut self, table: &Table, rows: &[Row]) {
+        if let Some(last) = rows.last() {
+            self.after = Some(key_of(table, last));
+        }
+        self.is_at_end = rows.len() < self.limit;
+        self.limit = fitting(self.limit, rows);
+    }
+}
+
+/// The size of the next page, after one with this limit.
+pub fn fitting(limit: usize, page: &[Row]) -> usize {
+    let size = page.iter().map(|row| row_bytes(row)).sum::<usize>();
+    let fitting = limit.saturating_mul(PAGE_BYTES) / size.max(1);
+    fitting.clamp(1, PAGE_ROWS)
+}
+
+/// Divides rows into parts of limited size.
+pub fn portions(rows: &[Row]) -> Vec<&[Row]> {
+    let (mut portions, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (place, row) in rows.iter().enumerate() {
+        let size = row_bytes(row);
+        if place - start >= PAGE_ROWS || (place > start && bytes + size > PAGE_BYTES) {
+            portions.push(&rows[start..place]);
+            (start, bytes) = (place, 0);
+        }
+        bytes += size;
+    }
+    portions.extend((start < rows.len()).then(|| &rows[start..]));
+    portions
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_types::Value;
+
+    use super::*;
+
+    #[test]
+    fn portions_have_all_rows_and_a_limited_size() {
+        let row = |bytes: usize| vec![Value::text("x".repeat(bytes))];
+        assert!(portions(&[]).is_empty());
+        let small: Vec<Row> = (0..PAGE_ROWS * 2 + 1).map(|_| row(1)).collect();
+        let lengths: Vec<usize> = portions(&small).iter().map(|it| it.len()).collect();
+        assert_eq!(lengths, [PAGE_ROWS, PAGE_ROWS, 1]);
+        let large = [row(PAGE_BYTES * 2), row(5), row(PAGE_BYTES), row(5)];
+        let lengths: Vec<usize> = portions(&large).iter().map(|it| it.len()).collect();
+        assert_eq!(lengths, [1, 1, 1, 1]);
+    }
+}

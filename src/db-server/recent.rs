@@ -1,0 +1,388 @@
+//! The keys of the rows that were changed lately. By these, rows that were
+//! fetched earlier are brought up to date.
+//!
+//! The keys are in memory, up to a limit. Rows that are older than the oldest
+//! known change must be fetched again.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_sqlite::apply::{Content, Entry, TableChanges};
+use pyql_sqlite::position::LogPosition;
+use pyql_types::encode::encode_key;
+use pyql_types::id::{Index, SchemaVersion, TableId};
+use pyql_types::write::Write;
+use pyql_types::{Row, row_bytes};
+
+/// The maximum size of all keys of a replica, in bytes. Beyond it, those of the
+/// table with the most are forgotten.
+const KEYS_BYTES_MAX: usize = 32 << 20;
+
+/// The maximum number of keys of a table that one delivery adds. If it changes more
+/// rows, none of its keys are known.
+const KEYS_TOGETHER_MAX: usize = 1 << 17;
+
+/// The approximate memory that a key takes beside its values, in bytes.
+const KEY_BYTES: usize = 48;
+
+/// The changes of a replica since it was opened.
+#[derive(Default)]
+pub struct Recent {
+    state: Mutex<State>,
+    /// Whether rows are fetched from the replica. Before, [`Recent::expect`] need not
+    /// store keys.
+    is_used: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    applied: Index,
+    schema: SchemaVersion,
+    /// The last entry that may have changed a table that is not in `tables`.
+    last: Index,
+    tables: BTreeMap<TableId, Changed>,
+    bytes: usize,
+}
+
+/// The changes of one table.
+struct Changed {
+    last: Index,
+    /// The keys of changes up to this index are not known.
+    unknown: Index,
+    /// In the order of the entries.
+    keys: VecDeque<(Index, Touched)>,
+    bytes: usize,
+}
+
+/// The keys of the rows that were inserted, changed or deleted.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Touched {
+    /// Whether all rows were deleted before.
+    pub emptied: bool,
+    pub keys: Vec<Row>,
+    /// Whether `keys` lacks some, because there are too many or they are not known.
+    too_many: bool,
+}
+
+impl Touched {
+    /// Adds changes that follow.
+    pub fn add(&mut self, changes: &TableChanges) {
+        if !self.has_room(changes.removed.len() + changes.added.len()) {
+            return;
+        }
+        if changes.emptied {
+            self.emptied = true;
+            self.keys.clear();
+        }
+        self.keys.extend(changes.removed.iter().cloned());
+        let key = changes.table.key_positions();
+        let key_of = |row: &Row| key.iter().map(|place| row[*place].clone()).collect();
+        self.keys.extend(changes.added.iter().map(key_of));
+    }
+
+    /// Adds the keys of a write that follows and may yet fail.
+    fn add_write(&mut self, write: &Write, table: &Table) {
+        let places = table.key_positions();
+        let is_key = |column: u16| places.contains(&usize::from(column));
+        let key_of = |row: &Row| {
+            places
+                .iter()
+                .map(|place| row.get(*place).cloned())
+                .collect()
+        };
+        let keys: Option<Vec<Row>> = match write {
+            Write::Insert { rows, .. } => rows.iter().map(key_of).collect(),
+            Write::Update { set, .. } if set.iter().any(|it| is_key(it.column)) => None,
+            Write::Update { key, .. } | Write::Delete { key, .. } => Some(vec![key.clone()]),
+            Write::Rows { changes, .. } => {
+                let after = changes.iter().filter_map(|it| it.after.as_ref());
+                let before = changes.iter().map(|it| Some(it.key.clone()));
+                before.chain(after.map(key_of)).collect()
+            }
+            Write::Truncate { .. } => None,
+            Write::EndOfStatement => Some(Vec::new()),
+        };
+        match keys {
+            Some(keys) if self.has_room(keys.len()) => self.keys.extend(keys),
+            Some(_) => {}
+            None => self.forget_keys(),
+        }
+    }
+
+    /// Whether there is room for so many more keys. If not, all are forgotten.
+    fn has_room(&mut self, more: usize) -> bool {
+        if self.too_many || self.keys.len() + more > KEYS_TOGETHER_MAX {
+            self.forget_keys();
+        }
+        !self.too_many
+    }
+
+    fn forget_keys(&mut self) {
+        self.too_many = true;
+        self.keys = Vec::new();
+    }
+
+    fn bytes(&self) -> usize {
+        let keys = self.keys.iter();
+        keys.map(|key| row_bytes(key) + KEY_BYTES).sum::<usize>() + KEY_BYTES
+    }
+}
+
+impl Recent {
+    /// Begins at a position. `last` is the last entry that may have changed rows.
+    pub fn new(standing: &LogPosition, last: Index) -> Recent {
+        Recent {
+            state: Mutex::new(State::new(standing, last)),
+            is_used: AtomicBool::new(false),
+        }
+    }
+
+    /// Begins again, because the database was opened again or it is not known whether
+    /// the last changes took effect.
+    pub fn reset(&self, standing: &LogPosition, last: Index) {
+        *self.state.lock() = State::new(standing, last);
+    }
+
+    /// Records the changes of entries that are about to be applied, by the keys that
+    /// their writes name. After schema changes and large transactions, all rows must be
+    /// fetched again.
+    pub fn expect(&self, entries: &[Entry<'_>], schema: &Schema) {
+        let Some(last) = entries.last() else { return };
+        let is_small =
+            |entry: &Entry<'_>| matches!(entry.content, Content::Transactions { pieces: None, .. });
+        if !self.is_used.load(Ordering::Relaxed) || !entries.iter().all(is_small) {
+            return self.state.lock().forget_all(last.index);
+        }
+        // Each entry by itself, since a snapshot may be taken between them.
+        for entry in entries {
+            let Content::Transactions { transactions, .. } = entry.content else {
+                continue;
+            };
+            let (mut changed, mut touched) = (BTreeMap::new(), BTreeMap::<_, Touched>::new());
+            for write in transactions.iter().flat_map(|it| &it.writes) {
+                for id in write.tables() {
+                    changed.insert(*id, entry.index);
+                    let touched = touched.entry(*id).or_default();
+                    match schema.table(*id) {
+                        Some(table) => touched.add_write(write, table),
+                        None => touched.forget_keys(),
+                    }
+                }
+            }
+            self.note(&changed, touched, &[]);
+        }
+    }
+
+    /// Records changes that are about to become visible. `changed` has the last
+    /// entry that changes each table. The `altered` tables have other columns now, or
+    /// are new or gone.
+    pub fn note(
+        &self,
+        changed: &BTreeMap<TableId, Index>,
+        mut touched: BTreeMap<TableId, Touched>,
+        altered: &[TableId],
+    ) {
+        let mut state = self.state.lock();
+        for table in altered {
+            touched.entry(*table).or_default().too_many = true;
+        }
+        let unknown = state.last;
+        for (table, index) in changed {
+            let touched = touched.remove(table).unwrap_or_default();
+            let bytes = touched.bytes();
+            state.bytes += bytes;
+            let known = state.tables.entry(*table).or_insert_with(|| Changed {
+                last: *index,
+                unknown,
+                keys: VecDeque::new(),
+                bytes: 0,
+            });
+            // A delivery may be repeated.
+            known.last = known.last.max(*index);
+            if touched.too_many {
+                known.unknown = known.unknown.max(*index);
+            }
+            known.bytes += bytes;
+            known.keys.push_back((*index, touched));
+        }
+        while state.bytes > KEYS_BYTES_MAX && state.forget_largest() {}
+    }
+
+    /// Records the position after the changes have become visible.
+    pub fn committed(&self, standing: &LogPosition) {
+        let mut state = self.state.lock();
+        (state.applied, state.schema) = (standing.applied, standing.schema);
+    }
+
+    /// The position that every new snapshot has reached.
+    pub fn position(&self) -> (Index, SchemaVersion) {
+        self.is_used.store(true, Ordering::Relaxed);
+        let state = self.state.lock();
+        (state.applied, state.schema)
+    }
+
+    /// The last entry that may have changed a table.
+    pub fn last_change(&self, table: TableId) -> Index {
+        let state = self.state.lock();
+        state.tables.get(&table).map_or(state.last, |it| it.last)
+    }
+
+    /// The keys that the entries after `index` and up to `upto` have changed, each
+    /// once. `None` if they are not known.
+    pub fn since(&self, table: TableId, index: Index, upto: Index) -> Option<Touched> {
+        let state = self.state.lock();
+        let Some(changed) = state.tables.get(&table) else {
+            return (index >= state.last).then(Touched::default);
+        };
+        if changed.last <= index {
+            return Some(Touched::default());
+        }
+        if index < changed.unknown {
+            return None;
+        }
+        let mut all = Touched::default();
+        let mut seen = HashSet::new();
+        for (_, touched) in changed
+            .keys
+            .iter()
+            .filter(|(at, _)| *at > index && *at <= upto)
+        {
+            if touched.emptied {
+                all = Touched::default();
+                all.emptied = true;
+                seen.clear();
+            }
+            let new = touched
+                .keys
+                .iter()
+                .filter(|key| seen.insert(encode_key(key)));
+            all.keys.extend(new.cloned());
+        }
+        Some(all)
+    }
+}
+
+impl State {
+    fn new(standing: &LogPosition, last: Index) -> State {
+        State {
+            applied: standing.applied,
+            schema: standing.schema,
+            last,
+            tables: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Forgets all changes up to this entry.
+    fn forget_all(&mut self, upto: Index) {
+        self.last = self.last.max(upto);
+        self.tables.clear();
+        self.bytes = 0;
+    }
+
+    /// Forgets the keys of the table with the most. Returns `false` if there are
+    /// none.
+    fn forget_largest(&mut self) -> bool {
+        let largest = self.tables.values_mut().max_by_key(|table| table.bytes);
+        let Some(largest) = largest.filter(|table| table.bytes > 0) else {
+            return false;
+        };
+        largest.unknown = largest.last;
+        largest.keys.clear();
+        self.bytes -= std::mem::take(&mut largest.bytes);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_types::Value;
+    use pyql_types::id::Term;
+
+    use super::*;
+
+    const TABLE: TableId = TableId(7);
+
+    fn standing(applied: u64) -> LogPosition {
+        LogPosition {
+            applied: Index(applied),
+            term: Term(1),
+            chain: 0,
+            schema: SchemaVersion(1),
+        }
+    }
+
+    fn note(recent: &Recent, index: u64, emptied: bool, keys: &[i64]) {
+        let keys = keys.iter().map(|key| vec![Value::Int(*key)]).collect();
+        let touched = Touched {
+            emptied,
+            keys,
+            too_many: false,
+        };
+        let touched = [(TABLE, touched)].into();
+        recent.note(&[(TABLE, Index(index))].into(), touched, &[]);
+        recent.committed(&standing(index));
+    }
+
+    fn since(recent: &Recent, index: u64) -> Option<(bool, Vec<i64>)> {
+        let touched = recent.since(TABLE, Index(index), Index(u64::MAX))?;
+        let keys = touched.keys.iter().map(|key| match key[..] {
+            [Value::Int(key)] => key,
+            _ => panic!("{key:?}"),
+        });
+        Some((touched.emptied, keys.collect()))
+    }
+
+    #[test]
+    fn each_changed_key_is_returned_once() {
+        let recent = Recent::new(&standing(10), Index(8));
+        assert_eq!(since(&recent, 8), Some((false, vec![])), "nothing changed");
+        assert_eq!(since(&recent, 7), None, "from before it was opened");
+        assert_eq!(recent.last_change(TABLE), Index(8));
+        note(&recent, 11, false, &[1, 2]);
+        note(&recent, 12, false, &[2, 3]);
+        assert_eq!(since(&recent, 10), Some((false, vec![1, 2, 3])));
+        assert_eq!(since(&recent, 11), Some((false, vec![2, 3])));
+        assert_eq!(since(&recent, 12), Some((false, vec![])));
+        assert_eq!(since(&recent, 8), Some((false, vec![1, 2, 3])));
+        assert_eq!(since(&recent, 7), None);
+        assert_eq!(recent.position().0, Index(12));
+        note(&recent, 13, true, &[9]);
+        assert_eq!(since(&recent, 10), Some((true, vec![9])));
+        assert_eq!(recent.last_change(TABLE), Index(13));
+        let before = recent.since(TABLE, Index(11), Index(12));
+        assert!(!before.is_none_or(|it| it.emptied), "emptied after that");
+        let changed = [(TABLE, Index(14))].into();
+        recent.note(&changed, BTreeMap::new(), &[TABLE]);
+        assert_eq!(since(&recent, 13), None, "its columns changed");
+        assert_eq!(since(&recent, 14), Some((false, vec![])));
+    }
+
+    #[test]
+    fn many_keys_are_forgotten() {
+        let recent = Recent::new(&standing(1), Index(1));
+        note(&recent, 2, false, &[5]);
+        assert_eq!(since(&recent, 1), Some((false, vec![5])));
+        let touched = Touched {
+            emptied: false,
+            keys: vec![vec![Value::text("x".repeat(KEYS_BYTES_MAX))]],
+            too_many: false,
+        };
+        let changed = [(TABLE, Index(3))].into();
+        recent.note(&changed, [(TABLE, touched)].into(), &[]);
+        assert_eq!(since(&recent, 2), None);
+        assert_eq!(since(&recent, 3), Some((false, vec![])));
+        note(&recent, 4, false, &[5]);
+        assert_eq!(since(&recent, 3), Some((false, vec![5])));
+        let touched = Touched {
+            too_many: true,
+            ..Touched::default()
+        };
+        let changed = [(TABLE, Index(5))].into();
+        recent.note(&changed, [(TABLE, touched)].into(), &[]);
+        assert_eq!(since(&recent, 4), None);
+        assert_eq!(since(&recent, 5), Some((false, vec![])));
+    }
+}

@@ -1,0 +1,248 @@
+//! A consistent view of a replica's database, on a connection of its own.
+
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::LogPosition;
+use pyql_types::compare::is_equal;
+use pyql_types::fetch::{Condition, Found, Wanted, Which};
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, row_bytes};
+
+use super::connection::{LookUp, Reading, Server, table_of};
+use super::pages::Pages;
+
+/// The size of the rows that are returned at once, in bytes, unless a single page
+/// is larger.
+const FOUND_BYTES: usize = 8 << 20;
+
+/// The number of lists of values that are looked up at once.
+const LOOKUPS: usize = 256;
+
+/// The maximum number of rows for one list of values. If there are more, they are read
+/// in pages.
+const ROWS_OF_VALUES_MAX: usize = 4096;
+
+/// A connection that is ready to open a snapshot.
+pub struct Waiting {
+    session: Box<dyn Reading>,
+    /// The schema of its last snapshot.
+    schema: Option<Arc<Schema>>,
+}
+
+/// A connection with an open snapshot. A schema change or TRUNCATE may end it, so
+/// that its next request fails.
+pub struct Snapshot {
+    pub(super) session: Box<dyn Reading>,
+    pub standing: LogPosition,
+    pub schema: Arc<Schema>,
+}
+
+impl Waiting {
+    pub async fn connect(server: &dyn Server, runtime: &Runtime) -> Result<Waiting, StorageError> {
+        let session = server.reading(runtime).await?;
+        let schema = None;
+        Ok(Waiting { session, schema })
+    }
+
+    /// Whether the connection was lost.
+    pub fn is_closed(&self) -> bool {
+        self.session.is_closed()
+    }
+
+    /// Whether the server answers on this connection.
+    pub async fn responds(&mut self) -> bool {
+        self.session.ping().await.is_ok()
+    }
+
+    /// The schema of its last snapshot.
+    pub fn schema(&self) -> Option<&Arc<Schema>> {
+        self.schema.as_ref()
+    }
+
+    /// Looks up rows without a snapshot, see [`Reading::look_up`]. The tables must still be
+    /// those of [`Waiting::schema`].
+    pub async fn look_up(
+        &mut self,
+        wanted: &[Wanted],
+        applied: Index,
+    ) -> Result<Option<Vec<Found>>, StorageError> {
+        let Some(schema) = &self.schema else {
+            return Ok(None);
+        };
+        let all = wanted.iter().map(|wanted| match &wanted.rows {
+            Which::With { places, values } => {
+                look_up(table_of(schema, wanted.table)?, places, values)
+            }
+            _ => Err(StorageError::failed("these rows need a snapshot")),
+        });
+        let all: Vec<LookUp<'_>> = all.collect::<Result<_, _>>()?;
+        let found = self.session.look_up(&all, applied).await?;
+        let with_table = |(rows, wanted): (_, &Wanted)| Found {
+            table: wanted.table,
+            rows,
+        };
+        Ok(found.map(|found| found.into_iter().zip(wanted).map(with_table).collect()))
+    }
+
+    /// Opens the snapshot. If the writer waits for it, it has exactly the
+    /// entries that the writer has applied.
+    pub async fn pin(self) -> Result<Snapshot, StorageError> {
+        let Waiting {
+            mut session,
+            schema,
+        } = self;
+        let standing = session.open_snapshot().await?;
+        let schema = match schema.filter(|known| known.version == standing.schema) {
+            Some(known) => known,
+            None => session.load_schema().await?,
+        };
+        Ok(Snapshot {
+            session,
+            standing,
+            schema,
+        })
+    }
+}
+
+impl Snapshot {
+    /// Ends the snapshot, so that the connection can open another one.
+    pub async fn end(mut self) -> Result<Waiting, StorageError> {
+        self.session.close_snapshot().await?;
+        Ok(Waiting {
+            session: self.session,
+            schema: Some(self.schema),
+        })
+    }
+
+    /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be
+    /// read with the next call.
+    pub async fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        wanted.reverse();
+        while bytes < FOUND_BYTES
+            && let Some(next) = wanted.pop()
+        {
+            let table = next.table;
+            let (rows, rest) = self.find_some(next).await?;
+            bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
+            wanted.extend(rest.into_iter().map(|rows| Wanted {
+                table,
+                rows,
+                or_all: false,
+            }));
+            found.push(Found { table, rows });
+        }
+        wanted.reverse();
+        Ok(found)
+    }
+
+    /// Asks for all rows of small tables where that is allowed, and returns these
+    /// tables. One request for all is faster than many for some.
+    pub async fn widen(&mut self, wanted: &mut [Wanted]) -> Result<Vec<TableId>, StorageError> {
+        let mut asked: Vec<&mut Wanted> = wanted.iter_mut().filter(|it| it.or_all).collect();
+        let tables = asked.iter().map(|it| self.table(it.table));
+        let tables: Vec<Arc<Table>> = tables.collect::<Result<_, _>>()?;
+        let mut widened = Vec::new();
+        for (wanted, is_small) in asked.iter_mut().zip(self.session.are_small(&tables).await?) {
+            if is_small {
+                wanted.rows = Which::All { after: None };
+                widened.push(wanted.table);
+            }
+        }
+        Ok(widened)
+    }
+
+    /// Reads some of the wanted rows. Also returns which are left.
+    async fn find_some(&mut self, wanted: Wanted) -> Result<(Vec<Row>, Vec<Which>), StorageError> {
+        let table = self.table(wanted.table)?;
+        match wanted.rows {
+            Which::All { after } => {
+                let mut pages = Pages::after(after);
+                let (mut rows, mut bytes) = (Vec::new(), 0);
+                while let Some((after, limit)) = pages.wanted() {
+                    if bytes >= FOUND_BYTES {
+                        let after = after.cloned();
+                        return Ok((rows, vec![Which::All { after }]));
+                    }
+                    let page = self.session.page(&table, after, limit).await?;
+                    pages.advance(&table, &page);
+                    bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
+                    rows.extend(page);
+                }
+                Ok((rows, Vec::new()))
+            }
+            Which::With { values, .. } if values.is_empty() => Ok((Vec::new(), Vec::new())),
+            Which::With { places, mut values } => {
+                let rest = values.split_off(values.len().min(LOOKUPS));
+                let look_up = look_up(&table, &places, &values)?;
+                let rows = self
+                    .session
+                    .rows_with(look_up, ROWS_OF_VALUES_MAX as u64)
+                    .await?;
+                let mut left = incomplete(&places, &values, &rows);
+                left.extend((!rest.is_empty()).then_some(Which::With {
+                    places,
+                    values: rest,
+                }));
+                Ok((rows, left))
+            }
+            Which::Where(conditions) => {
+                if conditions.iter().any(|it| it.place >= table.columns.len()) {
+                    return Err(no_such_column());
+                }
+                let (mut rows, mut bytes) = (Vec::new(), 0);
+                while bytes < FOUND_BYTES {
+                    let Some(page) = self.session.rows_where(&table, &conditions).await? else {
+                        return Ok((rows, Vec::new()));
+                    };
+                    bytes += page.iter().map(|row| row_bytes(row)).sum::<usize>();
+                    rows.extend(page);
+                }
+                Ok((rows, vec![Which::Where(conditions)]))
+            }
+        }
+    }
+
+    fn table(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
+        table_of(&self.schema, id).cloned()
+    }
+}
+
+/// Checks a look-up that came over the network.
+fn look_up<'a>(
+    table: &'a Arc<Table>,
+    places: &'a [usize],
+    values: &'a [Row],
+) -> Result<LookUp<'a>, StorageError> {
+    let is_valid = places.iter().all(|place| *place < table.columns.len())
+        && values.iter().all(|it| it.len() == places.len());
+    is_valid
+        .then_some(LookUp {
+            table,
+            places,
+            values,
+        })
+        .ok_or_else(no_such_column)
+}
+
+fn no_such_column() -> StorageError {
+    StorageError::failed("a table without this column")
+}
+
+/// Returns the searches for lists of values that may have more rows than were found.
+fn incomplete(places: &[usize], values: &[Row], found: &[Row]) -> Vec<Which> {
+    if found.len() < ROWS_OF_VALUES_MAX {
+        return Vec::new();
+    }
+    let has = |row: &Row, values: &Row| {
+        let mut both = places.iter().zip(values);
+        both.all(|(place, value)| is_equal(&row[*place], value))
+    };
+    let count = |values: &&Row| found.iter().filter(|row| has(row, values)).count();
+    let many = values.iter().filter(|it| count(it) >= ROWS_OF_VALUES_MAX);
+    let conditions = many.map(|values| Which::Where(Condition::all_equal(places, values)));
+    conditions.collect()
+}

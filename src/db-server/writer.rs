@@ -1,0 +1,636 @@
+//! The only connection that writes to a replica's database.
+//!
+//! The entries of a delivery are applied in one transaction, which also updates the
+//! position; a schema entry has one of its own. If the connection fails, the caller opens
+//! another writer and reads the position: each entry was applied as a whole or not at all.
+//!
+//! Applying entries uses the processor on the thread that polls the future, for
+//! some microseconds for each row.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::Counters;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::{Content, Entry, Partial, SchemaWork, Search, StepRows, chain_after};
+use pyql_sqlite::position::{LogPosition, OUTCOME_WINDOW, oldest_outcomes, pack, unpack};
+use pyql_sqlite::transfer::Source;
+use pyql_sqlite::writer::{Change, Portion};
+use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
+use pyql_types::piece::{Pieces, changes};
+use pyql_types::write::{Applied, Outcome, Write};
+
+use super::connection::{
+    Commit, Schemas, Searched, Server, Writing, failed, table_of, unless_damaged,
+};
+use super::groups::{CHANGES_TOGETHER, groups};
+use super::pages::portions;
+use crate::recent::{Recent, Touched};
+
+/// Called with a change before it becomes visible.
+pub type Announce<'a> = &'a mut (dyn FnMut(&Change<'_>) + Send);
+
+/// A replica's database, opened for writing.
+pub struct Writer {
+    session: Box<dyn Writing>,
+    standing: LogPosition,
+    schema: Arc<Schema>,
+    partial: Partial,
+    /// The last position whose durability is not known, and the end of the
+    /// server's log after it.
+    unflushed: Option<(Index, i64)>,
+    durable: Index,
+    /// Whether a transaction may be open that a call has left behind.
+    unsettled: bool,
+    /// Whether the stored position or schema is unusable. Only a copy repairs that.
+    is_damaged: bool,
+    cluster: Option<ClusterId>,
+    recent: Arc<Recent>,
+}
+
+/// What a delivery has done so far in its open transaction.
+struct Run {
+    schema: Arc<Schema>,
+    outcomes: BTreeMap<Index, Vec<Outcome>>,
+    /// For each changed table, the last entry that changes it.
+    changed: BTreeMap<TableId, Index>,
+    touched: BTreeMap<TableId, Touched>,
+    /// The tables whose rows a schema change has rewritten, perhaps to the same definition.
+    rewritten: Vec<TableId>,
+}
+
+/// Writes that are decided together: pieces, then the writes of an entry.
+struct Writes<'a> {
+    pieces: Option<&'a dyn Pieces>,
+    places: Range<usize>,
+    writes: &'a [Write],
+}
+
+impl Writer {
+    /// Opens the database. If it is no replica yet, makes it one with `born` as
+    /// its applied index.
+    pub async fn open(
+        server: &dyn Server,
+        runtime: &Runtime,
+        born: Index,
+    ) -> Result<Writer, StorageError> {
+        let mut session = server.writing(runtime, born).await?;
+        let found = session.recover().await?;
+        let is_damaged = found.is_none();
+        let (standing, schema) = found.unwrap_or_default();
+        let last = last_change(&mut *session, standing.applied).await?;
+        let mut writer = Writer {
+            recent: Arc::new(Recent::new(&standing, last)),
+            cluster: session.load_cluster().await?,
+            session,
+            standing,
+            partial: Partial::new(Arc::clone(&schema))?,
+            schema,
+            unflushed: None,
+            durable: born,
+            unsettled: false,
+            is_damaged,
+        };
+        writer.durable().await?;
+        Ok(writer)
+    }
+
+    pub fn standing(&self) -> LogPosition {
+        self.standing
+    }
+
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// The changes since the database was opened.
+    pub fn recent(&self) -> &Arc<Recent> {
+        &self.recent
+    }
+
+    /// The data cluster whose rows the database has; `None` in a new one.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    /// Records the data cluster whose rows the database has.
+    pub async fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
+        self.session.store_cluster(cluster).await?;
+        self.cluster = Some(cluster);
+        Ok(())
+    }
+
+    /// Ends the replica. Its tables stay, and are those of other programs now.
+    pub async fn release(&mut self, counters: &Counters) -> Result<(), StorageError> {
+        self.settle().await?;
+        let schema = Arc::clone(&self.schema);
+        let mut done = self.session_to_replace().release(&schema, counters).await;
+        if let Err(error) = &mut done {
+            self.settle().await?;
+            self.name_holders(error).await;
+        }
+        done
+    }
+
+    /// Replaces all tables and the position by those of a file. `tell` is called
+    /// with the number of rows copied so far.
+    pub async fn copy_in(
+        &mut self,
+        path: &Path,
+        tell: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), StorageError> {
+        let mut source = Source::open(path)?;
+        self.settle().await?;
+        let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
+        let mut done = self
+            .session_to_replace()
+            .replace(old.as_deref(), &mut source, tell)
+            .await;
+        self.settle().await?;
+        if let Err(error) = &mut done {
+            self.name_holders(error).await;
+        }
+        done
+    }
+
+    /// Whether the connection was lost. Then another writer must be opened.
+    pub fn is_closed(&self) -> bool {
+        self.session.is_closed()
+    }
+
+    /// Checks whether the position in the database is still that of this writer.
+    /// It is not if a backup was restored. Also fails after an edit by another program.
+    pub async fn check(&mut self) -> Result<(), StorageError> {
+        if self.unsettled {
+            return self.settle().await.and(self.expect_intact());
+        }
+        self.expect_intact()?;
+        let found = unless_damaged(self.session.check(self.standing.applied).await)?;
+        if found != Some(self.standing) {
+            let what = "the position in the database moved";
+            return Err(StorageError::Tampered(what.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn expect_intact(&self) -> Result<(), StorageError> {
+        match self.is_damaged {
+            true => Err(StorageError::Tampered(
+                "the stored position or schema is damaged".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Accepts the rows as other programs have left them.
+    pub async fn forget_edits(&mut self) -> Result<(), StorageError> {
+        self.session.forget_edits().await
+    }
+
+    /// The index up to which the data survive a power loss of the server. It
+    /// reaches the applied index within a few calls.
+    pub async fn durable(&mut self) -> Result<Index, StorageError> {
+        let (written, flushed) = self.session.log_ends().await?;
+        let applied = self.standing.applied;
+        let (index, end) = *self.unflushed.get_or_insert((applied, written));
+        if flushed >= end {
+            self.durable = index;
+            self.unflushed = None;
+        }
+        Ok(self.durable)
+    }
+
+    /// Applies the entries after the current position. For entries that were
+    /// applied before, returns the stored outcomes. If the future is dropped,
+    /// the next call first finds out what was applied.
+    pub async fn apply(
+        &mut self,
+        portion: &Portion<'_>,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        self.settle().await?;
+        self.expect_intact()?;
+        self.unsettled = true;
+        let mut done = self.apply_portion(portion, announce).await;
+        match &mut done {
+            Ok(_) => self.unsettled = false,
+            Err(failure) => {
+                if let Err(error) = self.settle().await {
+                    tracing::warn!(%error, "the position after a failed delivery");
+                }
+                self.name_holders(failure).await;
+            }
+        }
+        done
+    }
+
+    async fn apply_portion(
+        &mut self,
+        portion: &Portion<'_>,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        let applied = self.standing.applied;
+        if portion.after > applied {
+            return Err(StorageError::WrongPosition);
+        }
+        if !portion.is_in_order() {
+            return Err(StorageError::failed("entries out of their order"));
+        }
+        let entries = &portion.entries;
+        let known = entries.partition_point(|entry| entry.index <= applied);
+        let (repeated, new) = entries.split_at(known);
+        let mut outcomes = Vec::new();
+        for entry in repeated {
+            let stored = self.session.load_outcomes(entry.index).await?;
+            let stored = stored.map(|it| unpack(&it)).transpose()?;
+            outcomes.extend(entry.check_stored(stored)?);
+        }
+        let mut parts = new.chunk_by(|one, next| !one.is_schema() && !next.is_schema());
+        let last = parts.next_back().unwrap_or_default();
+        for part in parts.collect::<Vec<_>>() {
+            let upto = part.last().map_or(applied, |entry| entry.index);
+            outcomes.extend(self.deliver((portion.term, upto), part, announce).await?);
+        }
+        if portion.upto > applied {
+            outcomes.extend(
+                self.deliver((portion.term, portion.upto), last, announce)
+                    .await?,
+            );
+        }
+        Ok(outcomes)
+    }
+
+    /// Applies new entries in one transaction.
+    async fn deliver(
+        &mut self,
+        (term, upto): (Term, Index),
+        entries: &[Entry<'_>],
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        self.session.begin(self.standing.applied).await?;
+        let mut run = Run {
+            schema: Arc::clone(&self.schema),
+            outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),
+            changed: BTreeMap::new(),
+            touched: BTreeMap::new(),
+            rewritten: Vec::new(),
+        };
+        for group in groups(entries) {
+            match group[..] {
+                [entry] if entry.is_schema() => self.change_schema(&entry, &mut run).await?,
+                _ => self.transactions(&group, &mut run).await?,
+            }
+        }
+        for entry in entries {
+            entry.note_tables(&mut run.changed);
+        }
+        let mut after = LogPosition {
+            applied: upto,
+            term: term.max(self.standing.term),
+            chain: self.standing.chain,
+            schema: run.schema.version,
+        };
+        for outcomes in run.outcomes.values() {
+            after.chain = chain_after(after.chain, outcomes);
+        }
+        let alters = run.schema.version != self.schema.version;
+        let packed = run
+            .outcomes
+            .iter()
+            .map(|(index, it)| pack(it).map(|it| (*index, it)));
+        let commit = Commit {
+            position: after,
+            schema: alters.then_some(&*run.schema),
+            outcomes: packed.collect::<Result<_, _>>()?,
+            oldest_outcomes: oldest_outcomes(self.standing.applied, upto),
+        };
+        let schema = alters.then_some(after.applied);
+        announce(&Change {
+            tables: &run.changed,
+            schema,
+        });
+        if alters {
+            let altered = [altered(&self.schema, &run.schema), run.rewritten].concat();
+            let tables = altered.iter().chain(run.touched.keys());
+            run.changed
+                .extend(tables.map(|table| (*table, after.applied)));
+            self.recent.note(&run.changed, run.touched, &altered);
+        } else {
+            self.recent.note(&run.changed, run.touched, &[]);
+        }
+        self.session.commit(commit).await?;
+        self.standing = after;
+        self.recent.committed(&after);
+        self.schema = run.schema;
+        Ok(run.outcomes.into_values().flatten().collect())
+    }
+
+    /// Applies transactions of entries without schema changes.
+    async fn transactions(
+        &mut self,
+        entries: &[Entry<'_>],
+        run: &mut Run,
+    ) -> Result<(), StorageError> {
+        let mut tables = BTreeSet::new();
+        for entry in entries {
+            let Content::Transactions {
+                schema,
+                transactions,
+                mut pieces,
+            } = entry.content
+            else {
+                continue;
+            };
+            expect_version(schema, &run.schema)?;
+            for transaction in transactions {
+                if entry.skip.contains(&transaction.id) {
+                    continue;
+                }
+                let pieces = pieces.take();
+                let writes = Writes {
+                    pieces,
+                    places: 0..pieces.map_or(0, |pieces| pieces.count()),
+                    writes: &transaction.writes,
+                };
+                self.expect(writes, &run.schema, &mut tables).await?;
+            }
+        }
+        let outcomes = loop {
+            self.load_missing(&run.schema, false).await?;
+            if let Some(outcomes) = self.partial.decide(entries, &mut run.changed)? {
+                break outcomes;
+            }
+        };
+        for (entry, outcomes) in entries.iter().zip(outcomes) {
+            let all = run.outcomes.entry(entry.index).or_default();
+            all.extend(outcomes);
+        }
+        self.write_changes(tables, run).await
+    }
+
+    async fn change_schema(
+        &mut self,
+        entry: &Entry<'_>,
+        run: &mut Run,
+    ) -> Result<(), StorageError> {
+        let Content::Schema {
+            id,
+            before,
+            changes,
+            writes,
+            then,
+            reverted,
+            pieces,
+        } = entry.content
+        else {
+            return Ok(());
+        };
+        if !reverted && entry.skip.contains(&id) {
+            return Ok(());
+        }
+        expect_version(before, &run.schema)?;
+        if reverted {
+            Arc::make_mut(&mut run.schema).version.0 += 2;
+            return Ok(());
+        }
+        let work = SchemaWork {
+            changes,
+            writes,
+            then,
+            pieces,
+        };
+        let applied = self.steps(&work, run).await;
+        let applied = applied.map_err(|error| match error {
+            StorageError::Failed(message) => StorageError::Transaction {
+                index: entry.index,
+                transaction: id,
+                message,
+            },
+            StorageError::Locked { message, .. } => StorageError::Locked {
+                message,
+                change: Some((entry.index, id)),
+            },
+            other => other,
+        })?;
+        let result = Ok(applied);
+        run.outcomes
+            .insert(entry.index, vec![Outcome { id, result }]);
+        Ok(())
+    }
+
+    /// Applies the changes and rows of a schema entry step by step.
+    async fn steps(
+        &mut self,
+        work: &SchemaWork<'_>,
+        run: &mut Run,
+    ) -> Result<Applied, StorageError> {
+        let version = SchemaVersion(run.schema.version.0 + 1);
+        let mut written = StepRows::default();
+        let steps = work.steps();
+        self.session.begin_steps(&run.schema, &steps).await?;
+        for step in steps {
+            run.rewritten
+                .extend(step.changes.iter().filter_map(SchemaChange::table_of_rows));
+            run.schema = self.apply_changes(&run.schema, step.changes).await?;
+            self.partial = Partial::new(Arc::clone(&run.schema))?;
+            let mut tables = BTreeSet::new();
+            let writes = Writes {
+                pieces: step.pieces,
+                places: step.places.clone(),
+                writes: step.writes,
+            };
+            self.expect(writes, &run.schema, &mut tables).await?;
+            written = loop {
+                self.load_missing(&run.schema, false).await?;
+                if let Some(written) = self.partial.decide_step(&step, &written)? {
+                    break written;
+                }
+            };
+            self.write_changes(tables, run).await?;
+        }
+        // All steps together increase the schema version by one.
+        Arc::make_mut(&mut run.schema).version = version;
+        self.session.end_steps(&run.schema).await?;
+        Ok(written.applied())
+    }
+
+    /// Applies a list of changes in order, and returns the new schema.
+    async fn apply_changes(
+        &mut self,
+        first: &Arc<Schema>,
+        changes: &[SchemaChange],
+    ) -> Result<Arc<Schema>, StorageError> {
+        let mut before = Arc::clone(first);
+        for change in changes {
+            let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
+            self.session
+                .change(
+                    change,
+                    Schemas {
+                        first,
+                        before: &before,
+                        after: &after,
+                    },
+                )
+                .await?;
+            before = after;
+        }
+        // All changes together increase the schema version by one.
+        first.apply(changes).map(Arc::new).map_err(failed)
+    }
+
+    /// Loads the results of all open searches. All rows are loaded if further writes
+    /// are expected later; otherwise only as many as can matter.
+    async fn load_missing(
+        &mut self,
+        schema: &Schema,
+        expects_more: bool,
+    ) -> Result<(), StorageError> {
+        let (searches, mut all) = (self.partial.take_searches(), Vec::new());
+        for (search, values) in &searches {
+            let (Search::Rows { table, .. } | Search::Entries { table, .. }) = search;
+            let table = table_of(schema, *table)?;
+            let limit = match expects_more {
+                true => i64::MAX as u64,
+                false => self.partial.search_limit(table.id)?,
+            };
+            all.extend(portions(values).into_iter().map(|values| Searched {
+                search,
+                table,
+                values,
+                limit,
+            }));
+        }
+        if all.is_empty() {
+            return Ok(());
+        }
+        let found = self.session.search(&all).await?;
+        all.iter()
+            .zip(found)
+            .try_for_each(|(it, rows)| self.partial.load(it.search, rows))
+    }
+
+    /// Adds the holders of locks to an error that a lock has caused.
+    async fn name_holders(&mut self, error: &mut StorageError) {
+        if let StorageError::Locked { message, .. } = error
+            && let Ok(holders) = self.session.lock_holders().await
+            && !holders.is_empty()
+        {
+            *message = format!("other sessions hold locks: {}", holders.join("; "));
+        }
+    }
+
+    /// Prepares for writes that will be decided: adds what they search for,
+    /// counts the rows that they truncate, and notes their tables. Rows are
+    /// loaded in between if there are many.
+    async fn expect(
+        &mut self,
+        all: Writes<'_>,
+        schema: &Schema,
+        tables: &mut BTreeSet<TableId>,
+    ) -> Result<(), StorageError> {
+        for place in all.places {
+            let piece = all.pieces.map(|pieces| pieces.read(place));
+            let writes = piece.transpose().map_err(StorageError::Failed)?;
+            let writes = writes.unwrap_or_default();
+            self.expect_part(&writes, schema, tables).await?;
+        }
+        self.expect_part(all.writes, schema, tables).await
+    }
+
+    async fn expect_part(
+        &mut self,
+        writes: &[Write],
+        schema: &Schema,
+        tables: &mut BTreeSet<TableId>,
+    ) -> Result<(), StorageError> {
+        self.partial.expect(writes)?;
+        for write in writes {
+            tables.extend(write.tables());
+            let Write::Truncate { tables } = write else {
+                continue;
+            };
+            for table in tables.iter().filter_map(|id| schema.table(*id)) {
+                let rows = self.session.count(table).await?;
+                self.partial.set_count(table.id, rows);
+            }
+        }
+        if changes(writes) >= CHANGES_TOGETHER {
+            self.load_missing(schema, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the changes of these tables to the database, and empties the
+    /// partial one.
+    async fn write_changes(
+        &mut self,
+        tables: BTreeSet<TableId>,
+        run: &mut Run,
+    ) -> Result<(), StorageError> {
+        for table in tables {
+            let changes = self.partial.changes(table)?;
+            run.touched.entry(table).or_default().add(&changes);
+            self.session.write(&changes).await?;
+        }
+        self.partial.clear()
+    }
+
+    /// The session, for replacing all data. Afterwards [`Self::settle`] must be
+    /// called.
+    fn session_to_replace(&mut self) -> &mut dyn Writing {
+        self.unsettled = true;
+        self.unflushed = None;
+        self.durable = Index(0);
+        &mut *self.session
+    }
+
+    /// Ends the transaction that a failed or abandoned call may have left, and reads
+    /// the position, since a failed commit may have succeeded after all.
+    async fn settle(&mut self) -> Result<(), StorageError> {
+        if !self.unsettled {
+            return Ok(());
+        }
+        let mut found = self.session.recover().await;
+        if let Err(error) = &mut found {
+            self.name_holders(error).await;
+        }
+        let found = found?;
+        self.is_damaged = found.is_none();
+        (self.standing, self.schema) = found.unwrap_or_default();
+        self.partial = Partial::new(Arc::clone(&self.schema))?;
+        let last = last_change(&mut *self.session, self.standing.applied).await?;
+        self.recent.reset(&self.standing, last);
+        self.unsettled = false;
+        Ok(())
+    }
+}
+
+/// The tables whose definitions differ.
+fn altered(before: &Schema, after: &Schema) -> Vec<TableId> {
+    let all = before.tables.keys().chain(after.tables.keys());
+    let differs = |id: &&TableId| before.tables.get(*id) != after.tables.get(*id);
+    all.filter(differs).copied().collect()
+}
+
+/// The last entry that may have changed rows, in a database with this applied index.
+async fn last_change(session: &mut dyn Writing, applied: Index) -> Result<Index, StorageError> {
+    // Without outcomes, the last change is so old that they were deleted.
+    let old = Index(applied.0.saturating_sub(OUTCOME_WINDOW));
+    Ok(session.last_outcomes().await?.unwrap_or(old))
+}
+
+fn expect_version(version: SchemaVersion, schema: &Schema) -> Result<(), StorageError> {
+    if version == schema.version {
+        return Ok(());
+    }
+    Err(StorageError::failed(format!(
+        "an entry for schema {version}, the replica has {}",
+        schema.version
+    )))
+}

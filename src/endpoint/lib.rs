@@ -1,0 +1,549 @@
+//! The interface of the node to its databases.
+//!
+//! An endpoint serves one database: a file of this process ([`embedded`]), a
+//! database server ([`server`]), or a database of another process, which is
+//! called over the network ([`remote`]). Callers use all in the same way.
+//!
+//! An endpoint never decides the order of writes, nor whether its replica is in sync.
+
+pub mod answer;
+mod calls;
+pub mod channel;
+pub mod directory;
+pub mod embedded;
+pub mod fenced;
+mod fetching;
+mod gate;
+mod kept;
+pub mod line;
+pub mod message;
+mod point_reads;
+pub mod portion;
+pub mod program;
+mod reads;
+pub mod remote;
+pub mod running;
+mod server;
+pub mod shared_index;
+pub mod user_database;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::{Counters, EngineKind, Program};
+use pyql_executor::sizes::Size;
+use pyql_expression::context::Context;
+use pyql_expression::monitor::Stored;
+use pyql_expression::query::Query;
+use pyql_log::command::{Batch, SchemaEntry};
+use pyql_types::difference::{Difference, Written};
+use pyql_types::id::{
+    ClusterId, Incarnation, Index, NodeId, SchemaVersion, TableId, Term, TransactionId, UserId,
+};
+pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
+use pyql_types::piece::Pieces;
+use pyql_types::write::Outcome;
+use pyql_types::{Row, Value};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+const NO_QUERIES: ReadError = ReadError::CannotServe("it answers no queries");
+
+/// One replica of a data cluster, local or remote.
+#[async_trait]
+pub trait Endpoint: Send + Sync {
+    /// Notes that the leader of a term calls. Fails if that of a later term has called before.
+    /// Only the process that has the replica can tell.
+    fn admit(&self, _term: Term) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// The position of the replica in the log, read from its own database.
+    async fn position(&self) -> Result<Position, Fault>;
+
+    /// Succeeds if the replica responds, even while it applies a delivery.
+    async fn alive(&self) -> Result<(), Fault> {
+        self.position().await.map(|_| ())
+    }
+
+    /// Applies entries in order, as described at [`Apply`].
+    async fn apply(&self, request: Apply) -> Result<Applied, Fault>;
+
+    /// Announces entries that will probably be committed. The replica may
+    /// execute them in advance, so that an [`Endpoint::apply`] that begins with
+    /// them has little left to do. Until then they have no visible effect, and
+    /// any other request may discard them.
+    fn prepare(&self, _request: Apply) {}
+
+    /// Reports that every in-sync replica has applied the log up to this index, so
+    /// that reads do not have to wait for the next delivery.
+    fn stable_at(&self, _stable: Index) {}
+
+    /// Its incarnation, if it is in this process.
+    fn incarnation(&self) -> Option<Incarnation> {
+        None
+    }
+
+    /// How far the leader had applied the log when it granted the last lease.
+    fn log_at_grant(&self) -> Index {
+        Index(0)
+    }
+
+    /// How it answers queries.
+    fn queries(&self) -> Queries {
+        Queries::Refuse
+    }
+
+    /// Runs a query on one snapshot and streams its rows.
+    async fn read(&self, _request: Read) -> Result<Rows, ReadError> {
+        Err(NO_QUERIES)
+    }
+
+    /// Runs a small query on the calling thread if it can be answered without
+    /// waiting. `None` if it cannot, for whatever reason: then use
+    /// [`Endpoint::read`], which also returns the errors.
+    fn read_now(&self, _request: &ReadNow<'_>) -> Option<Vec<Row>> {
+        None
+    }
+
+    /// Opens a snapshot with this schema for later reads of one transaction of
+    /// `user`.
+    async fn open_snapshot(
+        &self,
+        _level: Level,
+        _incarnation: Incarnation,
+        _schema: SchemaVersion,
+        _user: Option<UserId>,
+    ) -> Result<(SnapshotId, Index), ReadError> {
+        Err(NO_QUERIES)
+    }
+
+    async fn close_snapshot(&self, _snapshot: SnapshotId) {}
+
+    /// Writes a copy of the whole replica at its applied index, which another
+    /// replica of the same engine can load. Progress is reported in `told`.
+    async fn copy_out(&self, told: Arc<Copied>) -> Result<CopySource, Fault>;
+
+    /// Replaces the database with a copy and begins a new incarnation. If its rows
+    /// are loaded one by one, their number is reported in `told`.
+    async fn copy_in(&self, source: CopySource, told: Arc<Copied>) -> Result<Position, Fault>;
+
+    /// Restores a file that was deleted while it was in use, from the connection
+    /// that still has it open. The incarnation changes.
+    async fn restore_deleted(&self) -> Result<Position, Fault> {
+        Err(Fault::Failed("nothing is left of the file".to_owned()))
+    }
+
+    /// Ends a replica that was removed from the data cluster and leaves its tables to
+    /// the owner of the database, with the positions of the sequences as far as they are
+    /// known. Nodes remove their own replicas themselves.
+    async fn release(&self, _: Counters) {}
+
+    /// Uses another address of the process that serves it.
+    fn moved_to(&self, _: &Program) {}
+
+    /// Looks whether that process must be called through one of these nodes.
+    async fn choose_route(&self, _: &[NodeId]) {}
+
+    /// The location of its database, for messages to operators.
+    fn place(&self) -> String {
+        String::new()
+    }
+
+    /// Compares the rows with those of a copy that is to replace them. Stores
+    /// the rows that differ although no recent log entry wrote them, and
+    /// returns their number.
+    async fn keep_differences(&self, _: &CopySource, _: Written) -> Result<u64, Fault> {
+        Ok(0)
+    }
+
+    /// The rows stored by [`Endpoint::keep_differences`].
+    fn kept(&self) -> Vec<Difference> {
+        Vec::new()
+    }
+
+    /// Measures a table or index on the calling thread. `None` unless the replica is in this process.
+    fn measure(&self, _: &Schema, _: Stored) -> Option<Result<Size>> {
+        None
+    }
+
+    /// Renews the lease while a delivery is being applied, and returns the
+    /// request for the next one. A replica that is applying a long delivery
+    /// still has every acknowledged write, so it may continue to answer reads.
+    async fn renew(&self, _grant: Option<Grant>) -> Result<Stamp, Fault> {
+        Err(Fault::Failed("renewing a lease is not offered".to_owned()))
+    }
+
+    /// Gives up the lease now, so that nobody has to wait for its end.
+    async fn revoke(&self) -> Result<(), Fault> {
+        Err(Fault::Failed("revoking a lease is not offered".to_owned()))
+    }
+
+    /// What kind of database it is.
+    fn engine(&self) -> EngineKind;
+
+    /// The text of a query in the language of the engine.
+    async fn explain(&self, _query: &Query) -> Result<String> {
+        Err(Error::unsupported("a query on this replica"))
+    }
+
+    /// Hashes rows of a table at one index of the log; the hash is the same on
+    /// every engine. Fails with [`Fault::WrongPosition`] when the replica has passed
+    /// the index, and with [`Fault::Tampered`] when its rows cannot be read.
+    async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault>;
+
+    /// Checks whether other programs have changed the database since the last
+    /// batch. This is also done before each batch.
+    async fn check(&self) -> Result<(), Fault>;
+
+    /// Ends the replica's work before the process ends.
+    async fn close(&self) {}
+
+    /// Ends the replica's work because the data cluster was dropped. An
+    /// endpoint deletes the database if it created it.
+    async fn remove(&self) {}
+}
+
+/// How an endpoint answers queries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Queries {
+    /// They run in the replica's file.
+    Run,
+    /// The rows that they read are fetched first. It is used while no replica that
+    /// is in sync can run them, and by sessions that have chosen it.
+    FetchRows,
+    /// They run on its own node, for the clients of that node. For sessions that have
+    /// chosen it, the rows are fetched.
+    OnItsNode,
+    /// It only takes part in writes.
+    Refuse,
+}
+
+/// The position of a replica in the log.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Position {
+    pub incarnation: Incarnation,
+    pub applied: Index,
+    /// The index up to which its data survive a power loss.
+    pub durable: Index,
+    /// A hash over the outcomes of all applied entries, which is equal on all
+    /// correct replicas at the same index.
+    pub chain: u128,
+    /// The highest term of a leader that delivered to it.
+    pub term: Term,
+    pub schema: SchemaVersion,
+}
+
+/// A delivery. It is refused unless the replica's applied index is `after`. If
+/// it was applied before, it returns the stored outcomes and changes nothing.
+#[derive(Clone)]
+pub struct Apply {
+    pub cluster: ClusterId,
+    pub term: Term,
+    pub incarnation: Incarnation,
+    pub after: Index,
+    /// The replica's applied index after the delivery. It also covers entries
+    /// of other data clusters and entries without rows.
+    pub upto: Index,
+    pub entries: Vec<Delivery>,
+    pub grant: Option<Grant>,
+    /// Every in-sync replica has applied the log up to this index.
+    pub stable: Index,
+    /// `None` if the entries are only prepared, or were applied before.
+    pub attempt: Option<Attempt>,
+}
+
+/// Orders the deliveries of a term. A replica refuses one that was overtaken by a later one:
+/// if that has failed, the leader may have voided a transaction of both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Attempt {
+    /// A leader that starts again may continue its term, under a new opening.
+    pub opening: Index,
+    pub number: u64,
+}
+
+impl Apply {
+    /// Whether this delivery begins with the entries of `other` and comes from
+    /// the same leader to the same incarnation.
+    pub fn begins_with(&self, other: &Apply) -> bool {
+        let place = |apply: &Apply| (apply.cluster, apply.term, apply.incarnation, apply.after);
+        let mut pairs = self.entries.iter().zip(&other.entries);
+        place(self) == place(other)
+            && self.upto >= other.upto
+            && self.entries.len() >= other.entries.len()
+            && pairs.all(|(own, other)| own.is_same(other))
+    }
+
+    /// Whether both deliveries have the same entries.
+    pub fn is_same(&self, other: &Apply) -> bool {
+        self.upto == other.upto
+            && self.entries.len() == other.entries.len()
+            && self.begins_with(other)
+    }
+}
+
+impl Delivery {
+    fn is_same(&self, other: &Delivery) -> bool {
+        let (DeliveryContent::Batch(own), DeliveryContent::Batch(others)) =
+            (&self.content, &other.content)
+        else {
+            return false;
+        };
+        self.index == other.index && self.skip == other.skip && Arc::ptr_eq(own, others)
+    }
+}
+
+/// One log entry in the form that a replica needs.
+#[derive(Clone)]
+pub struct Delivery {
+    pub index: Index,
+    pub content: DeliveryContent,
+    /// Transactions of this entry to skip: repeated and voided ones.
+    pub skip: Vec<TransactionId>,
+    /// Whether this is a schema change that was reverted. It then only
+    /// increases the schema version, by two.
+    pub reverted: bool,
+}
+
+#[derive(Clone)]
+pub enum DeliveryContent {
+    Batch(Arc<Batch>),
+    /// One large transaction: its pieces, then the writes of the batch.
+    Pieced(Arc<Batch>, Arc<dyn Pieces>),
+    Schema(Arc<SchemaEntry>),
+    /// A schema change with many rows: the pieces come before its writes.
+    PiecedSchema(Arc<SchemaEntry>, Arc<dyn Pieces>),
+}
+
+/// A lease: the replica may answer strong reads for `for_time` after the time
+/// `asked` of its own clock.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Grant {
+    /// The stamp of the replica's request.
+    pub asked: Stamp,
+    pub for_time: Duration,
+    /// The index of the entry with which the leader that grants the lease
+    /// began. The replica must have applied it.
+    pub opening: Index,
+    /// How far the leader had applied the log. The replica's node must have applied
+    /// as much to answer its clients, so that it knows the users and their rights.
+    #[serde(default)]
+    pub log: Index,
+    /// The incarnation that may use it. Leaders of earlier versions name none.
+    #[serde(default)]
+    pub incarnation: Option<Incarnation>,
+}
+
+/// A time of a replica's own monotonic clock, which only this replica can
+/// interpret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp(pub u64);
+
+/// The result of a delivery.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Applied {
+    pub position: Position,
+    /// The outcomes of the applied transactions, in order.
+    pub outcomes: Vec<Outcome>,
+    /// The request for the next lease.
+    pub asks: Stamp,
+    /// Whether no strong read has needed its lease since the last delivery.
+    #[serde(default)]
+    pub is_unread: bool,
+}
+
+/// The reason why a replica could not apply the log. It is never caused by a
+/// client's statement.
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum Fault {
+    #[error("the replica stands at {0:?}, not where the delivery starts")]
+    WrongPosition(Box<Position>),
+    #[error("the replica has a new incarnation")]
+    Incarnation(Incarnation),
+    #[error("the leader of a later term has called it")]
+    StaleTerm(Term),
+    #[error("the database was changed behind our back: {0}")]
+    Tampered(String),
+    #[error("the database failed: {0}")]
+    Failed(String),
+    /// Nothing is known of the replica until it can be reached again.
+    #[error("it does not answer: {0}")]
+    Unreachable(String),
+    /// Another program holds a lock, which this schema change needs, or other work.
+    #[error("{message}")]
+    Locked {
+        message: String,
+        change: Option<(Index, TransactionId)>,
+    },
+    /// One transaction has failed several times in a row.
+    #[error("transaction {transaction} failed: {message}")]
+    Poisoned {
+        index: Index,
+        transaction: TransactionId,
+        message: String,
+    },
+}
+
+/// The consistency level of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Level {
+    /// Needs a lease. Rows are returned when the stable index covers them.
+    Strong,
+    /// Needs no lease, because the caller has confirmed its leadership itself.
+    /// The replica must have applied this index. Rows are returned when the
+    /// stable index covers them.
+    Quorum(Index),
+    /// The replica must have applied this index, the last that the session has
+    /// seen.
+    Session(Index),
+    Any,
+    /// For statements that the leader evaluates and whose conflicts it checks
+    /// itself. The replica must have applied this index.
+    Evaluate(Index),
+}
+
+/// A query to run on a replica.
+#[derive(Clone)]
+pub struct Read {
+    pub incarnation: Incarnation,
+    pub level: Level,
+    pub schema: SchemaVersion,
+    pub query: Arc<Query>,
+    pub parameters: Arc<[Value]>,
+    pub context: Arc<Context>,
+    /// Rows that an open transaction has written and that the query must see.
+    pub overlay: Option<Arc<Overlay>>,
+    pub snapshot: Option<SnapshotId>,
+    pub cancel: CancellationToken,
+}
+
+/// A query on the newest snapshot that must be answered without waiting.
+pub struct ReadNow<'a> {
+    pub incarnation: Incarnation,
+    pub level: Level,
+    pub schema: SchemaVersion,
+    pub query: &'a Arc<Query>,
+    pub parameters: &'a [Value],
+    /// Creates the context for casts of parameters; few queries need one.
+    pub context: &'a dyn Fn() -> Arc<Context>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SnapshotId(pub u64);
+
+/// The rows of a query and the index of the snapshot from which they come.
+pub struct Rows {
+    pub index: Index,
+    pub stream: RowStream,
+}
+
+pub enum RowStream {
+    /// All rows, if the query was completed within its budget.
+    Ready(Vec<Row>),
+    /// Batches of rows as they are read. An error ends the stream.
+    Flowing(mpsc::Receiver<Result<Vec<Row>>>),
+}
+
+/// The reason why a read returned no rows.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ReadError {
+    /// An error of the statement itself, which is the same on any replica.
+    #[error(transparent)]
+    Statement(#[from] Error),
+    /// The replica has no valid lease, another incarnation or too low an
+    /// applied index. Try another replica.
+    #[error("the replica may not answer: {0}")]
+    CannotServe(&'static str),
+    /// The replica has another schema version, so the query must be planned
+    /// again.
+    #[error("the replica has schema {0}")]
+    Schema(SchemaVersion),
+    /// The database failed.
+    #[error("the database failed: {0}")]
+    Failed(String),
+}
+
+/// A request to hash rows of a table at one index of the log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HashRequest {
+    pub incarnation: Incarnation,
+    pub subject: Subject,
+    /// Hashing starts after the row with this key, in key order. `None` starts
+    /// at the first row.
+    pub after: Option<Row>,
+    /// The maximum number of rows. Fewer are hashed when they are large.
+    pub limit: u64,
+    /// The rows are hashed after all entries up to `at` have been applied. The
+    /// applied index of the replica may be anywhere from `from` to `at`,
+    /// because there are no entries of its data cluster in between.
+    pub from: Index,
+    pub at: Index,
+    /// Whether a repair waits for the result, so that the work must not run at
+    /// low priority.
+    pub urgent: bool,
+}
+
+/// The data to hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Subject {
+    /// The rows of a table, and the entries of its indexes for them.
+    Table(TableId),
+    /// The stored outcomes of transactions, which are returned when an entry is
+    /// delivered again.
+    Outcomes,
+}
+
+/// A hash that is the same on all replicas with the same rows.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TableHash {
+    pub rows: u64,
+    /// The wrapping sum of all row hashes.
+    pub hash: u128,
+    /// The key of the last row, if there may be more rows.
+    pub last: Option<Row>,
+}
+
+/// The progress of a copy, for status displays.
+#[derive(Debug, Default)]
+pub struct Copied {
+    pub rows: AtomicU64,
+    pub of_rows: AtomicU64,
+}
+
+impl Copied {
+    /// The number of rows that are done, and of all rows.
+    pub fn get(&self) -> (u64, u64) {
+        (
+            self.rows.load(Ordering::Relaxed),
+            self.of_rows.load(Ordering::Relaxed),
+        )
+    }
+
+    /// Sets both numbers. `of_rows` is 0 if it is not known.
+    pub fn set(&self, rows: u64, of_rows: u64) {
+        self.rows.store(rows, Ordering::Relaxed);
+        self.of_rows.fetch_max(of_rows, Ordering::Relaxed);
+    }
+}
+
+/// A copy of a whole replica, in a file on this machine.
+#[derive(Clone, Debug)]
+pub struct CopySource {
+    pub index: Index,
+    pub chain: u128,
+    pub schema: Arc<Schema>,
+    pub path: std::path::PathBuf,
+    /// The term of the leader that wants it installed. It is checked again during the work.
+    pub term: Option<Term>,
+}
+
+impl CopySource {
+    fn of_term(self, term: Option<Term>) -> CopySource {
+        CopySource { term, ..self }
+    }
+}

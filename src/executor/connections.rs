@@ -1,0 +1,391 @@
+//! Connections for reading a replica's file, and limits for the queries on
+//! them.
+//!
+//! A [`ReadConnection`] uses one snapshot at a time. Short reads keep it open
+//! for the next one: as long as nothing was committed, that saves the locks and
+//! the check of the position. Commits and checkpoints need the write-ahead log
+//! to be free of readers, so they end such snapshots: see
+//! [`Connections::pause_snapshots`].
+
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_base::limits::scope;
+use pyql_types::id::{Index, SchemaVersion};
+use pyql_vfs::temporary;
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags, ffi};
+
+use super::query::{self, Failure};
+
+/// The number of instructions of SQLite's virtual machine between two checks of
+/// the limits: about 20 µs.
+const STEPS_PER_TICK: i32 = 1_000;
+
+/// The number of idle connections that are kept. Under load, more are opened
+/// and closed.
+const MAX_IDLE: usize = 32;
+
+/// The number of open connections to one replica, including idle ones. It
+/// exceeds the number that long queries and held snapshots can use together, so
+/// that there is always one for short reads.
+const MAX_CONNECTIONS: usize = 384;
+
+/// In WAL mode, a reader waits for a lock only while the file is being
+/// recovered.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The size of a connection's page cache, in KiB.
+const CACHE_KIB: i64 = 8_192;
+
+/// The position in the log that a snapshot contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    pub applied: Index,
+    pub schema: SchemaVersion,
+}
+
+pub struct ReadConnection {
+    connection: Connection,
+    bound: Arc<Bound>,
+    /// The last position that was read, and the data version at that time.
+    position: Cell<Option<(DataVersion, Snapshot)>>,
+    /// The snapshot that an open transaction keeps for the next read.
+    kept: Cell<Option<Snapshot>>,
+}
+
+/// SQLite's counter of the changes that a connection has found in the file.
+type DataVersion = u32;
+
+/// The limits of a query on a connection.
+struct Bound {
+    /// The number of ticks that are left. The largest value means no limit.
+    ticks: AtomicUsize,
+    stop: Mutex<Option<Stop>>,
+}
+
+/// Called at every tick; `true` stops the query.
+pub type Stop = Box<dyn Fn() -> bool + Send>;
+
+impl Bound {
+    /// Called at every tick; `true` stops the query.
+    fn is_spent(&self) -> bool {
+        let stopped = self.stop.lock().as_ref().is_some_and(|stop| stop());
+        let ticks = self.ticks.load(Ordering::Relaxed);
+        if ticks != usize::MAX {
+            self.ticks.store(ticks.saturating_sub(1), Ordering::Relaxed);
+        }
+        stopped || ticks == 0 || scope::check().is_err()
+    }
+}
+
+impl ReadConnection {
+    /// Opens an existing replica's file for reading.
+    pub fn open(path: &Path) -> rusqlite::Result<ReadConnection> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut connection = Connection::open_with_flags_and_vfs(path, flags, temporary::name())?;
+        connection.busy_timeout(BUSY_TIMEOUT)?;
+        // The last connection to close must not run a checkpoint, since only
+        // the writer's side does that.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        connection.pragma_update(None, "query_only", true)?;
+        connection.pragma_update(None, "mmap_size", 0)?;
+        connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
+        // Large sorts use a file, so that one query does not use all the
+        // memory.
+        connection.pragma_update(None, "temp_store", "FILE")?;
+        query::prepare_connection(&connection)?;
+        let bound = Arc::new(Bound {
+            ticks: AtomicUsize::new(usize::MAX),
+            stop: Mutex::new(None),
+        });
+        let watched = bound.clone();
+        connection.progress_handler(STEPS_PER_TICK, Some(move || watched.is_spent()))?;
+        Ok(ReadConnection {
+            connection,
+            bound,
+            position: Cell::new(None),
+            kept: Cell::new(None),
+        })
+    }
+
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Sets the limits for the following queries. Without `ticks`, their number
+    /// is not limited.
+    pub(super) fn limit(&self, ticks: Option<usize>, stop: Option<Stop>) {
+        let ticks = ticks.unwrap_or(usize::MAX);
+        self.bound.ticks.store(ticks, Ordering::Relaxed);
+        *self.bound.stop.lock() = stop;
+    }
+
+    /// Runs `body` on one snapshot and passes the snapshot's position to it.
+    pub(super) fn on_snapshot<T>(
+        &self,
+        body: impl FnOnce(Snapshot) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let database = |error: rusqlite::Error| Failure::Database(error.to_string());
+        let mut statement = self
+            .connection
+            .prepare_cached("SELECT applied, schema_version FROM main._pyql_position WHERE id = 0")
+            .map_err(database)?;
+        let mut rows = statement.query([]).map_err(database)?;
+        let row = rows.next().map_err(database)?;
+        let row = row.ok_or_else(|| Failure::Database("the position is missing".to_owned()))?;
+        let number = |place| row.get::<_, i64>(place).map(|n| n as u64).map_err(database);
+        let snapshot = Snapshot {
+            applied: Index(number(0)?),
+            schema: SchemaVersion(number(1)?),
+        };
+        self.position.set(Some((self.data_version()?, snapshot)));
+        // The statement stays open, which keeps its snapshot for `body`.
+        body(snapshot)
+    }
+
+    /// Runs a query and returns the position of its snapshot with the result.
+    /// The snapshot contains the entries up to `applied`, the applied index that
+    /// the caller knows, and is kept for the next call.
+    pub(super) fn on_kept_snapshot<T>(
+        &self,
+        applied: Index,
+        mut read: impl FnMut() -> Result<T, Failure>,
+    ) -> Result<(Snapshot, T), Failure> {
+        let kept = self.kept.get().filter(|kept| kept.applied >= applied);
+        let done = match kept {
+            Some(snapshot) => read().map(|value| (snapshot, value)),
+            None => {
+                self.end_snapshot()?;
+                self.execute("BEGIN")?;
+                self.with_position(applied, read)
+            }
+        };
+        match &done {
+            Ok((snapshot, _)) => self.kept.set(Some(*snapshot)),
+            // Some errors make SQLite end the transaction.
+            Err(_) => self.end_snapshot()?,
+        }
+        done
+    }
+
+    /// Ends the transaction that keeps a snapshot, if there is one.
+    pub(super) fn end_snapshot(&self) -> Result<(), Failure> {
+        self.kept.set(None);
+        match self.connection.is_autocommit() {
+            true => Ok(()),
+            false => self.execute("COMMIT"),
+        }
+    }
+
+    fn execute(&self, sql: &str) -> Result<(), Failure> {
+        let done = self.connection.prepare_cached(sql);
+        let done = done.and_then(|mut statement| statement.execute([]));
+        done.map(drop)
+            .map_err(|error| Failure::Database(error.to_string()))
+    }
+
+    /// Runs a query and returns the position of its snapshot with the result.
+    ///
+    /// Every commit changes SQLite's data version. If the version has not
+    /// changed since the position was last read, the position is still valid.
+    /// Otherwise the position is read, and `read` runs again on the same
+    /// snapshot. `applied` is the applied index that the caller knows: if the
+    /// known position is older, it is read first.
+    fn with_position<T>(
+        &self,
+        applied: Index,
+        mut read: impl FnMut() -> Result<T, Failure>,
+    ) -> Result<(Snapshot, T), Failure> {
+        if let Some((version, snapshot)) = self.position.get()
+            && snapshot.applied >= applied
+        {
+            let value = read()?;
+            // This is the version of the query's snapshot, because the query
+            // was the last to access the file.
+            if self.data_version()? == version {
+                return Ok((snapshot, value));
+            }
+        }
+        self.on_snapshot(|snapshot| Ok((snapshot, read()?)))
+    }
+
+    fn data_version(&self) -> Result<DataVersion, Failure> {
+        let mut version: DataVersion = 0;
+        // SAFETY: the connection is open for as long as `self` lives, and this
+        // file control writes one unsigned int.
+        let code = unsafe {
+            ffi::sqlite3_file_control(
+                self.connection.handle(),
+                c"main".as_ptr(),
+                ffi::SQLITE_FCNTL_DATA_VERSION,
+                std::ptr::from_mut(&mut version).cast(),
+            )
+        };
+        match code {
+            ffi::SQLITE_OK => Ok(version),
+            code => Err(Failure::Database(format!("no data version: code {code}"))),
+        }
+    }
+
+    /// Begins a transaction that stays open until the connection is closed.
+    pub(super) fn hold(&self) -> Result<Snapshot, Failure> {
+        let database = |error: rusqlite::Error| Failure::Database(error.to_string());
+        self.connection.execute_batch("BEGIN").map_err(database)?;
+        self.on_snapshot(Ok)
+    }
+}
+
+/// The connections of one replica.
+pub struct Connections {
+    path: PathBuf,
+    idle: Mutex<Vec<ReadConnection>>,
+    open: AtomicUsize,
+    /// Increases when another file is put at the path.
+    file: AtomicUsize,
+    /// The number of [`SnapshotPause`]s. It changes while `idle` is locked.
+    pauses: AtomicUsize,
+}
+
+/// While this exists, no idle connection keeps a snapshot.
+pub struct SnapshotPause(Arc<Connections>);
+
+impl Drop for SnapshotPause {
+    fn drop(&mut self) {
+        let _idle = self.0.idle.lock();
+        self.0.pauses.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A connection borrowed from [`Connections`].
+pub struct Borrowed {
+    connection: Option<ReadConnection>,
+    home: Arc<Connections>,
+    file: usize,
+}
+
+impl Connections {
+    pub fn new(path: PathBuf) -> Arc<Connections> {
+        Arc::new(Connections {
+            path,
+            idle: Mutex::new(Vec::new()),
+            open: AtomicUsize::new(0),
+            file: AtomicUsize::new(0),
+            pauses: AtomicUsize::new(0),
+        })
+    }
+
+    /// Ends the snapshots of idle connections until the result is dropped. A
+    /// snapshot prevents checkpoints from moving later pages into the file, and
+    /// the writer from restarting the write-ahead log at its beginning.
+    pub fn pause_snapshots(self: &Arc<Connections>) -> SnapshotPause {
+        let mut idle = self.idle.lock();
+        self.pauses.fetch_add(1, Ordering::Relaxed);
+        let before = idle.len();
+        idle.retain(|connection| connection.end_snapshot().is_ok());
+        self.open.fetch_sub(before - idle.len(), Ordering::Relaxed);
+        SnapshotPause(self.clone())
+    }
+
+    /// Returns an idle connection without a snapshot, or opens a new one.
+    pub fn borrow(self: &Arc<Connections>) -> Result<Borrowed, Failure> {
+        let borrowed = self.borrow_with_snapshot()?;
+        match borrowed.end_snapshot() {
+            Ok(()) => Ok(borrowed),
+            Err(error) => {
+                borrowed.discard();
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns an idle connection, which may keep a snapshot, or opens a new
+    /// one.
+    pub(super) fn borrow_with_snapshot(self: &Arc<Connections>) -> Result<Borrowed, Failure> {
+        let (file, idle) = {
+            let mut idle = self.idle.lock();
+            (self.file.load(Ordering::Acquire), idle.pop())
+        };
+        let connection = match idle {
+            Some(connection) => connection,
+            None => {
+                if self.open.fetch_add(1, Ordering::Relaxed) >= MAX_CONNECTIONS {
+                    self.open.fetch_sub(1, Ordering::Relaxed);
+                    return Err(Failure::Database(
+                        "too many readers of the replica".to_owned(),
+                    ));
+                }
+                ReadConnection::open(&self.path).map_err(|error| {
+                    self.open.fetch_sub(1, Ordering::Relaxed);
+                    Failure::Database(error.to_string())
+                })?
+            }
+        };
+        Ok(Borrowed {
+            connection: Some(connection),
+            home: self.clone(),
+            file,
+        })
+    }
+
+    /// Must be called when another file was put at the path. Closes the idle
+    /// connections to the old file; borrowed ones are closed when they are
+    /// returned.
+    pub fn file_changed(&self) {
+        let closed = {
+            let mut idle = self.idle.lock();
+            // This happens under the lock, so that idle connections always
+            // belong to the current file.
+            self.file.fetch_add(1, Ordering::AcqRel);
+            std::mem::take(&mut *idle)
+        };
+        self.open.fetch_sub(closed.len(), Ordering::Relaxed);
+    }
+}
+
+impl Borrowed {
+    /// Closes the connection instead of returning it, because it failed or has
+    /// an open transaction.
+    pub fn discard(mut self) {
+        if self.connection.take().is_some() {
+            self.home.open.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl std::ops::Deref for Borrowed {
+    type Target = ReadConnection;
+
+    fn deref(&self) -> &ReadConnection {
+        self.connection
+            .as_ref()
+            .expect("taken only by discard and drop, which consume it")
+    }
+}
+
+impl Drop for Borrowed {
+    fn drop(&mut self) {
+        let Some(connection) = self.connection.take() else {
+            return;
+        };
+        connection.limit(None, None);
+        let mut idle = self.home.idle.lock();
+        let current = self.file == self.home.file.load(Ordering::Acquire);
+        let is_free = match connection.kept.get() {
+            Some(_) if self.home.pauses.load(Ordering::Relaxed) > 0 => {
+                connection.end_snapshot().is_ok()
+            }
+            Some(_) => true,
+            None => connection.connection.is_autocommit(),
+        };
+        if current && idle.len() < MAX_IDLE && is_free {
+            idle.push(connection);
+        } else {
+            self.home.open.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}

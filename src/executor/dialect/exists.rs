@@ -1,0 +1,98 @@
+//! EXISTS over equalities with the query around it.
+//!
+//! SQLite would read the table of `EXISTS (SELECT 1 FROM b WHERE b.x = a.y)` once
+//! for each row of `a`, unless it has an index over `x`. Without one, the test
+//! becomes `a.y IN (SELECT x FROM b)`, which SQLite reads once and keeps sorted.
+//!
+//! With an index, each further condition needs the rows themselves. Then the query has both
+//! forms, and changes to IN once it has searched so much that a scan is cheaper.
+
+use std::collections::BTreeSet;
+
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, From, Query, RelationId};
+use pyql_expression::visit;
+use pyql_planner::evaluation::{of_select, plain};
+use pyql_types::{Type, Value};
+
+use super::joins::{conjuncts, relations, sides};
+use super::walk;
+
+/// An IN that is true exactly if the rows exist.
+pub(super) struct Membership {
+    pub(super) operands: Vec<Expression>,
+    pub(super) query: Query,
+    /// Whether SQLite can also find the rows by an index.
+    pub(super) has_index: bool,
+}
+
+pub(super) fn as_membership(query: &Query) -> Option<Membership> {
+    let Body::Select(select) = &query.body else {
+        return None;
+    };
+    let has_rows =
+        |limit: &Expression| matches!(limit.kind, ExpressionKind::Constant(Value::Int(1..)));
+    let is_plain = !select.grouped
+        && query.with.is_empty()
+        && query.offset.is_none()
+        && query.limit.as_ref().is_none_or(has_rows)
+        && !select
+            .projection
+            .iter()
+            .any(|it| walk::any(it, &Expression::is_set_call));
+    let own = visit::relations_of(&select.from);
+    let from_alone = of_select(plain(Vec::new(), select.from.clone(), None));
+    if !is_plain || visit::depends_on_outside(&from_alone) {
+        return None;
+    }
+    let (mut outer, mut inner, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+    for condition in select.filter.iter().flat_map(conjuncts) {
+        let used = relations(condition)?;
+        if used.is_subset(&own) {
+            rest.push(condition.clone());
+            continue;
+        }
+        let (there, here) = correlated(condition, &own)?;
+        outer.push(there.clone());
+        inner.push(here.clone());
+    }
+    let has_index = inner.iter().any(|it| is_indexed(it, &select.from));
+    let is_one_table = matches!(select.from[..], [From::Table { .. }]);
+    let may_scan = is_one_table
+        && outer.len() + rest.len() > 1
+        && !visit::any_within(query, &mut |it| {
+            it.is_session_call() || visit::subquery(it).is_some()
+        });
+    if outer.is_empty() || has_index && !may_scan {
+        return None;
+    }
+    let filter = (!rest.is_empty()).then_some(Expression {
+        kind: ExpressionKind::And(rest),
+        ty: Type::Bool,
+    });
+    Some(Membership {
+        operands: outer,
+        query: of_select(plain(inner, select.from.clone(), filter)),
+        has_index,
+    })
+}
+
+/// The sides of an equality between the query around and this one.
+fn correlated<'e>(
+    condition: &'e Expression,
+    own: &BTreeSet<RelationId>,
+) -> Option<(&'e Expression, &'e Expression)> {
+    let [left, right] = sides(condition)?;
+    let (first, second) = (relations(left)?, relations(right)?);
+    let inside = |used: &BTreeSet<RelationId>| !used.is_empty() && used.is_subset(own);
+    match (inside(&first), inside(&second)) {
+        (true, false) if second.is_disjoint(own) => Some((right, left)),
+        (false, true) if first.is_disjoint(own) => Some((left, right)),
+        _ => None,
+    }
+}
+
+/// Whether SQLite can look up rows by this expression.
+fn is_indexed(side: &Expression, from: &[From]) -> bool {
+    walk::stored_column(side, from).is_some_and(|(table, column)| walk::leads_index(table, column))
+}

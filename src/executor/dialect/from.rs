@@ -1,0 +1,335 @@
+//! Renders FROM: tables, joins, subqueries, functions and LATERAL. Rows that
+//! the transaction has written replace those of the stored tables.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{From, Query, RelationId};
+use pyql_expression::visit;
+use pyql_parser::keywords::JoinKind;
+use pyql_types::Type;
+
+use super::compute::{Leaves, call};
+use super::{Fold, FoldKind, Place, Relation, Renderer, Source, alias, quoted, stored_name, walk};
+
+/// The number of columns of `_pyql_rows`. Wider rows use `_pyql_rows_wide`.
+pub(crate) const NARROW_COLUMNS: usize = 32;
+
+/// The maximum number of columns, as in PostgreSQL.
+pub(crate) const WIDE_COLUMNS: usize = 1600;
+
+/// The maximum number of columns of other FROM items that a function in FROM
+/// may use.
+pub(crate) const MAX_SOURCE_ARGUMENTS: usize = 32;
+
+impl Renderer<'_> {
+    pub(super) fn items(&mut self, items: &[From]) -> Result<String> {
+        let mut beside = BTreeSet::new();
+        let mut sql = String::new();
+        for item in items {
+            let first = sql.is_empty();
+            sql.push_str(if first { " FROM " } else { ", " });
+            let rendered = self.item(item, &mut beside)?;
+            // In SQLite, a comma has the same precedence as JOIN.
+            if !first && needs_left_side(item) {
+                sql.push_str(&format!("({rendered})"));
+            } else {
+                sql.push_str(&rendered);
+            }
+        }
+        Ok(sql)
+    }
+
+    /// `beside` collects the relations to the left, to which LATERAL may refer.
+    pub(super) fn item(
+        &mut self,
+        item: &From,
+        beside: &mut BTreeSet<RelationId>,
+    ) -> Result<String> {
+        let rendered = match item {
+            From::Table {
+                relation, table, ..
+            } => self.table(*relation, table)?,
+            From::Common {
+                relation, common, ..
+            } => {
+                self.relations.insert(*relation, Relation::Derived);
+                // To build an index, SQLite would read all rows first.
+                let hint = if self.endless.is_item(item) {
+                    " NOT INDEXED"
+                } else {
+                    ""
+                };
+                format!("w{} AS {}{hint}", common.0, alias(*relation))
+            }
+            From::Subquery {
+                relation,
+                query,
+                lateral,
+                ..
+            } => {
+                let names = walk::named_relations(item);
+                let rows = match *lateral && !names.is_disjoint(beside) {
+                    _ if self.hashed.contains(relation) => self.hashed_rows(query)?,
+                    true => self.lateral(query)?,
+                    false => self.derived(query)?,
+                };
+                self.relations.insert(*relation, Relation::Derived);
+                format!("{rows} AS {}", alias(*relation))
+            }
+            From::Function {
+                relation,
+                call,
+                more,
+                ordinality,
+                columns,
+                ..
+            } => {
+                let packed = self.side_by_side.remove(relation);
+                let in_list = packed.is_some();
+                let calls = packed.unwrap_or_else(|| {
+                    let all = std::iter::once(call).chain(more);
+                    all.cloned().collect()
+                });
+                // Volatile functions are evaluated once, not again for each row
+                // of the other items.
+                let once = calls.iter().any(visit::is_volatile)
+                    && walk::named_relations(item).is_disjoint(beside);
+                let width = columns.len().max(calls.len());
+                let mut rows = self.function_rows(calls, *ordinality, in_list, columns.len())?;
+                if once {
+                    let all = format!("SELECT {} FROM {rows}", names(width));
+                    rows = self.fenced(&all, "MATERIALIZED ", width);
+                }
+                self.relations.insert(*relation, Relation::Derived);
+                format!("{rows} AS {}", alias(*relation))
+            }
+            From::Join {
+                kind,
+                left,
+                right,
+                on,
+            } => self.join(*kind, left, right, on.as_ref(), beside)?,
+        };
+        walk::made_relations(item, beside);
+        Ok(rendered)
+    }
+
+    /// Renders a subquery in FROM. SQLite merges many subqueries into the outer
+    /// query, and would then evaluate a volatile column wherever it is used.
+    fn derived(&mut self, query: &Query) -> Result<String> {
+        let query = &*self.with_inner_groups(query);
+        let query = &*self.layered(query);
+        let sql = self.query(query)?;
+        if !walk::has_volatile_columns(query) {
+            return Ok(format!("({sql})"));
+        }
+        let fence = match (&query.limit, &query.offset) {
+            (_, Some(_)) => "",
+            (Some(_), None) => " OFFSET 0",
+            (None, None) => " LIMIT -1 OFFSET 0",
+        };
+        // SQLite copies the arguments of table functions together with the
+        // subqueries in them. If such a copy contains a common table, SQLite
+        // still evaluates that only once.
+        let sql = format!("{sql}{fence}");
+        Ok(self.fenced(&sql, "NOT MATERIALIZED ", query.columns.len()))
+    }
+
+    /// A subquery that SQLite evaluates unchanged. It never merges a query with
+    /// OFFSET into the query around it, and never skips unused columns of a common
+    /// table.
+    fn fenced(&mut self, sql: &str, materialized: &str, width: usize) -> String {
+        self.made += 1;
+        let (name, columns) = (format!("f{}", self.made), names(width.max(1)));
+        format!("(WITH {name}({columns}) AS {materialized}({sql}) SELECT {columns} FROM {name})")
+    }
+
+    fn join(
+        &mut self,
+        kind: JoinKind,
+        left: &From,
+        right: &From,
+        on: Option<&Expression>,
+        beside: &mut BTreeSet<RelationId>,
+    ) -> Result<String> {
+        let left = self.item(left, beside)?;
+        let rendered = self.item(right, beside)?;
+        let right = match right {
+            From::Join { .. } => format!("({rendered})"),
+            _ => rendered,
+        };
+        let word = match kind {
+            // CROSS JOIN would prevent SQLite from choosing the order of the
+            // loops.
+            JoinKind::Cross | JoinKind::Inner => "JOIN",
+            JoinKind::Left => "LEFT JOIN",
+            JoinKind::Right => "RIGHT JOIN",
+            JoinKind::Full => "FULL JOIN",
+        };
+        let on = match on {
+            Some(on) => format!(" ON {}", self.condition(on)?),
+            None if matches!(kind, JoinKind::Cross | JoinKind::Inner) => String::new(),
+            None => " ON 1".to_owned(),
+        };
+        Ok(format!("{left} {word} {right}{on}"))
+    }
+
+    fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
+        let mut sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
+        self.relations
+            .insert(relation, Relation::Table(table.clone()));
+        if self.place != Place::Repeated {
+            self.out.scanned.insert(relation, table.id);
+            if !self.overlaid.contains_key(&table.id) {
+                sql.push_str(" NOT INDEXED");
+            }
+        }
+        Ok(sql)
+    }
+
+    /// A stored table, combined with the rows that the transaction has written.
+    fn table_rows(&mut self, table: &Arc<Table>) -> Result<String> {
+        let Some(truncated) = self.overlaid.get(&table.id).copied() else {
+            return Ok(stored_name(table));
+        };
+        let names: Vec<String> = table.columns.iter().map(|c| quoted(&c.name)).collect();
+        let key_places = table.key_positions();
+        let number = self.source(Source::Overlay {
+            table: table.id,
+            types: table.columns.iter().map(|c| c.ty.clone()).collect(),
+            key: key_places.clone(),
+        });
+        if table.id.is_temporary() {
+            return Ok(temporary_rows(table, number));
+        }
+        let rows = match names.len() {
+            columns if columns <= NARROW_COLUMNS => format!("_pyql_written({number})"),
+            columns if columns <= WIDE_COLUMNS => format!("_pyql_written_wide({number})"),
+            _ => return Err(Error::unsupported("rows of so many columns")),
+        };
+        let renamed: Vec<String> = names
+            .iter()
+            .enumerate()
+            .map(|(place, name)| format!("c{place} AS {name}"))
+            .collect();
+        let written = format!("SELECT {} FROM {rows}", renamed.join(", "));
+        if truncated {
+            return Ok(format!("({written})"));
+        }
+        let keys: Vec<String> = key_places
+            .into_iter()
+            .map(|place| format!("o.{}", names[place]))
+            .collect();
+        let hidden = call("pyql_overlaid", number, &keys);
+        let stored = stored_name(table);
+        let names = names.join(", ");
+        Ok(format!(
+            "(SELECT {names} FROM {stored} AS o WHERE NOT {hidden} UNION ALL {written})"
+        ))
+    }
+
+    pub(super) fn source(&mut self, source: Source) -> usize {
+        self.out.sources.push(source);
+        self.out.sources.len() - 1
+    }
+
+    fn function_rows(
+        &mut self,
+        mut calls: Vec<Expression>,
+        ordinality: bool,
+        packed: bool,
+        columns: usize,
+    ) -> Result<String> {
+        let mut leaves = Leaves::default();
+        for call in &mut calls {
+            match call.is_set_call() {
+                true => self.children_over_leaves(call, &mut leaves)?,
+                false => self.over_leaves(call, &mut leaves)?,
+            }
+        }
+        let columns = columns.max(calls.len()) + usize::from(ordinality);
+        let number = self.source(Source::Calls {
+            calls,
+            leaves: leaves.types,
+            ordinality,
+            packed,
+        });
+        rows_call(number, &leaves.sql, columns)
+    }
+
+    /// Renders a subquery that refers to columns of other FROM items. For each
+    /// of their rows, it collects the rows of the subquery in an array of
+    /// records.
+    fn lateral(&mut self, query: &Query) -> Result<String> {
+        let types: Vec<Type> = query.columns.iter().map(|c| c.ty.clone()).collect();
+        let names: Vec<String> = (0..types.len().max(1)).map(|n| format!("c{n}")).collect();
+        let inner = self.query(query)?;
+        let fold = self.out.folds.len();
+        self.out.folds.push(Fold {
+            kind: FoldKind::Records,
+            arguments: types.clone(),
+            result: Type::Array(Box::new(Type::Record)),
+            distinct: false,
+            order: Vec::new(),
+        });
+        let gathered = call("pyql_fold", fold, &names[..types.len()]);
+        let columns = types.len();
+        let number = self.source(Source::Records(types));
+        let array = format!("(SELECT {gathered} FROM ({inner}))");
+        rows_call(number, &[array], columns)
+    }
+}
+
+/// The rows of a temporary table, which are the source with this number.
+fn temporary_rows(table: &Table, number: usize) -> String {
+    let first_key = table.key_positions().first().copied();
+    let columns = table.columns.iter().enumerate().map(|(place, column)| {
+        let sorts_alike = column.ty.is_integer()
+            || matches!(column.ty, Type::Text | Type::Varchar(_) | Type::Uuid);
+        match sorts_alike && first_key == Some(place) {
+            true => format!("first_key AS {}", quoted(&column.name)),
+            false => format!("c{place} AS {}", quoted(&column.name)),
+        }
+    });
+    let columns = columns.collect::<Vec<_>>().join(", ");
+    match table.columns.len() <= NARROW_COLUMNS {
+        true => format!("(SELECT {columns} FROM _pyql_temporary({number}))"),
+        false => format!("(SELECT {columns} FROM _pyql_temporary_wide({number}))"),
+    }
+}
+
+/// The column names `c0, c1, …`.
+pub(super) fn names(width: usize) -> String {
+    let names: Vec<String> = (0..width).map(|place| format!("c{place}")).collect();
+    names.join(", ")
+}
+
+/// Renders the table-valued function that returns the rows of a source.
+pub(super) fn rows_call(number: usize, arguments: &[String], columns: usize) -> Result<String> {
+    if arguments.len() > MAX_SOURCE_ARGUMENTS {
+        return Err(Error::unsupported(format_args!(
+            "a function in FROM over more than {MAX_SOURCE_ARGUMENTS} columns"
+        )));
+    }
+    let name = match columns {
+        columns if columns <= NARROW_COLUMNS => "_pyql_rows",
+        columns if columns <= WIDE_COLUMNS => "_pyql_rows_wide",
+        _ => return Err(Error::unsupported("rows of so many columns")),
+    };
+    Ok(call(name, number, arguments))
+}
+
+/// Whether the item contains a RIGHT or FULL join, which must not include the
+/// items before it in its left side.
+fn needs_left_side(item: &From) -> bool {
+    match item {
+        From::Join { kind, left, .. } => {
+            matches!(kind, JoinKind::Right | JoinKind::Full) || needs_left_side(left)
+        }
+        _ => false,
+    }
+}

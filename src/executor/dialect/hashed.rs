@@ -1,0 +1,210 @@
+//! Renders GROUP BY as one aggregate, `pyql_group`, that keeps the groups in a hash table.
+//!
+//! SQLite itself sorts all rows to group them, which takes several times as long. But its sort
+//! can use the disk, so a query with too many groups starts again in that form. Therefore only
+//! those SELECTs are hashed that are complete before the first row is returned.
+
+use std::borrow::Cow;
+
+use pyql_base::error::{Error, Result};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::FunctionBody;
+use pyql_expression::query::{Body, From, Query, Select, SortBy};
+use pyql_expression::visit;
+
+use super::aggregate::counted;
+use super::compute::call;
+use super::expression::{aggregate_class, is_column};
+use super::from::rows_call;
+use super::{GroupedFold, Grouping, Place, Renderer, Source, walk};
+
+/// The maximum size of the expressions of a hashed SELECT, in parts. The arguments of one call
+/// are limited.
+const PARTS_MAX: usize = 400;
+
+impl Renderer<'_> {
+    /// The query, with the groups that are to be hashed in subqueries of their own.
+    pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
+        if !has_groups(query, self.place) || walk::has_effects(query) {
+            return Cow::Borrowed(query);
+        }
+        let mut query = query.clone();
+        self.mark_groups(&mut query);
+        Cow::Owned(query)
+    }
+
+    /// The same for a query in FROM or WITH, which only the form that scans may change.
+    pub(super) fn with_inner_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
+        match self.place {
+            Place::First => self.with_hashed_groups(query),
+            Place::Once | Place::Repeated => Cow::Borrowed(query),
+        }
+    }
+
+    /// Whether the query has to read all rows of its tables before it can return one.
+    pub(super) fn has_hashed_groups(&self, query: &Query) -> bool {
+        let Body::Select(select) = &query.body else {
+            return false;
+        };
+        matches!(&select.from[..], [From::Subquery { relation, query, .. }]
+            if self.hashed.contains(relation) || self.has_hashed_groups(query))
+    }
+
+    fn mark_groups(&mut self, query: &mut Query) {
+        let Body::Select(select) = &mut query.body else {
+            return;
+        };
+        if passes_all_rows(select)
+            && let [
+                From::Subquery {
+                    relation, query, ..
+                },
+            ] = &mut select.from[..]
+            && !self.hashed.contains(relation)
+        {
+            self.mark_groups(query);
+        }
+        if let Body::Select(select) = &query.body
+            && is_worth_hashing(query, select, self.place)
+        {
+            let (split, groups) = self.split_groups(query, select);
+            // A single group needs no hash table, unless threads have to merge theirs.
+            if !select.group_by.is_empty() || self.is_divided(&split) {
+                self.hashed.insert(groups);
+                *query = split;
+            }
+        }
+    }
+
+    fn is_divided(&self, split: &Query) -> bool {
+        matches!(&split.body, Body::Select(select)
+            if matches!(&select.from[..], [From::Subquery { query, .. }] if self.divided_table(query).is_some()))
+    }
+
+    /// Renders a subquery of [`Renderer::with_hashed_groups`].
+    pub(super) fn hashed_rows(&mut self, query: &Query) -> Result<String> {
+        let Body::Select(select) = &query.body else {
+            return Err(Error::internal("only a SELECT has groups"));
+        };
+        let (from, filter) = self.source_rows(select)?;
+        let mut carried: Vec<&Expression> = select.group_by.iter().collect();
+        let is_other = |it: &&Expression| !walk::is_aggregate(it) && !select.group_by.contains(it);
+        carried.extend(select.projection.iter().filter(is_other));
+        let arguments = carried.iter().map(|it| self.expression(it));
+        let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
+        let (mut folds, mut columns) = (Vec::new(), Vec::new());
+        for (place, column) in select.projection.iter().enumerate() {
+            let ExpressionKind::Aggregate(aggregate) = &column.kind else {
+                let at = carried.iter().take_while(|it| **it != column).count();
+                columns.push(format!("c{at} AS c{place}"));
+                continue;
+            };
+            let result = format!("c{}", carried.len() + folds.len());
+            let result = counted(aggregate.function, result);
+            columns.push(format!("{result} AS c{place}"));
+            let filter = aggregate.filter.as_ref().map(|it| self.expression(it));
+            let filter = filter.transpose()?;
+            let has_filter = filter.is_some();
+            arguments.extend(filter.clone());
+            folds.push(GroupedFold {
+                fold: self.add_fold(aggregate, &column.ty),
+                has_filter,
+                first_argument: 1 + arguments.len(),
+            });
+            for argument in &aggregate.arguments {
+                let sql = self.expression(argument)?;
+                arguments.push(match &filter {
+                    Some(filter) if !is_column(argument) => {
+                        format!("CASE WHEN {filter} THEN {sql} END")
+                    }
+                    _ => sql,
+                });
+            }
+        }
+        let width = carried.len() + folds.len();
+        let number = self.source(Source::Groups(Grouping {
+            keys: select.group_by.len(),
+            carried: carried.iter().map(|it| it.ty.clone()).collect(),
+            folds,
+        }));
+        let grouped = call("pyql_group", number, &arguments);
+        let grouped = match self.divided_table(query) {
+            Some(divided) => self.in_ranges(&divided, &grouped, &from, &filter)?,
+            None => format!("SELECT {grouped}{from}{filter}"),
+        };
+        let rows = rows_call(number, &[format!("({grouped})")], width)?;
+        Ok(format!("(SELECT {} FROM {rows})", columns.join(", ")))
+    }
+}
+
+fn has_groups(query: &Query, place: Place) -> bool {
+    let Body::Select(select) = &query.body else {
+        return false;
+    };
+    may_be_hashed(select, place)
+        || matches!(&select.from[..], [From::Subquery { query, .. }] if has_groups(query, place))
+}
+
+fn may_be_hashed(select: &Select, place: Place) -> bool {
+    !select.group_by.is_empty() || select.grouped && place == Place::First && !only_counts(select)
+}
+
+/// Whether it counts all rows of a table, which SQLite does without reading them.
+fn only_counts(select: &Select) -> bool {
+    let reads_rows = |part: &Expression| matches!(&part.kind, ExpressionKind::Aggregate(it) if !it.arguments.is_empty() || it.filter.is_some());
+    matches!(select.from[..], [From::Table { .. }])
+        && select.filter.is_none()
+        && !select
+            .projection
+            .iter()
+            .any(|it| walk::any(it, &reads_rows))
+}
+
+/// Whether a SELECT reads its FROM once, and has no condition that SQLite could move into it.
+fn passes_all_rows(select: &Select) -> bool {
+    let has_set_call = |it: &Expression| walk::any(it, &Expression::is_set_call);
+    select.filter.is_none() && !select.projection.iter().any(has_set_call)
+}
+
+fn is_worth_hashing(query: &Query, select: &Select, place: Place) -> bool {
+    let mut parts = 0;
+    let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
+    visit::own_expressions(query, &mut |it| {
+        parts += visit::size(it);
+        is_possible &= !walk::any(it, &Expression::is_set_call);
+        is_possible &= !visit::part_within(it, &mut needs_all_rows);
+    });
+    let has_order = |key| is_read_in_order(key, query, select, place);
+    is_possible
+        && parts <= PARTS_MAX
+        && may_be_hashed(select, place)
+        && !select.group_by.iter().any(has_order)
+}
+
+/// Whether it is an aggregate that sorts its rows or contains a subquery.
+fn needs_all_rows(part: &Expression) -> bool {
+    let ExpressionKind::Aggregate(aggregate) = &part.kind else {
+        return false;
+    };
+    !matches!(aggregate.function.body, FunctionBody::Aggregate(_))
+        || !aggregate.order_by.is_empty()
+        || aggregate.distinct && aggregate.function.name != "count"
+        || walk::any(part, &|it| visit::subquery(it).is_some())
+}
+
+/// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
+/// row only if LIMIT ends the query early.
+fn is_read_in_order(key: &Expression, query: &Query, select: &Select, place: Place) -> bool {
+    let Some((table, column)) = walk::stored_column(key, &select.from) else {
+        return false;
+    };
+    let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {
+        SortBy::Column(place) => select.projection.get(*place),
+        SortBy::Expression(by) => Some(by),
+    });
+    let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
+    // A join through hash tables returns the rows in the order of its largest item.
+    let keeps_order = place != Place::First || matches!(select.from[..], [From::Table { .. }]);
+    keeps_order && table.key_positions().first() == Some(&column)
+        || ends_early && walk::leads_index(table, column)
+}

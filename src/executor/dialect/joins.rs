@@ -1,0 +1,472 @@
+//! Joins over computed values.
+//!
+//! For a join, SQLite uses an index or makes one, but only over columns as they are
+//! stored. If both sides of `lower(a.x) = lower(b.y)` are computed, or if one is a
+//! column of a function in FROM, it would compare each row with each. Therefore one
+//! of the two items becomes a subquery that SQLite stores, with the computed value
+//! as a column. The same holds for a subquery that compares a computed value with one of
+//! the query around it.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use pyql_expression::evaluate::walk::each_child;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
+use pyql_expression::visit;
+use pyql_parser::keywords::JoinKind;
+use pyql_planner::evaluation::{of_select, plain};
+use pyql_types::{Type, Value};
+
+use super::expression::comparison;
+use super::{ItemColumn, Renderer};
+
+/// An item of FROM that is no join.
+struct Leaf {
+    relation: RelationId,
+    columns: Vec<ItemColumn>,
+    /// Whether it can become a subquery.
+    movable: bool,
+    /// Whether it is a function.
+    called: bool,
+    /// Whether WHERE sees its rows before any outer join adds NULLs.
+    inner: bool,
+}
+
+/// An item that becomes a subquery.
+struct Stored {
+    relation: RelationId,
+    /// The computed values that become columns, after the columns of the item.
+    keys: Vec<Expression>,
+}
+
+impl Renderer<'_> {
+    /// The SELECT with stored subqueries for the joins that need them.
+    pub(super) fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
+        let is_join = matches!(select.from.as_slice(), [_, _, ..] | [From::Join { .. }]);
+        if !is_join && !is_correlated(select) {
+            return Cow::Borrowed(select);
+        }
+        let select = with_left_joins(select);
+        let mut leaves = Vec::new();
+        for item in &select.from {
+            self.leaves(item, true, &mut leaves);
+        }
+        let equalities = equalities(&select);
+        let slow: Vec<&Expression> = equalities
+            .iter()
+            .copied()
+            .filter(|it| choose(it, &leaves).is_some())
+            .filter(|it| {
+                let mut others = equalities.iter();
+                calls_function(it, &leaves) || !others.any(|other| helps(other, it, &leaves))
+            })
+            .collect();
+        if slow.is_empty() {
+            return select;
+        }
+        let mut changed = select.clone().into_owned();
+        let mut stored: Vec<Stored> = Vec::new();
+        each_condition(&mut changed, &mut |condition| {
+            if slow.contains(&&*condition) {
+                use_column(condition, &leaves, &mut stored);
+            }
+        });
+        let filters: Vec<Expression> = select.filter.iter().flat_map(conjuncts).cloned().collect();
+        for item in &mut changed.from {
+            self.store(item, &leaves, &stored, &filters);
+        }
+        Cow::Owned(changed)
+    }
+
+    fn leaves(&self, item: &From, inner: bool, leaves: &mut Vec<Leaf>) {
+        let (relation, columns, movable) = match item {
+            From::Join {
+                kind, left, right, ..
+            } => {
+                let keeps_left = !matches!(kind, JoinKind::Right | JoinKind::Full);
+                let keeps_right = !matches!(kind, JoinKind::Left | JoinKind::Full);
+                self.leaves(left, inner && keeps_left, leaves);
+                self.leaves(right, inner && keeps_right, leaves);
+                return;
+            }
+            From::Table {
+                relation, table, ..
+            } => {
+                let columns = table.columns.iter().map(|column| ItemColumn {
+                    ty: column.ty.clone(),
+                    stored: true,
+                });
+                (*relation, columns.collect(), true)
+            }
+            From::Common {
+                relation, common, ..
+            } => match self.common_columns.get(common) {
+                Some(columns) => (*relation, columns.clone(), true),
+                None => return,
+            },
+            From::Subquery {
+                relation,
+                query,
+                lateral,
+                ..
+            } => (*relation, columns_of(query, false), !lateral),
+            From::Function {
+                relation, columns, ..
+            } => {
+                let computed = columns.iter().map(|column| ItemColumn {
+                    ty: column.ty.clone(),
+                    stored: false,
+                });
+                let movable = !self.side_by_side.contains_key(relation)
+                    && !visit::depends_on_outside(&alone(item));
+                (*relation, computed.collect(), movable)
+            }
+        };
+        leaves.push(Leaf {
+            called: matches!(item, From::Function { .. }),
+            relation,
+            columns,
+            movable,
+            inner,
+        });
+    }
+
+    /// Replaces the items of `stored` by subqueries with the same relation.
+    fn store(
+        &mut self,
+        item: &mut From,
+        leaves: &[Leaf],
+        stored: &[Stored],
+        filters: &[Expression],
+    ) {
+        if let From::Join { left, right, .. } = item {
+            self.store(left, leaves, stored, filters);
+            self.store(right, leaves, stored, filters);
+            return;
+        }
+        let Some(relation) = relation_of(item) else {
+            return;
+        };
+        let is_this = |it: &RelationId| *it == relation;
+        let Some(wanted) = stored.iter().find(|it| is_this(&it.relation)) else {
+            return;
+        };
+        let Some(leaf) = leaves.iter().find(|it| is_this(&it.relation)) else {
+            return;
+        };
+        self.made += 1;
+        let inside = RelationId(u32::MAX / 2 + self.made);
+        let moved = |expression: &Expression| {
+            let mut moved = expression.clone();
+            rename(&mut moved, relation, inside);
+            moved
+        };
+        let columns = leaf.columns.iter().enumerate();
+        let columns = columns.map(|(place, it)| Expression::column(inside, place, it.ty.clone()));
+        let projection = columns.chain(wanted.keys.iter().map(moved)).collect();
+        let own = filters
+            .iter()
+            .filter(|it| leaf.inner && relations(it) == Some(BTreeSet::from([relation])));
+        let own: Vec<Expression> = own.map(moved).collect();
+        let filter = (!own.is_empty()).then_some(Expression {
+            kind: ExpressionKind::And(own),
+            ty: Type::Bool,
+        });
+        let mut from = item.clone();
+        set_relation(&mut from, inside);
+        let query = Query {
+            // SQLite never merges a query with OFFSET into the query around it.
+            offset: Some(Expression::constant(Value::Int(0), Type::Int8)),
+            ..of_select(plain(projection, vec![from], filter))
+        };
+        *item = From::Subquery {
+            relation,
+            query: Box::new(query),
+            alias: String::new(),
+            lateral: false,
+        };
+    }
+}
+
+/// Whether the WHERE compares a column of the query around.
+fn is_correlated(select: &Select) -> bool {
+    let own = visit::relations_of(&select.from);
+    let conditions = select.filter.iter().flat_map(conjuncts);
+    let mut equalities = conditions.filter_map(sides);
+    let is_outer = |side| relations(side).is_some_and(|used| !used.is_subset(&own));
+    equalities.any(|sides| sides.into_iter().any(is_outer))
+}
+
+/// The SELECT with LEFT instead of RIGHT JOIN. SQLite makes no index for the right
+/// side of a RIGHT or FULL JOIN.
+pub(super) fn with_left_joins(select: &Select) -> Cow<'_, Select> {
+    fn has_right(item: &From) -> bool {
+        match item {
+            From::Join {
+                kind, left, right, ..
+            } => *kind == JoinKind::Right || has_right(left) || has_right(right),
+            _ => false,
+        }
+    }
+    fn turn(item: &mut From) {
+        if let From::Join {
+            kind, left, right, ..
+        } = item
+        {
+            turn(left);
+            turn(right);
+            if *kind == JoinKind::Right {
+                *kind = JoinKind::Left;
+                std::mem::swap(left, right);
+            }
+        }
+    }
+    if !select.from.iter().any(has_right) {
+        return Cow::Borrowed(select);
+    }
+    let mut turned = select.clone();
+    turned.from.iter_mut().for_each(turn);
+    Cow::Owned(turned)
+}
+
+/// The columns of a subquery. Unless it is materialized, SQLite may merge it into
+/// the query around it, which then has the expressions instead of the columns.
+pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<ItemColumn> {
+    let merged = match &query.body {
+        Body::Select(select)
+            if !materialized
+                && select.distinct == Distinct::No
+                && !select.grouped
+                && query.limit.is_none()
+                && query.offset.is_none() =>
+        {
+            Some(&select.projection)
+        }
+        _ => None,
+    };
+    let columns = query.columns.iter().enumerate();
+    let column = |(place, column): (usize, &pyql_expression::query::OutputColumn)| {
+        ItemColumn {
+        ty: column.ty.clone(),
+        stored: merged.is_none_or(|columns| {
+            matches!(columns.get(place), Some(it) if matches!(it.kind, ExpressionKind::Column { .. }))
+        }),
+    }
+    };
+    columns.map(column).collect()
+}
+
+pub(super) fn conjuncts(condition: &Expression) -> Vec<&Expression> {
+    match &condition.kind {
+        ExpressionKind::And(items) => items.iter().flat_map(conjuncts).collect(),
+        _ => vec![condition],
+    }
+}
+
+/// The equalities in WHERE and ON that SQLite decides itself.
+fn equalities(select: &Select) -> Vec<&Expression> {
+    fn of_item<'s>(item: &'s From, found: &mut Vec<&'s Expression>) {
+        if let From::Join {
+            left, right, on, ..
+        } = item
+        {
+            of_item(left, found);
+            of_item(right, found);
+            found.extend(on.iter().flat_map(conjuncts));
+        }
+    }
+    let mut found = Vec::new();
+    select
+        .from
+        .iter()
+        .for_each(|item| of_item(item, &mut found));
+    found.extend(select.filter.iter().flat_map(conjuncts));
+    found.retain(|condition| sides(condition).is_some());
+    found
+}
+
+/// Calls `visit` with the parts of WHERE and ON that must all be true.
+fn each_condition(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) {
+    fn parts(condition: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
+        match &mut condition.kind {
+            ExpressionKind::And(items) => items.iter_mut().for_each(|it| parts(it, visit)),
+            _ => visit(condition),
+        }
+    }
+    fn of_item(item: &mut From, visit: &mut dyn FnMut(&mut Expression)) {
+        if let From::Join {
+            left, right, on, ..
+        } = item
+        {
+            of_item(left, visit);
+            of_item(right, visit);
+            on.iter_mut().for_each(|on| parts(on, visit));
+        }
+    }
+    let items = select.from.iter_mut();
+    items.for_each(|item| of_item(item, visit));
+    select.filter.iter_mut().for_each(|it| parts(it, visit));
+}
+
+/// The sides of `left = right`.
+pub(super) fn sides(condition: &Expression) -> Option<[&Expression; 2]> {
+    let (function, left, right) = condition.as_binary_call()?;
+    (comparison(function, &left.ty, &right.ty) == Some("=")).then_some([left, right])
+}
+
+/// The relations that an expression uses; `None` if it has a subquery or is
+/// volatile.
+pub(super) fn relations(expression: &Expression) -> Option<BTreeSet<RelationId>> {
+    let has_subquery = |part: &Expression| visit::subquery(part).is_some();
+    if visit::any(expression, &mut |part| has_subquery(part)) || visit::is_volatile(expression) {
+        return None;
+    }
+    let mut found = BTreeSet::new();
+    visit::columns(expression, &mut |relation, _| {
+        found.insert(relation);
+    });
+    Some(found)
+}
+
+fn leaf_of<'l>(side: &Expression, leaves: &'l [Leaf]) -> Option<(usize, &'l Leaf)> {
+    let used = relations(side)?;
+    let mut own = leaves.iter().enumerate();
+    let found = own.find(|(_, leaf)| used.contains(&leaf.relation))?;
+    (used.len() == 1).then_some(found)
+}
+
+/// Whether SQLite can look up rows by this side.
+fn is_stored(side: &Expression, leaves: &[Leaf]) -> bool {
+    let ExpressionKind::Column { relation, column } = side.kind else {
+        return false;
+    };
+    let leaf = leaves.iter().find(|leaf| leaf.relation == relation);
+    leaf.is_some_and(|leaf| leaf.columns.get(column).is_some_and(|it| it.stored))
+}
+
+/// Chooses the side of a slow equality whose item is to be stored: 0 or 1. An outer
+/// join needs its right one, so the last item is chosen.
+fn choose(condition: &Expression, leaves: &[Leaf]) -> Option<usize> {
+    let [left, right] = sides(condition)?;
+    let is_slow = |side| !is_stored(side, leaves);
+    match (is_slow(left), is_slow(right)) {
+        (true, true) => {}
+        (true, false) if is_call(left, leaves) => return Some(0),
+        (false, true) if is_call(right, leaves) => return Some(1),
+        _ => return None,
+    }
+    let joined = |side: &Expression| {
+        let used = relations(side)?;
+        let is_own = leaves.iter().any(|leaf| used.contains(&leaf.relation));
+        // The query around runs this one for each of its rows.
+        let is_outer = !used.is_empty() && leaves.len() == 1;
+        (is_own || is_outer).then_some(used)
+    };
+    if !joined(left)?.is_disjoint(&joined(right)?) {
+        return None;
+    }
+    let place = |side| {
+        let (place, leaf) = leaf_of(side, leaves)?;
+        leaf.movable.then_some(place)
+    };
+    match (place(left), place(right)) {
+        (None, None) => None,
+        (left, right) => Some(usize::from(right > left)),
+    }
+}
+
+/// Whether a side is a column of a function in FROM. SQLite would call that for each row
+/// of the other item.
+fn is_call(side: &Expression, leaves: &[Leaf]) -> bool {
+    leaf_of(side, leaves).is_some_and(|(_, leaf)| leaf.called && leaf.movable)
+}
+
+fn calls_function(condition: &Expression, leaves: &[Leaf]) -> bool {
+    let sides = sides(condition);
+    sides.is_some_and(|sides| sides.into_iter().any(|side| is_call(side, leaves)))
+}
+
+/// Whether SQLite can use the equality `other` to join the items of the slow one.
+fn helps(other: &Expression, slow: &Expression, leaves: &[Leaf]) -> bool {
+    let (Some(others), Some(sides)) = (sides(other), sides(slow)) else {
+        return false;
+    };
+    let (Some(left), Some(right)) = (relations(sides[0]), relations(sides[1])) else {
+        return false;
+    };
+    let (Some(first), Some(second)) = (relations(others[0]), relations(others[1])) else {
+        return false;
+    };
+    let joins = |a: &BTreeSet<RelationId>, b: &BTreeSet<RelationId>| {
+        !first.is_empty() && !second.is_empty() && first.is_subset(a) && second.is_subset(b)
+    };
+    others.iter().any(|side| is_stored(side, leaves))
+        && (joins(&left, &right) || joins(&right, &left))
+}
+
+/// Replaces the chosen side by a column of the item that is to be stored.
+fn use_column(condition: &mut Expression, leaves: &[Leaf], stored: &mut Vec<Stored>) {
+    let Some(chosen) = choose(condition, leaves) else {
+        return;
+    };
+    let ExpressionKind::Call { arguments, .. } = &mut condition.kind else {
+        return;
+    };
+    let side = &mut arguments[chosen];
+    let Some((_, leaf)) = leaf_of(side, leaves) else {
+        return;
+    };
+    let place = stored.iter().position(|it| it.relation == leaf.relation);
+    let place = place.unwrap_or_else(|| {
+        stored.push(Stored {
+            relation: leaf.relation,
+            keys: Vec::new(),
+        });
+        stored.len() - 1
+    });
+    if matches!(side.kind, ExpressionKind::Column { .. }) {
+        return;
+    }
+    let keys = &mut stored[place].keys;
+    let known = keys.iter().position(|key| *key == *side);
+    let key = known.unwrap_or_else(|| {
+        keys.push(side.clone());
+        keys.len() - 1
+    });
+    *side = Expression::column(leaf.relation, leaf.columns.len() + key, side.ty.clone());
+}
+
+/// A query over nothing but this item.
+fn alone(item: &From) -> Query {
+    of_select(plain(Vec::new(), vec![item.clone()], None))
+}
+
+fn rename(expression: &mut Expression, from: RelationId, to: RelationId) {
+    if let ExpressionKind::Column { relation, .. } = &mut expression.kind
+        && *relation == from
+    {
+        *relation = to;
+    }
+    each_child(expression, &mut |child| rename(child, from, to));
+}
+
+pub(super) fn relation_of(item: &From) -> Option<RelationId> {
+    match item {
+        From::Table { relation, .. }
+        | From::Common { relation, .. }
+        | From::Subquery { relation, .. }
+        | From::Function { relation, .. } => Some(*relation),
+        From::Join { .. } => None,
+    }
+}
+
+fn set_relation(item: &mut From, to: RelationId) {
+    match item {
+        From::Table { relation, .. }
+        | From::Common { relation, .. }
+        | From::Subquery { relation, .. }
+        | From::Function { relation, .. } => *relation = to,
+        From::Join { .. } => {}
+    }
+}

@@ -1,0 +1,492 @@
+//! Rewrites a SELECT as an outer SELECT over a subquery, where SQLite would
+//! evaluate the single SELECT differently from PostgreSQL:
+//!
+//! - A subquery uses an aggregate of the query around it. SQLite accepts this
+//!   only in the subquery's select list.
+//! - The select list has window functions together with set-returning functions,
+//!   or compares a window function with each row of a subquery.
+//! - A volatile expression is a key of GROUP BY, ORDER BY, DISTINCT or PARTITION
+//!   BY. SQLite would evaluate it again wherever the query refers to it.
+//! - A volatile column is selected with ORDER BY. PostgreSQL evaluates it after
+//!   sorting, so that `nextval` numbers the rows in their order.
+//! - A set-returning function is selected with DISTINCT ON and ORDER BY, and none is among their
+//!   keys. PostgreSQL calls it for the rows that DISTINCT ON keeps.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use pyql_expression::evaluate::walk::each_child;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
+use pyql_expression::visit;
+use pyql_planner::evaluation::{of_select, plain};
+use pyql_types::{Type, Value};
+
+use super::expression::comparison;
+use super::{Renderer, walk};
+
+/// The clauses that the inner SELECT evaluates. The outer one evaluates the rest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    /// FROM and WHERE.
+    Source,
+    /// FROM, WHERE, GROUP BY and aggregates.
+    Groups,
+    /// Everything except DISTINCT, ORDER BY and LIMIT.
+    Windows,
+}
+
+impl Renderer<'_> {
+    /// The query, rewritten until none of the cases above applies.
+    pub(super) fn layered<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
+        let mut query = Cow::Borrowed(query);
+        while let Some(split) = self.split(&query) {
+            query = Cow::Owned(split);
+        }
+        query
+    }
+
+    fn split(&mut self, query: &Query) -> Option<Query> {
+        let Body::Select(select) = &query.body else {
+            return None;
+        };
+        if expands_after_distinct(select, query) {
+            return Some(self.after_distinct(query, select));
+        }
+        // Each case below needs one of these, and most queries have none.
+        let may_split = |part: &Expression| {
+            visit::is_volatile_call(part) || visit::subquery(part).is_some() || is_window(part)
+        };
+        let mut parts = parts_above(select, query).chain(&select.group_by);
+        if !parts.any(|part| walk::any(part, &may_split)) {
+            return None;
+        }
+        let above = || parts_above(select, query);
+        let own = visit::relations_of(&select.from);
+        if select.grouped && above().any(|part| aggregates_in_subquery(part, &own)) {
+            return Some(self.split_at(query, select, Level::Groups, Vec::new()));
+        }
+        let has = |test: &dyn Fn(&Expression) -> bool| above().any(|part| walk::any(part, test));
+        if has(&compares_window_with_query) || (has(&Expression::is_set_call) && has(&is_window)) {
+            return Some(self.split_at(query, select, Level::Windows, Vec::new()));
+        }
+        let keys: Vec<Expression> = volatile(select.group_by.iter());
+        if !keys.is_empty() {
+            return Some(self.split_at(query, select, Level::Source, keys));
+        }
+        let waiting = waits_for_order(select, query);
+        if waiting.contains(&true) {
+            return Some(self.after_sorting(query, select, &waiting));
+        }
+        let keys = window_keys(select, query);
+        if !keys.is_empty() {
+            return Some(self.split_at(query, select, Level::Groups, keys));
+        }
+        let sorts = sort_keys(select, query).any(visit::is_volatile);
+        sorts.then(|| {
+            let whole = parts_above(select, query).cloned().collect();
+            self.split_at(query, select, Level::Windows, whole)
+        })
+    }
+
+    /// Moves the groups and their aggregates into a subquery, whose relation is returned too.
+    pub(super) fn split_groups(&mut self, query: &Query, select: &Select) -> (Query, RelationId) {
+        let split = self.split_at(query, select, Level::Groups, Vec::new());
+        (split, self.last_made())
+    }
+
+    fn last_made(&self) -> RelationId {
+        RelationId(u32::MAX / 2 + self.made)
+    }
+
+    /// Moves the clauses of `level` into a subquery. `whole` are expressions
+    /// that the subquery returns as one column each.
+    fn split_at(
+        &mut self,
+        query: &Query,
+        select: &Select,
+        level: Level,
+        whole: Vec<Expression>,
+    ) -> Query {
+        let mut lower = self.lower(select, level, whole);
+        let mut upper = select.clone();
+        for target in &mut upper.projection {
+            // The first volatile column that equals a key is that key. Further
+            // equal ones are evaluated separately.
+            match (level, visit::is_volatile(target)) {
+                (Level::Windows, true) if lower.whole.contains(target) => lower.push(target),
+                (_, true) if lower.pieces.contains(target) => {}
+                _ => lower.move_into_layer(target, None),
+            }
+        }
+        if let Distinct::On(keys) = &mut upper.distinct {
+            keys.iter_mut()
+                .for_each(|key| lower.move_into_layer(key, None));
+        }
+        let mut order_by = query.order_by.clone();
+        for key in &mut order_by {
+            if let SortBy::Expression(by) = &mut key.by {
+                lower.move_into_layer(by, None);
+            }
+        }
+        let mut below = Select {
+            distinct: Distinct::No,
+            ..select.clone()
+        };
+        upper.filter = None;
+        match level {
+            Level::Source => {
+                let groups = upper.group_by.iter_mut().chain(&mut upper.having);
+                groups.for_each(|part| lower.move_into_layer(part, None));
+                (below.group_by, below.grouped, below.having) = (Vec::new(), false, None);
+            }
+            Level::Groups | Level::Windows => {
+                if level == Level::Groups {
+                    upper.filter = upper.having.take();
+                    upper
+                        .filter
+                        .iter_mut()
+                        .for_each(|part| lower.move_into_layer(part, None));
+                    below.having = None;
+                }
+                (upper.group_by, upper.grouped, upper.having) = (Vec::new(), false, None);
+            }
+        }
+        below.projection = lower.columns();
+        upper.from = vec![subquery(lower.relation, of_select(below))];
+        Query {
+            body: Body::Select(Box::new(upper)),
+            order_by,
+            ..query.clone()
+        }
+    }
+
+    /// Moves the query into a subquery, except for the columns marked in
+    /// `waiting`, which are evaluated over its sorted rows.
+    fn after_sorting(&mut self, query: &Query, select: &Select, waiting: &[bool]) -> Query {
+        let mut lower = self.lower(select, Level::Windows, Vec::new());
+        let mut places = Vec::with_capacity(waiting.len());
+        let mut projection: Vec<Expression> = select.projection[..waiting.len()].to_vec();
+        for (column, waits) in projection.iter_mut().zip(waiting) {
+            places.push((!waits).then_some(lower.pieces.len()));
+            if !waits {
+                lower.push(column);
+            }
+        }
+        for (column, waits) in projection.iter_mut().zip(waiting) {
+            if *waits {
+                lower.move_into_layer(column, None);
+            }
+        }
+        let mut below = of_select(Select {
+            projection: lower.columns(),
+            ..select.clone()
+        });
+        below.order_by.clone_from(&query.order_by);
+        for key in &mut below.order_by {
+            if let SortBy::Column(place) = key.by {
+                key.by = match places.get(place) {
+                    Some(Some(place)) => SortBy::Column(*place),
+                    _ => SortBy::Expression(select.projection[place].clone()),
+                };
+            }
+        }
+        below.limit.clone_from(&query.limit);
+        // SQLite keeps the row order of a subquery that has an OFFSET.
+        let none = Expression::constant(Value::Int(0), Type::Int8);
+        below.offset = Some(query.offset.clone().unwrap_or(none));
+        let upper = plain(projection, vec![subquery(lower.relation, below)], None);
+        Query {
+            with: query.with.clone(),
+            columns: query.columns.clone(),
+            ..of_select(upper)
+        }
+    }
+
+    /// Moves DISTINCT ON into a subquery, over whose rows the set-returning functions run.
+    fn after_distinct(&mut self, query: &Query, select: &Select) -> Query {
+        let mut lower = self.lower(select, Level::Windows, Vec::new());
+        let mut projection = select.projection.clone();
+        for column in &mut projection {
+            if has_set_call(column) {
+                lower.move_into_layer(column, None);
+            } else {
+                lower.push(column);
+            }
+        }
+        let mut inner_order = query.order_by.clone();
+        let mut outer_order = query.order_by.clone();
+        for (inner, outer) in inner_order.iter_mut().zip(&mut outer_order) {
+            let mut key = match &inner.by {
+                SortBy::Column(place) => select.projection[*place].clone(),
+                SortBy::Expression(by) => by.clone(),
+            };
+            let known = lower.pieces.iter().position(|piece| *piece == key);
+            let place = known.unwrap_or(lower.pieces.len());
+            if known.is_none() {
+                lower.push(&mut key);
+            }
+            inner.by = SortBy::Column(place);
+            outer.by = SortBy::Expression(lower.column(place, &key.ty));
+        }
+        let mut below = of_select(Select {
+            projection: lower.columns(),
+            ..select.clone()
+        });
+        below.order_by = inner_order;
+        let upper = plain(projection, vec![subquery(lower.relation, below)], None);
+        Query {
+            body: Body::Select(Box::new(upper)),
+            order_by: outer_order,
+            ..query.clone()
+        }
+    }
+
+    fn lower(&mut self, select: &Select, level: Level, mut whole: Vec<Expression>) -> Lower {
+        self.made += 1;
+        if level > Level::Source {
+            whole.extend(select.group_by.iter().cloned());
+        }
+        Lower {
+            relation: self.last_made(),
+            own: visit::relations_of(&select.from),
+            level,
+            whole,
+            pieces: Vec::new(),
+        }
+    }
+}
+
+/// The columns of the inner SELECT, collected while the outer one is rewritten.
+struct Lower {
+    /// The relation that stands for the subquery in the outer SELECT.
+    relation: RelationId,
+    /// The relations of the original FROM.
+    own: BTreeSet<RelationId>,
+    level: Level,
+    whole: Vec<Expression>,
+    pieces: Vec<Expression>,
+}
+
+impl Lower {
+    /// Replaces the parts that the inner SELECT evaluates by its columns.
+    /// `inside` are the relations of the subqueries around the expression.
+    fn move_into_layer(
+        &mut self,
+        expression: &mut Expression,
+        inside: Option<&BTreeSet<RelationId>>,
+    ) {
+        let is_piece = self.whole.contains(expression)
+            || match &expression.kind {
+                ExpressionKind::Column { relation, .. } => self.own.contains(relation),
+                ExpressionKind::Aggregate(_) => {
+                    self.level > Level::Source && belongs(expression, &self.own, inside)
+                }
+                ExpressionKind::Window(_) => self.level == Level::Windows && inside.is_none(),
+                _ => false,
+            };
+        if is_piece {
+            return match self.pieces.iter().position(|piece| piece == expression) {
+                Some(place) => *expression = self.column(place, &expression.ty),
+                None => self.push(expression),
+            };
+        }
+        each_child(expression, &mut |child| self.move_into_layer(child, inside));
+        if let Some(query) = visit::subquery_mut(expression) {
+            let mut within = visit::relations_within(query);
+            within.extend(inside.into_iter().flatten());
+            visit::expressions_mut(query, &mut |part| self.move_into_layer(part, Some(&within)));
+        }
+    }
+
+    fn push(&mut self, expression: &mut Expression) {
+        let column = self.column(self.pieces.len(), &expression.ty);
+        self.pieces.push(std::mem::replace(expression, column));
+    }
+
+    fn column(&self, place: usize, ty: &Type) -> Expression {
+        Expression::column(self.relation, place, ty.clone())
+    }
+
+    fn columns(&self) -> Vec<Expression> {
+        match self.pieces.is_empty() {
+            true => vec![Expression::constant(Value::Int(1), Type::Int4)],
+            false => self.pieces.clone(),
+        }
+    }
+}
+
+fn subquery(relation: RelationId, query: Query) -> From {
+    From::Subquery {
+        relation,
+        query: Box::new(query),
+        alias: String::new(),
+        lateral: false,
+    }
+}
+
+/// The expressions evaluated after FROM, WHERE and GROUP BY.
+fn parts_above<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &'a Expression> {
+    let sorted = query.order_by.iter().filter_map(|key| match &key.by {
+        SortBy::Expression(by) => Some(by),
+        SortBy::Column(_) => None,
+    });
+    let parts = select.projection.iter().chain(&select.having);
+    parts.chain(distinct_keys(select)).chain(sorted)
+}
+
+fn distinct_keys(select: &Select) -> &[Expression] {
+    match &select.distinct {
+        Distinct::No => &[],
+        Distinct::Rows => &select.projection,
+        Distinct::On(keys) => keys,
+    }
+}
+
+/// The keys of ORDER BY and DISTINCT.
+fn sort_keys<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &'a Expression> {
+    let sorted = query.order_by.iter().filter_map(move |key| match &key.by {
+        SortBy::Expression(by) => Some(by),
+        SortBy::Column(place) => select.projection.get(*place),
+    });
+    sorted.chain(distinct_keys(select))
+}
+
+fn expands_after_distinct(select: &Select, query: &Query) -> bool {
+    matches!(select.distinct, Distinct::On(_))
+        && !query.order_by.is_empty()
+        && select.projection.iter().any(has_set_call)
+        && !sort_keys(select, query).any(has_set_call)
+}
+
+fn has_set_call(part: &Expression) -> bool {
+    walk::any(part, &Expression::is_set_call)
+}
+
+fn volatile<'a>(keys: impl Iterator<Item = &'a Expression>) -> Vec<Expression> {
+    keys.filter(|key| visit::is_volatile(key))
+        .cloned()
+        .collect()
+}
+
+/// Whether each column must be evaluated after sorting: it is volatile and not
+/// itself a key of ORDER BY or DISTINCT.
+fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
+    if query.order_by.is_empty() {
+        return Vec::new();
+    }
+    let keys = distinct_keys(select);
+    let columns = select.projection.iter().take(query.columns.len());
+    let waits = |(place, column): (usize, &Expression)| {
+        let is_sorted = |key: &pyql_expression::query::SortKey| key.by == SortBy::Column(place);
+        is_volatile_after_grouping(column)
+            && !walk::any(column, &Expression::is_set_call)
+            && !keys.contains(column)
+            && !query.order_by.iter().any(is_sorted)
+    };
+    columns.enumerate().map(waits).collect()
+}
+
+/// Whether a column is volatile outside of aggregates and window functions, whose arguments are
+/// always evaluated before sorting.
+fn is_volatile_after_grouping(part: &Expression) -> bool {
+    if matches!(
+        part.kind,
+        ExpressionKind::Aggregate(_) | ExpressionKind::Window(_)
+    ) {
+        return false;
+    }
+    let mut found = visit::is_volatile_call(part)
+        || visit::subquery(part).is_some_and(visit::is_volatile_query);
+    visit::children(part, &mut |child| {
+        found = found || is_volatile_after_grouping(child)
+    });
+    found
+}
+
+/// The volatile PARTITION BY and ORDER BY keys of all windows.
+fn window_keys(select: &Select, query: &Query) -> Vec<Expression> {
+    let mut found = Vec::new();
+    for part in parts_above(select, query) {
+        visit::any(part, &mut |part| {
+            if let ExpressionKind::Window(window) = &part.kind {
+                let sorted = window.order_by.iter().map(|(key, ..)| key);
+                found.extend(volatile(window.partition_by.iter().chain(sorted)));
+            }
+            false
+        });
+    }
+    found
+}
+
+/// Whether a subquery in the expression uses an aggregate of the SELECT whose
+/// relations are `own`, or such an aggregate is compared with each of its rows.
+fn aggregates_in_subquery(part: &Expression, own: &BTreeSet<RelationId>) -> bool {
+    visit::any(part, &mut |part| {
+        let Some(query) = visit::subquery(part) else {
+            return false;
+        };
+        if compares_each(part, &walk::is_aggregate) {
+            return true;
+        }
+        let within = visit::relations_within(query);
+        visit::any_within(query, &mut |inner| {
+            walk::is_aggregate(inner) && belongs(inner, own, Some(&within))
+        })
+    })
+}
+
+fn is_window(part: &Expression) -> bool {
+    matches!(part.kind, ExpressionKind::Window(_))
+}
+
+fn compares_window_with_query(part: &Expression) -> bool {
+    compares_each(part, &is_window)
+}
+
+/// Whether `part` is `operand op ANY/ALL (query)`, rendered as a query that
+/// evaluates the operand for each row, and the operand has a part that passes `has`.
+fn compares_each(part: &Expression, has: &dyn Fn(&Expression) -> bool) -> bool {
+    let ExpressionKind::AnyQuery { operands, .. } = &part.kind else {
+        return false;
+    };
+    !is_membership(part) && operands.iter().any(|operand| walk::any(operand, has))
+}
+
+/// Whether `part` can be rendered as IN or NOT IN: it is `= ANY` or `<> ALL`
+/// over types that SQLite compares as PostgreSQL does.
+pub(super) fn is_membership(part: &Expression) -> bool {
+    let ExpressionKind::AnyQuery {
+        operands,
+        query,
+        operators,
+        all,
+    } = &part.kind
+    else {
+        return false;
+    };
+    let wanted = if *all { "<>" } else { "=" };
+    let mut sides = operators.iter().zip(operands).zip(&query.columns);
+    operands.len() == query.columns.len()
+        && sides.all(|((op, left), right)| comparison(*op, &left.ty, &right.ty) == Some(wanted))
+}
+
+/// Whether an aggregate belongs to the SELECT whose relations are `own`: it
+/// refers to them and to no relation of a subquery in between.
+fn belongs(
+    aggregate: &Expression,
+    own: &BTreeSet<RelationId>,
+    inside: Option<&BTreeSet<RelationId>>,
+) -> bool {
+    let (mut names_own, mut names_others, mut names_inner) = (false, false, false);
+    visit::columns(aggregate, &mut |relation, _| {
+        names_own |= own.contains(&relation);
+        names_others |= !own.contains(&relation);
+        names_inner |= inside.is_some_and(|inside| inside.contains(&relation));
+    });
+    match inside {
+        // An aggregate without columns belongs to the query it is written in.
+        None => names_own || !names_others,
+        Some(_) => names_own && !names_inner,
+    }
+}

@@ -1,0 +1,459 @@
+//! Renders queries as SQL for SQLite with the semantics of PostgreSQL.
+//!
+//! Operations for which SQLite gives the same result are rendered as such:
+//! comparisons, boolean logic, CASE, joins, grouping, set operations and most
+//! window functions. Every other expression becomes one call of `pyql_compute`,
+//! which evaluates the whole expression with the planner's evaluator and gets
+//! the values of its columns as arguments. Other aggregates become `pyql_fold`.
+//! Functions in FROM and LATERAL become the table-valued function `_pyql_rows`.
+//! These calls contain indexes into the lists of [`Rendered`], so that the SQL
+//! text of a query is always the same and can identify prepared statements.
+//!
+//! Every item of FROM is named `r` and the number of its relation, every result
+//! column `c` and its position. COLLATE is written wherever a type has its own
+//! order. Inherited collations are not used, because in SQLite an explicit
+//! collation also applies outside the nested expression that contains it.
+//!
+//! Not handled: queries that cannot be rendered are refused with 0A000 before
+//! they run.
+
+mod aggregate;
+mod arithmetic;
+mod compute;
+mod endless;
+mod exists;
+mod expression;
+pub(crate) mod from;
+mod hashed;
+mod joins;
+mod layers;
+mod parallel;
+mod recursion;
+pub(super) mod scans;
+mod select;
+mod set;
+mod subquery;
+mod walk;
+mod window;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use arithmetic::Arithmetic;
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{scope, spend};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::FunctionRef;
+use pyql_expression::query::{CommonTableId, Query, RelationId, copied_queries};
+use pyql_expression::visit;
+use pyql_expression::visit::any_within;
+use pyql_types::id::TableId;
+use pyql_types::{Type, Value};
+
+/// The relation whose columns are the arguments of a `pyql_compute` call.
+pub const ARGUMENTS: RelationId = RelationId(u32::MAX);
+
+/// The work that each part of a query counts as, for each query around it:
+/// several passes look for what SQLite cannot do as it is written.
+const PART_UNITS: usize = 32;
+
+/// The maximum number of queries that may be copied while one is rendered.
+const MAX_COPIES: usize = 100_000;
+
+/// The tables for which the transaction has written rows, and whether it has
+/// truncated them.
+pub type Overlaid = BTreeMap<TableId, bool>;
+
+/// A query as SQL for SQLite, and the data that its function calls refer to.
+#[derive(Debug, Default)]
+pub struct Rendered {
+    pub sql: String,
+    /// A hash of the SQL text.
+    pub identity: u64,
+    /// The values of the parameters `?1`, `?2`, ….
+    pub bindings: Vec<Binding>,
+    /// The types of the result's columns.
+    pub columns: Vec<Type>,
+    pub computed: Vec<Computed>,
+    pub folds: Vec<Fold>,
+    pub sources: Vec<Source>,
+    /// If the query has hash tables: a form without them, which can use the disk.
+    pub sorting: Option<Arc<Rendered>>,
+    pub has_joins: bool,
+    /// The form that scans tables, if there is one, and when the tables were measured for it.
+    pub scanning: Mutex<Option<(Instant, Option<Arc<Scanning>>)>>,
+    /// In that form, the tables that are scanned.
+    pub scanned: BTreeMap<RelationId, TableId>,
+    /// In that form, whether a LIMIT would let the other one end before it has read them.
+    pub may_end_early: bool,
+}
+
+/// The form of a query that scans its tables; see [`scans`].
+#[derive(Debug)]
+pub struct Scanning {
+    pub rendered: Arc<Rendered>,
+    /// The estimated size of these tables.
+    pub bytes: u64,
+    /// Whether the other form would read most of them, too.
+    pub is_faster: bool,
+}
+
+/// The estimated numbers of rows.
+pub type TableRows = BTreeMap<TableId, u64>;
+
+impl Rendered {
+    /// Whether SQLite runs the query without calling our functions, and the
+    /// bound values need no calculation except casts.
+    pub fn is_native(&self) -> bool {
+        self.computed.is_empty()
+            && self.folds.is_empty()
+            && self.sources.is_empty()
+            && self.bindings.iter().all(|binding| match binding {
+                Binding::Parameter(_) | Binding::Constant(_) => true,
+                Binding::Computed(expression) => walk::is_cast_value(expression),
+            })
+    }
+}
+
+/// A value bound to a parameter of the rendered SQL.
+#[derive(Debug)]
+pub enum Binding {
+    Parameter(usize),
+    Constant(Value),
+    /// An expression that depends only on parameters and settings. It is
+    /// evaluated once, before the query.
+    Computed(Expression),
+}
+
+/// The expression that a `pyql_compute` call evaluates over the columns of
+/// [`ARGUMENTS`].
+#[derive(Debug)]
+pub struct Computed {
+    pub expression: Expression,
+    pub leaves: Vec<Type>,
+    /// The same expression, if it is plain arithmetic.
+    pub arithmetic: Option<Arithmetic>,
+}
+
+/// The aggregate that a `pyql_fold` call evaluates. In the call, the sort keys
+/// follow the arguments.
+#[derive(Debug)]
+pub struct Fold {
+    pub kind: FoldKind,
+    pub arguments: Vec<Type>,
+    pub result: Type,
+    pub distinct: bool,
+    pub order: Vec<FoldKey>,
+}
+
+#[derive(Debug)]
+pub enum FoldKind {
+    Aggregate(FunctionRef),
+    /// ARRAY(query): the values of the one argument.
+    Array,
+    /// LATERAL: an array with one record for each row.
+    Records,
+}
+
+#[derive(Clone, Debug)]
+pub struct FoldKey {
+    pub ty: Type,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+/// What a `pyql_group` call computes. Each group becomes a row of the carried values and the
+/// results of the aggregates.
+#[derive(Debug)]
+pub struct Grouping {
+    /// The types of the first arguments, which are the same for all rows of a group.
+    pub carried: Vec<Type>,
+    /// How many of these identify a group.
+    pub keys: usize,
+    pub folds: Vec<GroupedFold>,
+}
+
+#[derive(Debug)]
+pub struct GroupedFold {
+    /// An index into [`Rendered::folds`].
+    pub fold: usize,
+    /// The position of its arguments in the call.
+    pub first_argument: usize,
+    /// Whether the value of its FILTER precedes them.
+    pub has_filter: bool,
+}
+
+/// The source of the rows that a `_pyql_rows` call returns.
+#[derive(Debug)]
+pub enum Source {
+    /// Functions in one item of FROM, over the columns of [`ARGUMENTS`].
+    Calls {
+        calls: Vec<Expression>,
+        leaves: Vec<Type>,
+        ordinality: bool,
+        /// Whether each call returns one column, which contains a record if the
+        /// function has several columns.
+        packed: bool,
+    },
+    /// The elements of the array in the argument. For NULL, one row with NULL.
+    Elements(Type),
+    /// The records of the array in the argument, with one column for each
+    /// field.
+    Records(Vec<Type>),
+    /// The groups of the `pyql_group` call in the argument.
+    Groups(Grouping),
+    /// Ranges of the keys between the two arguments, for a scan that several threads share. It
+    /// has the statement that the other threads run.
+    Ranges(Arc<str>),
+    /// No rows, but the types of the keys in a `pyql_hash` call.
+    Keys(Vec<Type>),
+    /// The rows of a table that the transaction has written: the types of the
+    /// columns and the positions of the key.
+    Overlay {
+        table: TableId,
+        types: Vec<Type>,
+        key: Vec<usize>,
+    },
+}
+
+/// Renders a query. `overlaid` contains the tables for which the transaction
+/// has written rows.
+pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
+    let rows = &TableRows::new();
+    let form = |hashes| Form {
+        place: Place::Repeated,
+        hashes,
+        rows,
+        hashed_columns: HashMap::new(),
+    };
+    let (rendered, _) = render_as(query, overlaid, form(true))?;
+    with_sorting(rendered, || render_as(query, overlaid, form(false)))
+}
+
+/// Renders the form that scans tables. `None` if the query calls functions with effects, whose
+/// number and order would change.
+pub fn render_scans(
+    query: &Query,
+    overlaid: &Overlaid,
+    rows: &TableRows,
+) -> Result<Option<Rendered>> {
+    if walk::has_effects(query) {
+        return Ok(None);
+    }
+    let render = |place, hashed_columns| {
+        let hashes = place == Place::First;
+        render_as(
+            query,
+            overlaid,
+            Form {
+                place,
+                hashes,
+                rows,
+                hashed_columns,
+            },
+        )
+    };
+    // A hash table is rendered before the uses of its columns.
+    let (_, used) = render(Place::First, HashMap::new())?;
+    let (rendered, _) = render(Place::First, used)?;
+    with_sorting(rendered, || render(Place::Once, HashMap::new())).map(Some)
+}
+
+fn with_sorting<T>(
+    mut rendered: Rendered,
+    render: impl FnOnce() -> Result<(Rendered, T)>,
+) -> Result<Rendered> {
+    let is_hashed = |it: &Source| matches!(it, Source::Groups(_) | Source::Keys(_));
+    if rendered.sources.iter().any(is_hashed) {
+        rendered.sorting = Some(Arc::new(render()?.0));
+    }
+    Ok(rendered)
+}
+
+/// How a query is to be rendered.
+struct Form<'a> {
+    place: Place,
+    /// Whether the outermost groups are kept in a hash table.
+    hashes: bool,
+    rows: &'a TableRows,
+    hashed_columns: HashedColumns,
+}
+
+/// For each item in a hash table, the columns that the query uses.
+type HashedColumns = HashMap<RelationId, Vec<usize>>;
+
+/// When a part of a query runs, which decides whether it may scan its tables.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// Once, and before the first row of the result. It may also have hash tables, because the
+    /// query can start again if they grow too large.
+    First,
+    Once,
+    /// Perhaps for each row of another part. It is left to SQLite.
+    Repeated,
+}
+
+fn render_as(
+    query: &Query,
+    overlaid: &Overlaid,
+    form: Form<'_>,
+) -> Result<(Rendered, HashedColumns)> {
+    let mut renderer = Renderer {
+        out: Rendered::default(),
+        overlaid,
+        relations: HashMap::new(),
+        parameters: HashMap::new(),
+        side_by_side: HashMap::new(),
+        hashed: BTreeSet::new(),
+        place: form.place,
+        rows: form.rows,
+        hashed_columns: form.hashed_columns,
+        made: 0,
+        // Settings must not be read before the query has changed them.
+        lazy: any_within(query, &mut changes_setting).into(),
+        common_uses: walk::common_uses(query),
+        common_columns: HashMap::new(),
+        endless: endless::Endless::default(),
+        counted_recursion: None,
+        copied_before: copied_queries(),
+    };
+    let query = &*match form.hashes {
+        true => renderer.with_hashed_groups(query),
+        false => Cow::Borrowed(query),
+    };
+    let sql = renderer.query(query)?;
+    renderer.out.identity = xxhash_rust::xxh3::xxh3_64(sql.as_bytes());
+    renderer.out.sql = sql;
+    renderer.out.columns = query.columns.iter().map(|c| c.ty.clone()).collect();
+    scope::check()?;
+    Ok((renderer.out, renderer.hashed_columns))
+}
+
+fn changes_setting(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.name == "set_config")
+}
+
+/// The tables that a query reads, including those in subqueries.
+pub fn tables(query: &Query) -> Vec<TableId> {
+    walk::tables(query)
+}
+
+/// The same with their definitions.
+pub(super) fn stored_tables(query: &Query) -> BTreeMap<TableId, Arc<Table>> {
+    let mut found = BTreeMap::new();
+    walk::each_table(query, &mut |it| drop(found.insert(it.id, it.clone())));
+    found
+}
+
+struct Renderer<'a> {
+    out: Rendered,
+    overlaid: &'a Overlaid,
+    /// The items of FROM rendered so far. Inner queries may refer to those of
+    /// outer ones.
+    relations: HashMap<RelationId, Relation>,
+    /// Parameters that are already bound, with their numbers in the SQL text.
+    parameters: HashMap<usize, usize>,
+    /// Functions moved from a SELECT list into FROM.
+    side_by_side: HashMap<RelationId, Vec<Expression>>,
+    /// The subqueries whose groups are kept in a hash table.
+    hashed: BTreeSet<RelationId>,
+    place: Place,
+    rows: &'a TableRows,
+    hashed_columns: HashedColumns,
+    /// The number of relations that the renderer has added.
+    made: u32,
+    /// The number of enclosing branches that may not be evaluated. Nothing in
+    /// them may be computed in advance.
+    lazy: usize,
+    /// How often the query refers to each common table.
+    common_uses: HashMap<CommonTableId, usize>,
+    /// The columns of the common tables rendered so far.
+    common_columns: HashMap<CommonTableId, Vec<ItemColumn>>,
+    endless: endless::Endless,
+    /// The common table whose recursive term is the next SELECT, which counts its rows.
+    counted_recursion: Option<CommonTableId>,
+    /// The value of [`copied_queries`] when rendering began.
+    copied_before: usize,
+}
+
+/// A column of an item of FROM.
+#[derive(Clone)]
+struct ItemColumn {
+    ty: Type,
+    /// Whether SQLite can make an index over it.
+    stored: bool,
+}
+
+/// How the columns of an item of FROM are named.
+#[derive(Clone)]
+enum Relation {
+    Table(Arc<Table>),
+    Derived,
+    Hashed,
+}
+
+impl Renderer<'_> {
+    /// Counts the work of rendering a query, and fails if it is much larger than
+    /// the original one.
+    fn check_size(&self, query: &Query) -> Result<()> {
+        let mut parts = 0;
+        visit::expressions(query, &mut |part| parts += visit::size(part));
+        spend(PART_UNITS * (parts + 1))?;
+        if copied_queries().wrapping_sub(self.copied_before) > MAX_COPIES {
+            let message = "stack depth limit exceeded";
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
+        }
+        Ok(())
+    }
+
+    fn bind(&mut self, binding: Binding) -> String {
+        self.out.bindings.push(binding);
+        format!("?{}", self.out.bindings.len())
+    }
+
+    fn parameter(&mut self, index: usize) -> String {
+        if let Some(place) = self.parameters.get(&index) {
+            return format!("?{place}");
+        }
+        let sql = self.bind(Binding::Parameter(index));
+        self.parameters.insert(index, self.out.bindings.len());
+        sql
+    }
+
+    /// Renders an expression that may not be evaluated at run time.
+    fn lazily<T>(&mut self, render: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.lazy += 1;
+        let rendered = render(self);
+        self.lazy -= 1;
+        rendered
+    }
+}
+
+/// An identifier in quotes.
+pub fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// The name under which a relation is stored.
+pub fn stored_name(table: &Table) -> String {
+    let name = quoted(&table.flat_name());
+    match table.namespace.is_system() {
+        true => name,
+        false => format!("main.{name}"),
+    }
+}
+
+fn alias(relation: RelationId) -> String {
+    format!("r{}", relation.0)
+}
+
+#[cfg(test)]
+mod cases;
+#[cfg(test)]
+mod nesting;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,508 @@
+//! Renders queries with SELECT, VALUES, WITH, ORDER BY and LIMIT.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::evaluate::is_immutable;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy, SortKey};
+use pyql_expression::visit;
+use pyql_parser::keywords::{JoinKind, SetOperator};
+use pyql_types::{Type, Value};
+
+use super::expression::UNPADDED;
+use super::from::names;
+use super::recursion::is_correlated;
+use super::{Place, Relation, Renderer, joins, scans, walk};
+use crate::values::collation;
+
+/// The maximum number of common tables in one WITH. SQLite compares each with
+/// all those before it, and cannot be interrupted while it does.
+const MAX_COMMON_TABLES: usize = 10_000;
+
+impl Renderer<'_> {
+    /// Renders a complete query, which can be used as a statement or in
+    /// parentheses.
+    pub(super) fn query(&mut self, query: &Query) -> Result<String> {
+        self.check_size(query)?;
+        let query = &*self.layered(query);
+        if query.limit.is_some() && self.place != Place::Repeated {
+            self.out.may_end_early |= !self.has_hashed_groups(query);
+        }
+        let with = self.with(query)?;
+        let body = match &query.body {
+            Body::Select(select) => match &select.distinct {
+                Distinct::On(keys) => self.distinct_on(query, select, keys)?,
+                Distinct::Rows => self.ordered_select(query, select, true)?,
+                Distinct::No => self.ordered_select(query, select, false)?,
+            },
+            Body::Values(rows) => {
+                let values = self.values(rows, false)?;
+                values + &self.order_by(&query.order_by, query, None)?
+            }
+            Body::SetOperation { .. } => self.at(Place::Once, |it| it.set_query(query))?,
+        };
+        if query.limit.iter().chain(&query.offset).any(is_correlated) {
+            return Ok(with + &self.counted_rows(query, &body)?);
+        }
+        let limit = self.limit(query)?;
+        Ok(format!("{with}{body}{limit}"))
+    }
+
+    /// Applies a LIMIT or OFFSET that uses columns of an outer query, which SQLite does not
+    /// allow, by numbering the rows of `body`.
+    fn counted_rows(&mut self, query: &Query, body: &str) -> Result<String> {
+        if self.endless.is_read_by(query) {
+            return Err(Error::unsupported(
+                "ending a recursive query by a LIMIT that depends on an outer query",
+            ));
+        }
+        let limit = match &query.limit {
+            Some(limit) => self.row_count(limit, "pyql_limit")?,
+            None => "-1".to_owned(),
+        };
+        let offset = match &query.offset {
+            Some(offset) => self.row_count(offset, "pyql_offset")?,
+            None => "0".to_owned(),
+        };
+        let columns = names(query.columns.len().max(1));
+        // OFFSET keeps SQLite from merging a subquery, which would evaluate the bounds for each
+        // row and lose the order.
+        Ok(format!(
+            "SELECT {columns} FROM (SELECT {limit} AS taken, {offset} AS skipped LIMIT 1 OFFSET 0) \
+             CROSS JOIN (SELECT {columns}, row_number() OVER () AS n FROM ({body} LIMIT -1 OFFSET 0)) \
+             WHERE n > skipped AND (taken < 0 OR n - skipped <= taken) ORDER BY n"
+        ))
+    }
+
+    fn with(&mut self, outer: &Query) -> Result<String> {
+        let tables = &outer.with;
+        if tables.len() > MAX_COMMON_TABLES {
+            let message = format!("more than {MAX_COMMON_TABLES} common tables in one WITH");
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
+        }
+        let is_recursive = tables.iter().any(|common| common.recursive);
+        let mut sql = String::new();
+        for common in tables {
+            sql.push_str(match (sql.is_empty(), is_recursive) {
+                (true, true) => "WITH RECURSIVE ",
+                (true, false) => "WITH ",
+                (false, _) => ", ",
+            });
+            let volatile = visit::is_volatile_query(&common.query);
+            let place = self.place_of(common, outer);
+            self.endless.note(common);
+            let materialized = match common.materialized {
+                _ if self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
+                // It must be evaluated only once, however often it is used.
+                _ if volatile => "MATERIALIZED ",
+                Some(true) => "MATERIALIZED ",
+                Some(false) => "NOT MATERIALIZED ",
+                None if self.common_uses.get(&common.id).is_some_and(|n| *n > 1) => "MATERIALIZED ",
+                None if place == Place::First && scans::is_grouped(&common.query) => {
+                    "MATERIALIZED "
+                }
+                None => "",
+            };
+            let place = if materialized == "MATERIALIZED " {
+                place
+            } else {
+                Place::Repeated
+            };
+            let described = joins::columns_of(&common.query, materialized == "MATERIALIZED ");
+            self.common_columns.insert(common.id, described);
+            let columns: Vec<String> = (0..common.query.columns.len().max(1))
+                .map(|place| format!("c{place}"))
+                .collect();
+            let query = self.at(place, |it| {
+                if common.recursive && walk::names_common(&common.query, common.id) {
+                    return it.recursive(common);
+                }
+                let query = it.with_inner_groups(&common.query);
+                it.query(&query)
+            })?;
+            let id = common.id.0;
+            let columns = columns.join(", ");
+            sql.push_str(&format!("w{id}({columns}) AS {materialized}({query})"));
+        }
+        if !sql.is_empty() {
+            sql.push(' ');
+        }
+        Ok(sql)
+    }
+
+    /// Renders a recursive common table. SQLite requires that its two parts are
+    /// direct operands of UNION.
+    fn recursive(&mut self, common: &CommonTable) -> Result<String> {
+        let query = &common.query;
+        let bare = query.with.is_empty() && query.limit.is_none() && query.order_by.is_empty();
+        match &query.body {
+            Body::SetOperation {
+                operator: SetOperator::Union,
+                all,
+                left,
+                right,
+            } if bare && !walk::names_common(left, common.id) && is_bare_select(right) => {
+                let word = if *all { "UNION ALL" } else { "UNION" };
+                let left = self.operand(left)?;
+                self.counted_recursion = Some(common.id);
+                let right = self.operand(right)?;
+                // SQLite evaluates the LIMIT whenever the recursion starts. It limits nothing.
+                Ok(format!(
+                    "{left} {word} {right} LIMIT pyql_start_recursion({})",
+                    common.id.0
+                ))
+            }
+            _ => Err(Error::unsupported("a recursive query of this form")),
+        }
+    }
+
+    fn ordered_select(&mut self, query: &Query, select: &Select, distinct: bool) -> Result<String> {
+        let select = &*self.without_set_calls(select)?;
+        let core = self.select(query, select, distinct, distinct)?;
+        Ok(core + &self.order_by(&query.order_by, query, Some(select))?)
+    }
+
+    /// Renders SELECT up to HAVING. `collated` adds COLLATE clauses to the
+    /// columns, for operations that compare whole rows.
+    pub(super) fn select(
+        &mut self,
+        query: &Query,
+        select: &Select,
+        distinct: bool,
+        collated: bool,
+    ) -> Result<String> {
+        let recursion = self.counted_recursion.take();
+        let select = &*self.without_set_calls(select)?;
+        let (from, filter) = self.source_rows(select)?;
+        let mut columns = Vec::new();
+        for (place, column) in select
+            .projection
+            .iter()
+            .take(query.columns.len())
+            .enumerate()
+        {
+            let render = |renderer: &mut Self| match collated {
+                true => renderer.collated(column),
+                false => renderer.expression(column),
+            };
+            // As in PostgreSQL, a stable function fails only if a row passes WHERE.
+            let is_guarded = select.filter.is_some()
+                && walk::is_fixed(column)
+                && !walk::is_cast_value(column)
+                && !is_immutable(column);
+            let mut sql = if is_guarded {
+                self.lazily(render)?
+            } else {
+                render(self)?
+            };
+            if place == 0 && is_unseen_total(select) {
+                sql = format!("CASE WHEN count(*) >= 0 THEN {sql} END");
+            }
+            if let (0, Some(id)) = (place, recursion) {
+                sql = format!("CASE WHEN pyql_count_recursion({}) THEN {sql} END", id.0);
+            }
+            columns.push(format!("{sql} AS c{place}"));
+        }
+        if columns.is_empty() {
+            let nothing = match is_unseen_total(select) {
+                true => "nullif(count(*), count(*)) AS c0",
+                false => "NULL AS c0",
+            };
+            columns.push(nothing.to_owned());
+        }
+        let groups = self.groups(select)?;
+        let distinct = if distinct { "DISTINCT " } else { "" };
+        let columns = columns.join(", ");
+        Ok(format!("SELECT {distinct}{columns}{from}{filter}{groups}"))
+    }
+
+    pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
+        let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
+        if let Some(rendered) = self.at(Place::Repeated, |it| it.endless_join(select))? {
+            return Ok(rendered);
+        }
+        self.out.has_joins |= is_join;
+        if is_join && let Some(rendered) = self.hashed_join(select)? {
+            return Ok(rendered);
+        }
+        let select = &*self.with_stored_items(select);
+        let place = if is_join {
+            Place::Repeated
+        } else {
+            Place::First
+        };
+        let from = self.at(place, |it| it.items(&select.from))?;
+        let filter = match &select.filter {
+            Some(filter) => format!(" WHERE {}", self.condition(filter)?),
+            None => String::new(),
+        };
+        Ok((from, filter))
+    }
+
+    /// GROUP BY and HAVING.
+    pub(super) fn groups(&mut self, select: &Select) -> Result<String> {
+        let mut sql = String::new();
+        let mut keys = Vec::new();
+        for key in &select.group_by {
+            // SQLite would treat a bare number as the position of a column.
+            if !walk::is_fixed(key) {
+                let sql = self.collated(key)?;
+                keys.push(unfolded(sql, key));
+            }
+        }
+        if !select.group_by.is_empty() {
+            if keys.is_empty() {
+                keys.push("(SELECT 1)".to_owned());
+            }
+            sql = format!(" GROUP BY {}", keys.join(", "));
+        }
+        if let Some(having) = &select.having {
+            sql.push_str(&format!(" HAVING {}", self.expression(having)?));
+        }
+        Ok(sql)
+    }
+
+    /// Renders DISTINCT ON, which returns the first row of each group in the
+    /// order of ORDER BY.
+    fn distinct_on(
+        &mut self,
+        query: &Query,
+        select: &Select,
+        keys: &[Expression],
+    ) -> Result<String> {
+        let written = &select.projection;
+        let select = &*self.without_set_calls(select)?;
+        // A key with a set-returning function stands for the rows of the equal column.
+        let keys = keys.iter().map(|key| {
+            let place = written.iter().position(|column| column == key);
+            place.map_or(key, |place| &select.projection[place])
+        });
+        let (from, filter) = self.source_rows(select)?;
+        let mut columns = Vec::new();
+        for (place, column) in select.projection.iter().enumerate() {
+            columns.push(format!("{} AS c{place}", self.expression(column)?));
+        }
+        let mut partition = Vec::new();
+        for key in keys.filter(|key| !walk::is_fixed(key)) {
+            partition.push(self.collated(key)?);
+        }
+        let (mut inner, mut outer) = (Vec::new(), Vec::new());
+        for (place, key) in query.order_by.iter().enumerate() {
+            let expression = sort_expression(key, Some(select))?;
+            let direction = direction(key.descending, key.nulls_first);
+            inner.push(self.collated(expression)? + direction);
+            columns.push(format!("{} AS s{place}", self.expression(expression)?));
+            outer.push(with_collation(format!("s{place}"), &expression.ty) + direction);
+        }
+        let mut window = String::new();
+        if !partition.is_empty() {
+            window = format!("PARTITION BY {}", partition.join(", "));
+        }
+        if !inner.is_empty() {
+            window = format!("{window} ORDER BY {}", inner.join(", "));
+        }
+        let groups = self.groups(select)?;
+        if select.projection.is_empty() {
+            columns.push("NULL AS c0".to_owned());
+        }
+        let shown = names(query.columns.len().max(1));
+        let columns = columns.join(", ");
+        let mut sql = format!(
+            "SELECT {shown} FROM (SELECT {columns}, row_number() OVER ({window}) AS n\
+             {from}{filter}{groups}) WHERE n = 1"
+        );
+        if !outer.is_empty() {
+            sql.push_str(&format!(" ORDER BY {}", outer.join(", ")));
+        }
+        Ok(sql)
+    }
+
+    /// Renders VALUES with the usual names of the columns.
+    pub(super) fn values(&mut self, rows: &[Vec<Expression>], collated: bool) -> Result<String> {
+        let mut lines = Vec::new();
+        for row in rows {
+            let mut cells = Vec::with_capacity(row.len());
+            for cell in row {
+                // SQLite would name the result column after a plain column reference, which
+                // is also what is left of some casts.
+                let plus = if walk::is_fixed(cell) { "" } else { "+" };
+                cells.push(format!("{plus}{}", self.expression(cell)?));
+            }
+            lines.push(format!("({})", cells.join(", ")));
+        }
+        let first = rows.first().map(Vec::as_slice).unwrap_or_default();
+        let columns: Vec<String> = first
+            .iter()
+            .enumerate()
+            .map(|(place, cell)| {
+                let name = format!("column{}", place + 1);
+                let sql = match collated {
+                    true => with_collation(name, &cell.ty),
+                    false => name,
+                };
+                format!("{sql} AS c{place}")
+            })
+            .collect();
+        let (columns, lines) = (columns.join(", "), lines.join(", "));
+        Ok(format!("SELECT {columns} FROM (VALUES {lines})"))
+    }
+
+    /// Renders ORDER BY, with positions for the columns of the query.
+    pub(super) fn order_by(
+        &mut self,
+        keys: &[SortKey],
+        query: &Query,
+        select: Option<&Select>,
+    ) -> Result<String> {
+        let mut items = Vec::new();
+        for key in keys {
+            match &key.by {
+                SortBy::Column(place) if *place < query.columns.len() => {
+                    let own = select.and_then(|select| select.projection.get(*place));
+                    let ty = &query.columns[*place].ty;
+                    let item = with_collation((place + 1).to_string(), ty);
+                    items.push(item + self.nulls(key, own, select));
+                }
+                _ => {
+                    let expression = sort_expression(key, select)?;
+                    if !walk::is_fixed(expression) {
+                        let nulls = self.nulls(key, Some(expression), select);
+                        let sql = self.collated(expression)?;
+                        items.push(unfolded(sql, expression) + nulls);
+                    }
+                }
+            }
+        }
+        Ok(match items.is_empty() {
+            true => String::new(),
+            false => format!(" ORDER BY {}", items.join(", ")),
+        })
+    }
+
+    /// The direction and the position of NULLs. The position is omitted for a
+    /// column that is never NULL, so that SQLite can use an index for the
+    /// order.
+    fn nulls(
+        &self,
+        key: &SortKey,
+        expression: Option<&Expression>,
+        select: Option<&Select>,
+    ) -> &'static str {
+        let inner_only = select.is_some_and(|select| !select.from.iter().any(has_outer_join));
+        let never_null = match expression.map(|e| &e.kind) {
+            Some(ExpressionKind::Column { relation, column }) if inner_only => {
+                match self.relations.get(relation) {
+                    Some(Relation::Table(table)) => {
+                        table.columns.get(*column).is_some_and(|c| c.not_null)
+                    }
+                    _ => false,
+                }
+            }
+            _ => false,
+        };
+        match (never_null, key.descending) {
+            (true, true) => " DESC",
+            (true, false) => "",
+            (false, descending) => direction(descending, key.nulls_first),
+        }
+    }
+
+    pub(super) fn limit(&mut self, query: &Query) -> Result<String> {
+        let limit = match &query.limit {
+            Some(limit) => Some(self.row_count(limit, "pyql_limit")?),
+            None => None,
+        };
+        let offset = match &query.offset {
+            Some(offset) => Some(self.row_count(offset, "pyql_offset")?),
+            None => None,
+        };
+        Ok(match (limit, offset) {
+            (None, None) => String::new(),
+            (Some(limit), None) => format!(" LIMIT {limit}"),
+            (limit, Some(offset)) => {
+                let limit = limit.unwrap_or_else(|| "-1".to_owned());
+                format!(" LIMIT {limit} OFFSET {offset}")
+            }
+        })
+    }
+
+    fn row_count(&mut self, count: &Expression, check: &str) -> Result<String> {
+        match &count.kind {
+            ExpressionKind::Constant(Value::Int(n)) if *n >= 0 => Ok(n.to_string()),
+            _ => Ok(format!("{check}({})", self.expression(count)?)),
+        }
+    }
+}
+
+/// Prevents SQLite from simplifying `x AND false` to 0 while it parses the
+/// query: it would treat a bare 0 as the position of a column.
+fn unfolded(sql: String, key: &Expression) -> String {
+    match key.kind {
+        ExpressionKind::And(_) => format!("ifnull({sql}, NULL)"),
+        _ => sql,
+    }
+}
+
+/// The expression by which a key of ORDER BY sorts.
+fn sort_expression<'a>(key: &'a SortKey, select: Option<&'a Select>) -> Result<&'a Expression> {
+    match &key.by {
+        SortBy::Expression(expression) => Ok(expression),
+        SortBy::Column(place) => select
+            .and_then(|select| select.projection.get(*place))
+            .ok_or_else(|| Error::internal("ORDER BY names a column that is not there")),
+    }
+}
+
+/// ASC or DESC, and the position of NULLs if it is not SQLite's default.
+pub(super) fn direction(descending: bool, nulls_first: bool) -> &'static str {
+    match (descending, nulls_first) {
+        (false, true) => "",
+        (false, false) => " NULLS LAST",
+        (true, true) => " DESC NULLS FIRST",
+        (true, false) => " DESC",
+    }
+}
+
+pub(super) fn with_collation(sql: String, ty: &Type) -> String {
+    match collation(ty) {
+        Some(collation) => format!("{sql} COLLATE {collation}"),
+        None if *ty == Type::Char(None) => format!("{sql} COLLATE {UNPADDED}"),
+        None => sql,
+    }
+}
+
+/// Whether the query is a SELECT or VALUES without other clauses, so that it
+/// can be an operand of a set operation.
+pub(super) fn is_bare_select(query: &Query) -> bool {
+    let bare = query.with.is_empty()
+        && query.order_by.is_empty()
+        && query.limit.is_none()
+        && query.offset.is_none();
+    match &query.body {
+        Body::Select(select) => bare && !matches!(select.distinct, Distinct::On(_)),
+        Body::Values(_) => bare,
+        Body::SetOperation { .. } => false,
+    }
+}
+
+/// Whether the SELECT groups all rows into one, but its select list has no
+/// aggregate. SQLite groups rows only if it finds GROUP BY or such an
+/// aggregate.
+fn is_unseen_total(select: &Select) -> bool {
+    let mut columns = select.projection.iter();
+    select.grouped
+        && select.group_by.is_empty()
+        && !columns.any(|e| walk::any(e, &walk::is_aggregate))
+}
+
+fn has_outer_join(item: &From) -> bool {
+    match item {
+        From::Join {
+            kind, left, right, ..
+        } => {
+            !matches!(kind, JoinKind::Cross | JoinKind::Inner)
+                || has_outer_join(left)
+                || has_outer_join(right)
+        }
+        _ => false,
+    }
+}

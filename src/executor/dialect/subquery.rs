@@ -1,0 +1,234 @@
+//! Renders subqueries in expressions: scalar subqueries, EXISTS, ARRAY, ANY and
+//! ALL.
+
+use pyql_base::error::{Error, Result};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::{FunctionRef, Parameter, registry};
+use pyql_expression::query::{Body, Query, RelationId};
+use pyql_expression::visit;
+use pyql_types::{Array, Type, Value};
+
+use super::compute::call;
+use super::exists::as_membership;
+use super::expression::{UNPADDED, not};
+use super::layers::is_membership;
+use super::{Binding, Fold, FoldKind, Place, Relation, Renderer, alias, walk};
+
+impl Renderer<'_> {
+    pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
+        // EXISTS needs only the first row.
+        let is_scanned = self.place != Place::Repeated
+            && !matches!(expression.kind, ExpressionKind::Exists { .. })
+            && !visit::subquery(expression).is_none_or(visit::depends_on_outside);
+        let place = if is_scanned {
+            Place::Once
+        } else {
+            Place::Repeated
+        };
+        self.at(place, |it| it.subquery_here(expression))
+    }
+
+    fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
+        use ExpressionKind as K;
+        match &expression.kind {
+            K::AnyQuery {
+                operands,
+                query,
+                all,
+                ..
+            } if is_membership(expression) => self.membership(operands, query, *all),
+            K::AnyQuery {
+                operands,
+                query,
+                operators,
+                all,
+            } => self.any_query(operands, query, operators, *all),
+            K::Exists { query, negated } => self.exists(query, *negated),
+            K::Scalar(query) => self.scalar(query),
+            K::ArrayQuery(query) => self.array_query(query, &expression.ty),
+            _ => Err(Error::internal("an expression is taken for a subquery")),
+        }
+    }
+
+    fn exists(&mut self, query: &Query, negated: bool) -> Result<String> {
+        // IN would collect all rows first.
+        let membership = as_membership(query).filter(|_| !self.endless.is_read_by(query));
+        let Some(membership) = membership else {
+            return self.search(query, negated);
+        };
+        let found = self.membership(&membership.operands, &membership.query, false)?;
+        let scan = format!("({found} IS{} 1)", not(negated));
+        if !membership.has_index {
+            return Ok(scan);
+        }
+        let search = self.search(query, negated)?;
+        Ok(format!(
+            "(CASE WHEN pyql_should_scan() THEN {scan} ELSE {search} END)"
+        ))
+    }
+
+    fn search(&mut self, query: &Query, negated: bool) -> Result<String> {
+        let inner = self.query(query)?;
+        let word = if negated { "NOT EXISTS" } else { "EXISTS" };
+        Ok(format!("({word} ({inner}))"))
+    }
+
+    /// If there are several rows, PostgreSQL returns an error, but SQLite would
+    /// use the first.
+    fn scalar(&mut self, query: &Query) -> Result<String> {
+        let inner = self.query(query)?;
+        Ok(match has_at_most_one_row(query) {
+            true => format!("({inner})"),
+            false => format!("(SELECT pyql_single(c0) FROM ({inner}))"),
+        })
+    }
+
+    fn array_query(&mut self, query: &Query, ty: &Type) -> Result<String> {
+        let inner = self.query(query)?;
+        let argument = query.columns.first().map(|c| c.ty.clone());
+        let element = ty.element().clone();
+        // Arrays become the rows of an array with one more dimension.
+        let stacking = registry::named("array_agg").find(|it| {
+            argument.as_ref().is_some_and(|it| it.same_base(ty))
+                && it.arguments == [Parameter::AnyArray]
+        });
+        let number = self.out.folds.len();
+        self.out.folds.push(Fold {
+            kind: stacking.map_or(FoldKind::Array, FoldKind::Aggregate),
+            arguments: argument.into_iter().collect(),
+            result: ty.clone(),
+            distinct: false,
+            order: Vec::new(),
+        });
+        let gathered = call("pyql_fold", number, &["c0".to_owned()]);
+        let empty = Array::one_dimensional(element, Vec::new());
+        let empty = self.bind(Binding::Constant(Value::Array(empty.into())));
+        Ok(format!(
+            "coalesce((SELECT {gathered} FROM ({inner})), {empty})"
+        ))
+    }
+
+    /// Renders IN and NOT IN.
+    fn membership(&mut self, operands: &[Expression], query: &Query, all: bool) -> Result<String> {
+        let mut sides = Vec::new();
+        for (operand, column) in operands.iter().zip(&query.columns) {
+            sides.push(match column.ty {
+                Type::Char(None) => format!("{} COLLATE {UNPADDED}", self.expression(operand)?),
+                _ => self.collated(operand)?,
+            });
+        }
+        let sides = match sides.as_slice() {
+            [one] => one.clone(),
+            many => format!("({})", many.join(", ")),
+        };
+        let inner = self.query(query)?;
+        // SQLite copies `(a, b) IN (query)` to use an index, and compiles both. If
+        // they nest, this doubles the work with each level. It does not copy the
+        // operand of a unary plus.
+        let plus = match operands.len() > 1 && compares_rows(query) {
+            true => "+",
+            false => "",
+        };
+        Ok(format!("({plus}({sides}{} IN ({inner})))", not(all)))
+    }
+
+    fn any_query(
+        &mut self,
+        operands: &[Expression],
+        query: &Query,
+        operators: &[FunctionRef],
+        all: bool,
+    ) -> Result<String> {
+        let ([operand], [operator], [column]) = (operands, operators, query.columns.as_slice())
+        else {
+            return Err(Error::unsupported(
+                "this comparison of a row with a subquery",
+            ));
+        };
+        self.compared_with_each(operand, *operator, query, &column.ty, all)
+    }
+
+    /// Compares the operand with each row. ANY is true if some comparison is
+    /// true, ALL is false if some comparison is false. Otherwise, the result is
+    /// NULL if some comparison is NULL.
+    fn compared_with_each(
+        &mut self,
+        operand: &Expression,
+        operator: FunctionRef,
+        query: &Query,
+        ty: &Type,
+        all: bool,
+    ) -> Result<String> {
+        let inner = self.query(query)?;
+        self.made += 1;
+        let relation = RelationId(u32::MAX / 2 + self.made);
+        self.relations.insert(relation, Relation::Derived);
+        let condition = Expression {
+            kind: ExpressionKind::Call {
+                function: operator,
+                arguments: vec![operand.clone(), Expression::column(relation, 0, ty.clone())],
+            },
+            ty: Type::Bool,
+        };
+        // The aggregates below must all use the same value of `b`.
+        let fence = match visit::is_volatile(&condition) {
+            true => " LIMIT -1 OFFSET 0",
+            false => "",
+        };
+        let condition = self.expression(&condition)?;
+        // If the query does not refer to the row around it, SQLite runs it only
+        // once.
+        let rows = alias(relation);
+        let each = format!(
+            "WITH {rows}(c0) AS MATERIALIZED ({inner}) SELECT {condition} AS b FROM {rows}{fence}"
+        );
+        let (decided, otherwise) = if all {
+            ("min(b) = 0", 1)
+        } else {
+            ("max(b) = 1", 0)
+        };
+        let value = 1 - otherwise;
+        Ok(format!(
+            "(SELECT CASE WHEN {decided} THEN {value} WHEN count(*) > count(b) THEN NULL \
+             ELSE {otherwise} END FROM ({each}))"
+        ))
+    }
+}
+
+/// Whether a query contains `(a, b) IN (query)`.
+fn compares_rows(query: &Query) -> bool {
+    let mut found = false;
+    visit::expressions(query, &mut |part| found = found || has_row_membership(part));
+    found
+}
+
+fn has_row_membership(expression: &Expression) -> bool {
+    if let ExpressionKind::AnyQuery { operands, .. } = &expression.kind
+        && operands.len() > 1
+    {
+        return true;
+    }
+    let mut found = visit::subquery(expression).is_some_and(compares_rows);
+    visit::children(expression, &mut |child| {
+        found = found || has_row_membership(child);
+    });
+    found
+}
+
+fn has_at_most_one_row(query: &Query) -> bool {
+    let limited = match query.limit.as_ref().map(|limit| &limit.kind) {
+        Some(ExpressionKind::Constant(Value::Int(n))) => *n <= 1,
+        _ => false,
+    };
+    let single = match &query.body {
+        Body::Select(select) => {
+            let set_call = |e: &Expression| walk::any(e, &Expression::is_set_call);
+            let grand_total = select.grouped && select.group_by.is_empty();
+            let no_rows_read = select.from.is_empty() && !select.grouped;
+            (grand_total || no_rows_read) && !select.projection.iter().any(set_call)
+        }
+        Body::Values(rows) => rows.len() <= 1,
+        Body::SetOperation { .. } => false,
+    };
+    limited || single
+}

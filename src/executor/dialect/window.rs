@@ -1,0 +1,244 @@
+//! Renders window functions. Those that SQLite also has are used directly;
+//! other aggregates become `pyql_fold_over`.
+//!
+//! Not handled: RANGE frames over times with an offset in months; sums of an
+//! int8 and its offset that exceed the range of int8, which SQLite rounds.
+
+use pyql_base::error::{Error, Result};
+use pyql_expression::expression::{Expression, ExpressionKind, Frame, FrameBound, Window};
+use pyql_expression::function::resolve;
+use pyql_expression::function::window::millionths;
+use pyql_parser::keywords::{Exclusion, FrameUnits};
+use pyql_types::datetime::MICROSECONDS_PER_DAY;
+use pyql_types::{Type, Value};
+
+use super::aggregate::counted;
+use super::compute::call;
+use super::select::direction;
+use super::{Fold, FoldKind, Renderer};
+
+/// The lowest value of `i64`, which cannot be written as a decimal literal in
+/// SQLite.
+const LEAST: &str = "0x8000000000000000";
+
+/// Window functions that give the same result in SQLite and PostgreSQL for the
+/// same frame.
+const SHARED: [&str; 11] = [
+    "row_number",
+    "rank",
+    "dense_rank",
+    "percent_rank",
+    "cume_dist",
+    "ntile",
+    "lag",
+    "lead",
+    "first_value",
+    "last_value",
+    "nth_value",
+];
+
+impl Renderer<'_> {
+    pub(super) fn window(&mut self, window: &Window, result: &Type) -> Result<String> {
+        let name = window.function.name;
+        let mut is_fold = false;
+        let mut sql = if SHARED.contains(&name) {
+            format!("{name}({})", self.list(&window.arguments)?)
+        } else {
+            match self.native_aggregate(window.function, &window.arguments, false)? {
+                Some(native) => native,
+                None if window.function.is_aggregate() => {
+                    is_fold = true;
+                    self.fold_over(window, result)?
+                }
+                None => {
+                    return Err(Error::unsupported(format_args!(
+                        "{name} as a window function"
+                    )));
+                }
+            }
+        };
+        if let Some(filter) = &window.filter {
+            let filter = self.expression(filter)?;
+            sql.push_str(&format!(" FILTER (WHERE {filter})"));
+        }
+        let mut parts = Vec::new();
+        if !window.partition_by.is_empty() {
+            let mut keys = Vec::new();
+            for key in &window.partition_by {
+                keys.push(self.collated(key)?);
+            }
+            parts.push(format!("PARTITION BY {}", keys.join(", ")));
+        }
+        let measured = window.frame.as_ref().is_some_and(has_distance);
+        if !window.order_by.is_empty() {
+            let mut keys = Vec::new();
+            for (key, descending, nulls_first) in &window.order_by {
+                let key = match measured {
+                    true if window.frame.as_ref().is_some_and(has_infinite_offset) => {
+                        self.finite(key)?
+                    }
+                    true => self.measured(key)?,
+                    false => self.collated(key)?,
+                };
+                keys.push(key + direction(*descending, *nulls_first));
+            }
+            parts.push(format!("ORDER BY {}", keys.join(", ")));
+        }
+        if let Some(frame) = &window.frame {
+            let key = window.order_by.first().filter(|_| measured);
+            let is_scaled = key.is_some_and(|(key, ..)| is_scaled(&key.ty));
+            parts.push(self.frame(frame, is_scaled)?);
+        }
+        let sql = format!("{sql} OVER ({})", parts.join(" "));
+        Ok(match is_fold {
+            true => counted(window.function, sql),
+            false => sql,
+        })
+    }
+
+    fn fold_over(&mut self, window: &Window, result: &Type) -> Result<String> {
+        let mut arguments = Vec::new();
+        for argument in &window.arguments {
+            arguments.push(self.expression(argument)?);
+        }
+        let number = self.out.folds.len();
+        self.out.folds.push(Fold {
+            kind: FoldKind::Aggregate(window.function),
+            arguments: window.arguments.iter().map(|a| a.ty.clone()).collect(),
+            result: result.clone(),
+            distinct: false,
+            order: Vec::new(),
+        });
+        Ok(call("pyql_fold_over", number, &arguments))
+    }
+
+    /// Renders a sort key as a number to which the offset of a RANGE frame can
+    /// be added.
+    fn measured(&mut self, key: &Expression) -> Result<String> {
+        if is_scaled(&key.ty) {
+            let resolved = resolve::function("pyql_millionths", &[key.ty.without_modifier()])?;
+            let kind = ExpressionKind::Call {
+                function: resolved.function,
+                arguments: vec![key.clone()],
+            };
+            return self.expression(&Expression {
+                kind,
+                ty: Type::Int8,
+            });
+        }
+        let sql = self.expression(key)?;
+        match &key.ty {
+            Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8 => Ok(sql),
+            Type::Time(_) => Ok(sql),
+            // Infinite values remain infinite when an offset is added.
+            Type::Timestamp(_) | Type::Timestamptz(_) => Ok(format!(
+                "(CASE {sql} WHEN {} THEN 9e999 WHEN {LEAST} THEN -9e999 ELSE {sql} END)",
+                i64::MAX
+            )),
+            Type::Date => Ok(format!(
+                "(CASE {sql} WHEN {} THEN 9e999 WHEN ({}) THEN -9e999 \
+                 ELSE {sql} * {MICROSECONDS_PER_DAY} END)",
+                i32::MAX,
+                i32::MIN
+            )),
+            ty => Err(Error::unsupported(format_args!(
+                "a RANGE frame with an offset over type {ty}"
+            ))),
+        }
+    }
+
+    /// Renders a floating-point key with the largest finite values in place of the infinite ones.
+    /// The difference of two infinite values would be NULL.
+    fn finite(&mut self, key: &Expression) -> Result<String> {
+        let sql = self.expression(key)?;
+        Ok(format!(
+            "(CASE {sql} WHEN 9e999 THEN {0:e} WHEN -9e999 THEN -{0:e} ELSE {sql} END)",
+            f64::MAX
+        ))
+    }
+
+    fn frame(&mut self, frame: &Frame, is_scaled: bool) -> Result<String> {
+        if matches!(&frame.start, FrameBound::Following(offset) if is_infinite(offset))
+            || matches!(&frame.end, FrameBound::Preceding(offset) if is_infinite(offset))
+        {
+            return Err(Error::unsupported(
+                "a RANGE frame that starts infinitely far after or ends infinitely far before its row",
+            ));
+        }
+        let units = match frame.units {
+            FrameUnits::Rows => "ROWS",
+            FrameUnits::Range => "RANGE",
+            FrameUnits::Groups => "GROUPS",
+        };
+        let exclusion = match frame.exclusion {
+            Exclusion::NoOthers => "",
+            Exclusion::CurrentRow => " EXCLUDE CURRENT ROW",
+            Exclusion::Group => " EXCLUDE GROUP",
+            Exclusion::Ties => " EXCLUDE TIES",
+        };
+        let start = self.bound(&frame.start, is_scaled)?;
+        let end = self.bound(&frame.end, is_scaled)?;
+        Ok(format!("{units} BETWEEN {start} AND {end}{exclusion}"))
+    }
+
+    fn offset(&mut self, offset: &Expression, is_scaled: bool) -> Result<String> {
+        // SQLite takes any offset that is no constant for NULL.
+        if !super::walk::is_fixed(offset) {
+            return Err(Error::unsupported(
+                "a frame offset with a subquery or an outer column",
+            ));
+        }
+        match (&offset.ty, &offset.kind) {
+            (_, ExpressionKind::Constant(value)) if is_scaled && !value.is_null() => {
+                Ok(millionths(value)?.to_string())
+            }
+            (Type::Interval(_), ExpressionKind::Constant(Value::Interval(span))) => {
+                let days = i128::from(span.days) * i128::from(MICROSECONDS_PER_DAY);
+                let whole = i64::try_from(days + i128::from(span.microseconds));
+                match whole {
+                    Ok(microseconds) if span.months == 0 => Ok(microseconds.to_string()),
+                    _ => Err(Error::unsupported("a RANGE frame with an offset in months")),
+                }
+            }
+            (Type::Interval(_) | Type::Numeric(_), _) => Err(Error::unsupported(
+                "a RANGE frame with an offset of this type that is no constant",
+            )),
+            _ => self.expression(offset),
+        }
+    }
+
+    fn bound(&mut self, bound: &FrameBound, is_scaled: bool) -> Result<String> {
+        Ok(match bound {
+            FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING".to_owned(),
+            FrameBound::Preceding(offset) => {
+                format!("{} PRECEDING", self.offset(offset, is_scaled)?)
+            }
+            FrameBound::CurrentRow => "CURRENT ROW".to_owned(),
+            FrameBound::Following(offset) => {
+                format!("{} FOLLOWING", self.offset(offset, is_scaled)?)
+            }
+            FrameBound::UnboundedFollowing => "UNBOUNDED FOLLOWING".to_owned(),
+        })
+    }
+}
+
+/// Whether keys of this type and their offsets are measured in millionths.
+fn is_scaled(ty: &Type) -> bool {
+    matches!(ty, Type::Numeric(_) | Type::Interval(_))
+}
+
+/// Whether it is a RANGE frame with an offset.
+fn has_distance(frame: &Frame) -> bool {
+    let mut bounds = [&frame.start, &frame.end].into_iter();
+    frame.units == FrameUnits::Range
+        && bounds.any(|bound| matches!(bound, FrameBound::Preceding(_) | FrameBound::Following(_)))
+}
+
+fn has_infinite_offset(frame: &Frame) -> bool {
+    matches!(&frame.start, FrameBound::Preceding(offset) if is_infinite(offset))
+        || matches!(&frame.end, FrameBound::Following(offset) if is_infinite(offset))
+}
+
+fn is_infinite(offset: &Expression) -> bool {
+    matches!(&offset.kind, ExpressionKind::Constant(Value::Float(it)) if *it == f64::INFINITY)
+}

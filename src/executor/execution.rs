@@ -1,0 +1,165 @@
+//! Gives our SQL functions access to the query that calls them.
+//!
+//! A query runs on one thread from its first step to its last. During this
+//! time, its [`Execution`] is in a thread-local variable. SQLite transports
+//! only the message of an error, so the complete error of a function is stored
+//! in another variable until the step has failed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::memory;
+use pyql_expression::context::Context;
+use pyql_types::overlay::Overlay;
+use pyql_types::{Row, Value};
+
+use super::dialect::{Rendered, Source};
+use super::join_table::JoinTable;
+
+/// The memory of a hash table beyond which a query starts again without: enough for some 500,000
+/// groups or 3 million joined rows.
+const HASH_BYTES_MAX: usize = 256 << 20;
+
+/// A hash table may also use only this part of the statement's memory.
+const PART_OF_STATEMENT: usize = 4;
+
+/// The state of the error after which the query starts again. Clients do not see it.
+pub(super) const HASH_TOO_LARGE: SqlState = SqlState(*b"PYQLG");
+
+/// One execution of a rendered query.
+#[derive(Clone)]
+pub struct Execution {
+    pub rendered: Arc<Rendered>,
+    pub parameters: Arc<[Value]>,
+    pub context: Arc<Context>,
+    pub overlay: Option<Arc<Overlay>>,
+}
+
+impl Execution {
+    /// The same execution of another form of the query.
+    pub(super) fn of_form(&self, rendered: &Arc<Rendered>) -> Arc<Execution> {
+        Arc::new(Execution {
+            rendered: rendered.clone(),
+            ..self.clone()
+        })
+    }
+
+    /// The limit for a hash table that begins now. Those of joins share one part.
+    pub(super) fn hash_memory(&self) -> HashMemory {
+        let tables = self.rendered.sources.iter();
+        let joins = tables.filter(|it| matches!(it, Source::Keys(_))).count();
+        let room = self.context.limits.statement_bytes() / PART_OF_STATEMENT / joins.max(1);
+        HashMemory(memory::of_thread().saturating_add_unsigned(room.min(HASH_BYTES_MAX)))
+    }
+}
+
+/// A limit for the memory of this thread.
+pub(super) struct HashMemory(isize);
+
+impl HashMemory {
+    #[inline]
+    pub(crate) fn check(&self) -> Result<()> {
+        match memory::of_thread() > self.0 {
+            true => Err(Error::new(HASH_TOO_LARGE, "a hash table is too large")),
+            false => Ok(()),
+        }
+    }
+}
+
+thread_local! {
+    static JOIN_TABLES: RefCell<Vec<Rc<JoinTable>>> = const { RefCell::new(Vec::new()) };
+    /// The number of rows of each recursive common table since it last started.
+    static RECURSIONS: RefCell<BTreeMap<usize, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
+    static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
+    static GROUPS: RefCell<Option<Vec<Row>>> = const { RefCell::new(None) };
+}
+
+/// Keeps an execution as the current one of this thread until dropped.
+pub struct Entered {
+    outer: Option<Arc<Execution>>,
+    outer_tables: Vec<Rc<JoinTable>>,
+    outer_recursions: BTreeMap<usize, u64>,
+}
+
+pub fn enter(execution: Arc<Execution>) -> Entered {
+    FAILURE.set(None);
+    Entered {
+        outer: CURRENT.replace(Some(execution)),
+        outer_tables: JOIN_TABLES.take(),
+        outer_recursions: RECURSIONS.take(),
+    }
+}
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        CURRENT.set(self.outer.take());
+        JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
+        RECURSIONS.set(std::mem::take(&mut self.outer_recursions));
+        GROUPS.set(None);
+    }
+}
+
+/// Notes that the recursive common table with this number starts from its first row.
+pub(super) fn start_recursion(table: usize) {
+    RECURSIONS.with_borrow_mut(|all| all.insert(table, 0));
+}
+
+/// Counts a row of a recursive common table, and returns how many it has had.
+pub(super) fn count_recursion(table: usize) -> u64 {
+    RECURSIONS.with_borrow_mut(|all| {
+        let rows = all.entry(table).or_default();
+        *rows += 1;
+        *rows
+    })
+}
+
+/// Runs the body of a function. An error is stored for [`take_failure`].
+pub(super) fn with<T>(body: impl FnOnce(&Arc<Execution>) -> Result<T>) -> rusqlite::Result<T> {
+    let current = CURRENT.with_borrow(Clone::clone);
+    let outcome = match &current {
+        Some(execution) => body(execution),
+        None => Err(Error::internal("a function of ours is called from outside")),
+    };
+    outcome.map_err(fail)
+}
+
+/// Stores the error and returns the one for SQLite.
+pub(super) fn fail(error: Error) -> rusqlite::Error {
+    let told = rusqlite::Error::UserFunctionError(error.message().into());
+    FAILURE.set(Some(error));
+    told
+}
+
+/// The error of a function that ended the last step, if there was one.
+pub(super) fn take_failure() -> Option<Error> {
+    FAILURE.take()
+}
+
+pub(super) fn has_failed() -> bool {
+    FAILURE.with_borrow(Option::is_some)
+}
+
+/// Stores the rows of a `pyql_group` call for the function that returns them.
+pub(super) fn leave_groups(rows: Vec<Row>) {
+    GROUPS.set(Some(rows));
+}
+
+pub(super) fn take_groups() -> Option<Vec<Row>> {
+    GROUPS.take()
+}
+
+/// Keeps a table until the query ends, and returns its number.
+pub(super) fn keep_join_table(table: JoinTable) -> i64 {
+    JOIN_TABLES.with_borrow_mut(|tables| {
+        tables.push(Rc::new(table));
+        tables.len() as i64 - 1
+    })
+}
+
+pub(super) fn join_table(number: i64) -> Option<Rc<JoinTable>> {
+    JOIN_TABLES.with_borrow(|tables| tables.get(usize::try_from(number).ok()?).cloned())
+}

@@ -1,0 +1,233 @@
+//! The SQL functions that rendered queries call.
+//!
+//! There are only a few general functions, so that registering them on a
+//! connection is cheap. Their first argument is an index into a list of the
+//! running query.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits;
+use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_types::numeric::{PRINTED_BYTES, ShortDecimal};
+use pyql_types::{Type, Value, encode};
+use pyql_vfs::read_ahead;
+use rusqlite::Connection;
+use rusqlite::functions::{Aggregate, Context, FunctionFlags};
+use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue, ValueRef};
+
+use super::dialect::{ARGUMENTS, Computed, Source};
+use super::{execution, values};
+
+const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DIRECTONLY);
+
+/// The flags of a function whose result depends only on its arguments.
+pub(super) const STEADY: FunctionFlags = VOLATILE.union(FunctionFlags::SQLITE_DETERMINISTIC);
+
+/// Allows any number of arguments.
+pub(super) const VARIADIC: i32 = -1;
+
+/// A value that is passed to SQLite.
+pub(crate) struct Stored(pub(super) Value);
+
+impl ToSql for Stored {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        values::check_copy(&self.0).map_err(execution::fail)?;
+        Ok(values::encode(&self.0))
+    }
+}
+
+/// Registers all functions on a connection.
+pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_scalar_function("pyql_compute", VARIADIC, STEADY, |call| compute(call))?;
+    connection.create_scalar_function("pyql_compute_volatile", VARIADIC, VOLATILE, |call| {
+        compute(call)
+    })?;
+    connection.create_scalar_function("pyql_overlaid", VARIADIC, STEADY, |call| overlaid(call))?;
+    connection.create_scalar_function("pyql_should_scan", 0, VOLATILE, |_| {
+        Ok(read_ahead::should_scan())
+    })?;
+    connection.create_scalar_function("pyql_limit", 1, STEADY, |call| {
+        let state = SqlState::INVALID_ROW_COUNT_IN_LIMIT;
+        row_count(call, -1, state, "LIMIT must not be negative")
+    })?;
+    connection.create_scalar_function("pyql_offset", 1, STEADY, |call| {
+        let state = SqlState::INVALID_ROW_COUNT_IN_OFFSET;
+        row_count(call, 0, state, "OFFSET must not be negative")
+    })?;
+    connection.create_scalar_function("pyql_start_recursion", 1, VOLATILE, |call| {
+        execution::start_recursion(number(call).map_err(execution::fail)?);
+        Ok(-1_i64)
+    })?;
+    connection.create_scalar_function("pyql_count_recursion", 1, VOLATILE, |call| {
+        execution::with(|execution| {
+            let rows = execution::count_recursion(number(call)?);
+            execution
+                .context
+                .limits
+                .check_recursion(rows)
+                .map(|()| true)
+        })
+    })?;
+    connection.create_aggregate_function("pyql_single", 1, STEADY, Single)
+}
+
+pub(super) fn number(call: &Context<'_>) -> Result<usize> {
+    let number = match (!call.is_empty()).then(|| call.get_raw(0)) {
+        Some(ValueRef::Integer(number)) => usize::try_from(number).ok(),
+        _ => None,
+    };
+    number.ok_or_else(|| Error::internal("a call of ours has no number"))
+}
+
+pub(super) fn missing() -> Error {
+    Error::internal("a call of ours has a number that the query does not know")
+}
+
+/// Reads the arguments after the first, according to their types.
+pub(super) fn arguments<'a>(
+    call: &Context<'_>,
+    types: impl Iterator<Item = &'a Type>,
+) -> Result<Vec<Value>> {
+    let types = types.zip(1..);
+    types.map(|(ty, place)| argument(call, place, ty)).collect()
+}
+
+pub(super) fn argument(call: &Context<'_>, place: usize, ty: &Type) -> Result<Value> {
+    values::decode(stored_argument(call, place)?, ty)
+}
+
+/// An argument as SQLite has it. Reading it counts as work.
+#[inline]
+pub(super) fn stored_argument<'a>(call: &'a Context<'_>, place: usize) -> Result<ValueRef<'a>> {
+    if place >= call.len() {
+        return Err(missing());
+    }
+    let stored = call.get_raw(place);
+    limits::spend(match stored {
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => 8 + bytes.len(),
+        _ => 8,
+    })?;
+    Ok(stored)
+}
+
+fn compute(call: &Context<'_>) -> rusqlite::Result<Computation> {
+    execution::with(|execution| {
+        let computed = execution.rendered.computed.get(number(call)?);
+        let computed = computed.ok_or_else(missing)?;
+        if let Some(short) = compute_short(call, computed, &execution.parameters) {
+            return Ok(short);
+        }
+        let value = |row: &[Value]| {
+            let scope = RowScope {
+                relation: ARGUMENTS,
+                row,
+                parameters: &execution.parameters,
+            };
+            evaluate(&computed.expression, &scope, &execution.context)
+        };
+        let value = match &computed.leaves[..] {
+            [one] => value(&[argument(call, 1, one)?]),
+            [one, other] => value(&[argument(call, 1, one)?, argument(call, 2, other)?]),
+            many => value(&arguments(call, many.iter())?),
+        };
+        value.map(|it| Computation::Value(Stored(it)))
+    })
+}
+
+fn compute_short(
+    call: &Context<'_>,
+    computed: &Computed,
+    parameters: &[Value],
+) -> Option<Computation> {
+    let argument = |place: usize| match (place + 1 < call.len()).then(|| call.get_raw(place + 1))? {
+        ValueRef::Integer(number) => Some(number.into()),
+        ValueRef::Text(text) => ShortDecimal::parse(text),
+        _ => None,
+    };
+    let number = computed.arithmetic.as_ref()?.value(&argument, parameters)?;
+    if !matches!(computed.expression.ty, Type::Numeric(_)) {
+        return number.to_i64().map(Computation::Integer);
+    }
+    let mut buffer = [0; PRINTED_BYTES];
+    let length = number.print(&mut buffer)?.len();
+    Some(Computation::Numeric(buffer, PRINTED_BYTES - length))
+}
+
+/// The result of `pyql_compute`.
+enum Computation {
+    Value(Stored),
+    Integer(i64),
+    /// A text, and the position at which it begins.
+    Numeric([u8; PRINTED_BYTES], usize),
+}
+
+impl ToSql for Computation {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        Ok(ToSqlOutput::Borrowed(match self {
+            Computation::Value(value) => return value.to_sql(),
+            Computation::Integer(number) => ValueRef::Integer(*number),
+            Computation::Numeric(text, start) => ValueRef::Text(&text[*start..]),
+        }))
+    }
+}
+
+/// Whether the transaction has written the row with this key.
+fn overlaid(call: &Context<'_>) -> rusqlite::Result<bool> {
+    execution::with(|execution| {
+        let source = execution.rendered.sources.get(number(call)?);
+        let Some(Source::Overlay { table, types, key }) = source else {
+            return Err(missing());
+        };
+        let Some(overlay) = execution.overlay.as_deref() else {
+            return Ok(false);
+        };
+        let key = arguments(call, key.iter().map(|place| &types[*place]))?;
+        if let Some(spilled) = &overlay.spilled {
+            return spilled.rows.holds(*table, &key);
+        }
+        let Some(written) = overlay.tables.get(table) else {
+            return Ok(false);
+        };
+        Ok(written.rows.contains_key(&encode::encode_key(&key)))
+    })
+}
+
+fn row_count(
+    call: &Context<'_>,
+    for_null: i64,
+    state: SqlState,
+    message: &str,
+) -> rusqlite::Result<i64> {
+    match call.get::<Option<i64>>(0)? {
+        None => Ok(for_null),
+        Some(count) if count < 0 => Err(execution::fail(Error::new(state, message))),
+        Some(count) => Ok(count),
+    }
+}
+
+/// `pyql_single`: returns the value of the only row, or NULL if there is none.
+struct Single;
+
+impl Aggregate<Option<SqlValue>, SqlValue> for Single {
+    fn init(&self, _: &mut Context<'_>) -> rusqlite::Result<Option<SqlValue>> {
+        Ok(None)
+    }
+
+    fn step(&self, call: &mut Context<'_>, seen: &mut Option<SqlValue>) -> rusqlite::Result<()> {
+        if seen.is_some() {
+            return Err(execution::fail(Error::new(
+                SqlState::CARDINALITY_VIOLATION,
+                "more than one row returned by a subquery used as an expression",
+            )));
+        }
+        *seen = Some(call.get(0)?);
+        Ok(())
+    }
+
+    fn finalize(
+        &self,
+        _: &mut Context<'_>,
+        seen: Option<Option<SqlValue>>,
+    ) -> rusqlite::Result<SqlValue> {
+        Ok(seen.flatten().unwrap_or(SqlValue::Null))
+    }
+}

@@ -1,0 +1,43 @@
+//! `pyql_group`: an aggregate that keeps all groups of a SELECT in a hash table.
+//!
+//! It returns NULL, and leaves its rows for the `_pyql_rows` call whose argument it is.
+
+use std::panic::AssertUnwindSafe;
+
+use pyql_base::limits::scope;
+use rusqlite::Connection;
+use rusqlite::functions::{Aggregate, Context};
+use rusqlite::types::Null;
+
+use super::functions::{self, STEADY, VARIADIC};
+use super::group_table::Groups;
+use super::{execution, parallel_scan};
+
+pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_aggregate_function("pyql_group", VARIADIC, STEADY, Hashing)
+}
+
+struct Hashing;
+
+type State = AssertUnwindSafe<Groups>;
+
+impl Aggregate<State, Null> for Hashing {
+    fn init(&self, call: &mut Context<'_>) -> rusqlite::Result<State> {
+        execution::with(|it| Ok(AssertUnwindSafe(Groups::new(it, functions::number(call)?))))
+    }
+
+    fn step(&self, call: &mut Context<'_>, groups: &mut State) -> rusqlite::Result<()> {
+        groups.0.step(call).map_err(execution::fail)
+    }
+
+    fn finalize(&self, _: &mut Context<'_>, groups: Option<State>) -> rusqlite::Result<Null> {
+        // SQLite also calls this to clean up after a query has failed.
+        scope::check().map_err(execution::fail)?;
+        if !execution::has_failed() {
+            let all = parallel_scan::complete(groups.map(|it| it.0));
+            let rows = all.and_then(|it| it.map_or(Ok(Vec::new()), Groups::finish));
+            execution::leave_groups(rows.map_err(execution::fail)?);
+        }
+        Ok(Null)
+    }
+}

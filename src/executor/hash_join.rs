@@ -1,0 +1,167 @@
+//! The two halves of a join through a hash table.
+//!
+//! The aggregate `pyql_hash` collects the rows of one side, and returns the number of their table.
+//! The table-valued function `_pyql_hashed` takes that number and a key, and returns the rows.
+
+use std::borrow::Cow;
+use std::ffi::{CStr, c_int};
+use std::rc::Rc;
+
+use pyql_base::limits;
+use pyql_base::limits::scope;
+use rusqlite::functions::{self, Aggregate};
+use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
+use rusqlite::{Connection, ffi};
+
+use super::dialect::Source;
+use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
+use super::dialect::scans::KEYS_MAX;
+use super::execution::{self, HashMemory};
+use super::functions::{STEADY, VARIADIC, missing, number};
+use super::join_table::{JoinTable, RowNumber};
+use super::table_function;
+
+/// The work that a value counts as, in addition to its bytes.
+const VALUE_UNITS: usize = 8;
+
+pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_aggregate_function("pyql_hash", VARIADIC, STEADY, Collect)?;
+    table_function::register::<Hashed<NARROW_COLUMNS>, Hashed<WIDE_COLUMNS>>(
+        connection,
+        "_pyql_hashed",
+    )
+}
+
+struct Collect;
+
+/// The table, its limit, and room for a key.
+type State = std::panic::AssertUnwindSafe<(JoinTable, HashMemory, Vec<u8>)>;
+
+impl Aggregate<State, Option<i64>> for Collect {
+    fn init(&self, call: &mut functions::Context<'_>) -> rusqlite::Result<State> {
+        execution::with(|execution| {
+            let Some(Source::Keys(keys)) = execution.rendered.sources.get(number(call)?) else {
+                return Err(missing());
+            };
+            let width = call.len().checked_sub(1 + keys.len()).ok_or_else(missing)?;
+            let table = JoinTable::new(keys.clone(), width);
+            Ok(std::panic::AssertUnwindSafe((
+                table,
+                execution.hash_memory(),
+                Vec::new(),
+            )))
+        })
+    }
+
+    fn step(&self, call: &mut functions::Context<'_>, state: &mut State) -> rusqlite::Result<()> {
+        let (table, memory, buffer) = &mut state.0;
+        let mut units = 0;
+        let values = (1..call.len())
+            .map(|place| call.get_raw(place))
+            .inspect(|value| {
+                units += match value {
+                    ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_UNITS + bytes.len(),
+                    _ => VALUE_UNITS,
+                };
+            });
+        let added = memory.check().and_then(|()| table.add(values, buffer));
+        added
+            .and_then(|()| limits::spend(units))
+            .map_err(execution::fail)
+    }
+
+    fn finalize(
+        &self,
+        _: &mut functions::Context<'_>,
+        state: Option<State>,
+    ) -> rusqlite::Result<Option<i64>> {
+        // SQLite also calls this to clean up after a query has failed.
+        scope::check().map_err(execution::fail)?;
+        Ok(state.map(|it| execution::keep_join_table(it.0.0)))
+    }
+}
+
+#[repr(C)]
+struct Hashed<const WIDTH: usize> {
+    base: ffi::sqlite3_vtab,
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
+unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for Hashed<WIDTH> {
+    type Aux = ();
+    type Cursor = Matches;
+
+    fn connect(
+        _: &mut VTabConnection,
+        _: Option<&()>,
+        _: &[u8],
+        _: &[u8],
+        _: &[u8],
+        _: &[&[u8]],
+    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+        let arguments = (0..=KEYS_MAX).map(|place| format!("a{place}"));
+        let base = ffi::sqlite3_vtab::default();
+        Ok((
+            table_function::declaration(WIDTH, arguments)?,
+            Hashed { base },
+        ))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        Ok(table_function::use_arguments(info, WIDTH, 1))
+    }
+
+    fn open(&'vtab mut self) -> rusqlite::Result<Matches> {
+        Ok(Matches::default())
+    }
+}
+
+#[repr(C)]
+#[derive(Default)]
+struct Matches {
+    base: ffi::sqlite3_vtab_cursor,
+    /// `None` before the first search, or if there are no rows at all.
+    table: Option<Rc<JoinTable>>,
+    row: Option<RowNumber>,
+    buffer: Vec<u8>,
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait requires.
+unsafe impl VTabCursor for Matches {
+    fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
+        let mut arguments = call.iter();
+        if let (Some(ValueRef::Integer(number)), None) = (arguments.next(), &self.table) {
+            let table = execution::join_table(number).ok_or_else(missing);
+            self.table = Some(table.map_err(execution::fail)?);
+        }
+        let find = |it: &Rc<JoinTable>| it.find(arguments, &mut self.buffer);
+        self.row = self
+            .table
+            .as_ref()
+            .map_or(Ok(None), find)
+            .map_err(execution::fail)?;
+        Ok(())
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.row = self.row.and_then(|row| self.table.as_ref()?.after(row));
+        Ok(())
+    }
+
+    fn eof(&self) -> bool {
+        self.row.is_none()
+    }
+
+    fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        let value = match (&self.table, self.row, usize::try_from(column)) {
+            (Some(table), Some(row), Ok(column)) => table.value(row, column),
+            _ => ValueRef::Null,
+        };
+        answer.set_result(ToSqlOutput::Borrowed(value))
+    }
+
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        Ok(self.row.map_or(-1, i64::from))
+    }
+}

@@ -1,0 +1,273 @@
+//! Generates the SQL that creates the tables and indexes of a schema in a
+//! SQLite file.
+//!
+//! Tables and columns keep their names. A primary key of one integer column is
+//! the rowid; with any other key, the table is WITHOUT ROWID. Foreign keys are
+//! deferred and have no actions: the log contains the rows that the actions
+//! change, and SQLite only counts violations. CHECK constraints are not
+//! declared, because the planner evaluates them. Neither are foreign keys that
+//! are NOT VALID, which the leader checks: rows without a parent would make
+//! SQLite's count wrong.
+//!
+//! Unique indexes that SQLite cannot express exactly (with expressions, a
+//! condition or NULLS NOT DISTINCT) are enforced by a side table with the
+//! canonical encoding of each entry; see `apply::side`.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fmt::Write as _;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::name::quote;
+
+/// The declared type of a column, which determines affinity and collation
+/// (`docs/types.md`).
+pub fn storage_type(ty: &Type) -> &'static str {
+    match ty {
+        Type::Float4 | Type::Float8 => "REAL",
+        Type::Numeric(_) => "TEXT COLLATE pyql_numeric",
+        Type::Interval(_) => "TEXT COLLATE pyql_interval",
+        Type::Jsonb => "TEXT COLLATE pyql_jsonb",
+        Type::Bytea => "BLOB",
+        ty if ty.is_citext() => "TEXT COLLATE pyql_citext",
+        ty if matches!(ty, Type::Array(_) | Type::Packed(..)) || ty.is_composite() => {
+            "TEXT COLLATE pyql_value"
+        }
+        ty if ty.is_integer() || *ty == Type::Oid || ty.is_reg() => "INTEGER",
+        Type::Bool
+        | Type::Date
+        | Type::Time(_)
+        | Type::Timetz(_)
+        | Type::Timestamp(_)
+        | Type::Timestamptz(_) => "INTEGER",
+        _ => "TEXT",
+    }
+}
+
+/// Refuses schemas, before they are logged, that a file cannot store correctly:
+/// names that SQLite treats as equal (it ignores ASCII case) or reserves for
+/// itself, and foreign keys between types that are stored differently. Only the `changed`
+/// tables are checked.
+pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -> Result<()> {
+    for table in BTreeSet::from_iter(changed)
+        .iter()
+        .flat_map(|id| schema.table(*id))
+    {
+        let folded = table.folded_name();
+        let is_reserved = folded.starts_with("sqlite_") || folded.starts_with("_pyql_");
+        if is_reserved && !schema.is_arriving(table.id.0) {
+            return Err(Error::unsupported(format!("the table name {}", table.name)));
+        }
+        if let Some(second) = schema.tables_named_like(table).nth(1) {
+            let what = format!("a second table named {} apart from case", second.name);
+            return Err(Error::unsupported(what));
+        }
+        check_column_names(table)?;
+        check_key_types(table)?;
+        let own = table.foreign_keys.iter().map(|key| (table, key));
+        for (child, key) in own.chain(schema.children_of(table.id)) {
+            check_foreign_types(child, key, schema)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_column_names(table: &Table) -> Result<()> {
+    let mut names = HashSet::new();
+    for column in &table.columns {
+        if !names.insert(column.name.to_ascii_lowercase()) {
+            let what = format!("a second column named {} apart from case", column.name);
+            return Err(Error::unsupported(what));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses keys that a PostgreSQL replica, which stores defined types as text, could not sort
+/// or look up.
+fn check_key_types(table: &Table) -> Result<()> {
+    let key = key_columns(table);
+    for column in &table.columns {
+        let (ty, element) = (&column.ty, column.ty.element());
+        if element.shape().is_none() || ty.is_enum() || ty.is_of_extension() {
+            continue;
+        }
+        let mut uniques = table
+            .indexes
+            .iter()
+            .filter(|it| it.unique)
+            .flat_map(|it| &it.columns);
+        let is_unique = uniques.any(|part| part.key == IndexKey::Column(column.id));
+        if key.contains(&column.id) || (is_unique && !element.is_enum()) {
+            return Err(Error::unsupported(format!(
+                "a key over a column of type {ty}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Result<()> {
+    let Some(parent) = schema.table(key.parent) else {
+        return Ok(());
+    };
+    for (own, referred) in key.columns.iter().zip(&key.parent_columns) {
+        let (Some(own), Some(referred)) = (table.column(*own), parent.column(*referred)) else {
+            continue;
+        };
+        let (own, referred) = (&own.ty, &referred.ty);
+        let exact = |ty: &Type| ty.is_integer() || matches!(ty, Type::Numeric(_));
+        let float = |ty: &Type| matches!(ty, Type::Float4 | Type::Float8);
+        let text = |ty: &Type| ty.is_string() && *ty != Type::Name;
+        let alike = own.same_base(referred)
+            || (text(own) && text(referred))
+            || (exact(own) && exact(referred))
+            || (float(own) && float(referred));
+        if !alike {
+            let what = format!("a foreign key from {own} to {referred}");
+            return Err(Error::unsupported(what));
+        }
+    }
+    Ok(())
+}
+
+/// The CREATE TABLE statement for `table` under the name `name`. `filled` is
+/// the table from which rows will be copied: columns that it lacks are filled
+/// later and must allow NULL until then.
+pub fn create_table(table: &Table, schema: &Schema, name: &str, filled: Option<&Table>) -> String {
+    let key = key_columns(table);
+    let rowid = rowid_column(table);
+    let mut text = format!("CREATE TABLE {} (", quote(name));
+    for (place, column) in table.columns.iter().enumerate() {
+        if place > 0 {
+            text.push_str(", ");
+        }
+        let _ = write!(text, "{} {}", quote(&column.name), storage_type(&column.ty));
+        if rowid == Some(column.id) {
+            text.push_str(" PRIMARY KEY");
+        } else if key.contains(&column.id) || (column.not_null && is_filled(filled, column)) {
+            text.push_str(" NOT NULL");
+        }
+    }
+    if rowid.is_none() && !key.is_empty() {
+        let _ = write!(text, ", PRIMARY KEY ({})", names(table, &key));
+    }
+    for foreign in table.valid_foreign_keys() {
+        text.push_str(&foreign_key(table, foreign, schema));
+    }
+    text.push(')');
+    if rowid.is_none() && !key.is_empty() {
+        text.push_str(" WITHOUT ROWID");
+    }
+    text
+}
+
+fn is_filled(filled: Option<&Table>, column: &Column) -> bool {
+    filled.is_none_or(|rows| rows.column(column.id).is_some())
+}
+
+pub fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
+    let parent = match schema.table(key.parent) {
+        Some(parent) => parent,
+        None => table,
+    };
+    format!(
+        ", FOREIGN KEY ({}) REFERENCES {} ({}) DEFERRABLE INITIALLY DEFERRED",
+        names(table, &key.columns),
+        quote(&parent.flat_name()),
+        names(parent, &key.parent_columns),
+    )
+}
+
+/// The CREATE INDEX statement. `None` if the index has other keys than plain
+/// columns, or a method that is not built.
+pub fn create_index(table: &Table, index: &Index) -> Option<String> {
+    if !index.is_built() {
+        return None;
+    }
+    let mut columns = Vec::new();
+    for part in &index.columns {
+        let IndexKey::Column(id) = &part.key else {
+            return None;
+        };
+        let direction = if part.descending { " DESC" } else { "" };
+        columns.push(format!("{}{direction}", quote(&table.column(*id)?.name)));
+    }
+    // For a partial index, an index over all rows is created, which must not be
+    // unique. Neither must that of a deferrable constraint.
+    let unique = index.unique && index.predicate.is_none() && !index.options.deferrable;
+    Some(format!(
+        "CREATE {}INDEX {} ON {} ({})",
+        if unique { "UNIQUE " } else { "" },
+        quote(&index_name(index.id)),
+        quote(&table.flat_name()),
+        columns.join(", "),
+    ))
+}
+
+pub fn index_name(id: ObjectId) -> String {
+    format!("_pyql_index_{id}")
+}
+
+/// Whether the index is enforced by a side table.
+pub fn has_side_table(index: &Index) -> bool {
+    let plain = |key: &IndexKey| matches!(key, IndexKey::Column(_));
+    index.unique
+        && !index.options.deferrable
+        && (index.predicate.is_some()
+            || index.nulls_not_distinct
+            || !index.columns.iter().all(|part| plain(&part.key)))
+}
+
+pub fn side_table_name(id: ObjectId) -> String {
+    format!("_pyql_unique_{id}")
+}
+
+/// `entry` is the encoded index entry, `owner` the key of its row.
+pub fn create_side_table(id: ObjectId) -> String {
+    format!(
+        "CREATE TABLE {} (entry BLOB PRIMARY KEY, owner BLOB NOT NULL) WITHOUT ROWID",
+        quote(&side_table_name(id))
+    )
+}
+
+pub fn key_columns(table: &Table) -> Vec<ColumnId> {
+    match &table.key {
+        PrimaryKey::Declared { columns, .. } => columns.clone(),
+        PrimaryKey::Hidden { column, .. } => vec![*column],
+        PrimaryKey::None => Vec::new(),
+    }
+}
+
+/// The column that is SQLite's rowid, if there is one.
+fn rowid_column(table: &Table) -> Option<ColumnId> {
+    match key_columns(table).as_slice() {
+        [id] if table.column(*id).is_some_and(is_integer) => Some(*id),
+        _ => None,
+    }
+}
+
+fn is_integer(column: &Column) -> bool {
+    column.ty.is_integer()
+}
+
+/// Quoted column names, separated by commas.
+pub fn names(table: &Table, columns: &[ColumnId]) -> String {
+    let names: Vec<String> = columns
+        .iter()
+        .filter_map(|id| table.column(*id))
+        .map(|column| quote(&column.name))
+        .collect();
+    names.join(", ")
+}
+
+pub fn all_names(table: &Table) -> String {
+    let names: Vec<String> = table
+        .columns
+        .iter()
+        .map(|column| quote(&column.name))
+        .collect();
+    names.join(", ")
+}

@@ -1,0 +1,38 @@
+//! Runs typed queries on a SQLite connection.
+//!
+//! [`dialect`] renders a query as SQLite's SQL. What SQLite would compute otherwise than
+//! PostgreSQL, or slowly, is done by functions and virtual tables of this crate: expressions,
+//! aggregates, hash joins and windows. [`read`] keeps the connections and threads of one file.
+//! [`layout`] and [`values`] define how tables and values are stored.
+//!
+//! It never changes a replica, and knows nothing of the log.
+
+pub mod collations;
+pub mod connections;
+pub mod dialect;
+pub mod execution;
+mod folds;
+mod functions;
+mod group_table;
+mod groups;
+mod hash_join;
+mod helpers;
+mod join_table;
+pub mod layout;
+pub mod memory;
+pub mod options;
+mod parallel_scan;
+mod plans;
+pub mod query;
+pub mod read;
+mod rows;
+pub mod sizes;
+pub mod slow;
+mod strategy;
+mod table_function;
+mod temporary_table;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod values;
+mod windows;
+mod written;

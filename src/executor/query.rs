@@ -1,0 +1,326 @@
+//! Runs a rendered query on a connection, row by row.
+//!
+//! The connection must have been set up by [`prepare_connection`]. It can be to
+//! a replica's file or to the system tables in memory.
+
+use std::ffi::c_int;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::scope;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_types::{Row, Type, Value};
+use rusqlite::types::{ToSql, ToSqlOutput};
+use rusqlite::{Connection, ErrorCode, Statement, ffi};
+
+use super::dialect::{ARGUMENTS, Binding, Rendered};
+use super::execution::{self, Execution};
+use super::{
+    collations, folds, functions, groups, hash_join, parallel_scan, rows, values, windows, written,
+};
+
+/// The number of prepared statements that are cached for each connection.
+const STATEMENT_CACHE: usize = 256;
+
+/// The reason why a query ended early.
+#[derive(Debug)]
+pub enum Failure {
+    /// An error of the statement itself, which is the same on any replica.
+    Statement(Error),
+    /// The progress handler stopped the query, because it exceeded its budget
+    /// or was cancelled.
+    Interrupted,
+    /// The database failed.
+    Database(String),
+}
+
+impl Failure {
+    /// Converts the error of one of our SQL functions.
+    fn of_function(error: Error) -> Failure {
+        match scope::is_too_long(&error) {
+            true => Failure::Interrupted,
+            false => Failure::Statement(error),
+        }
+    }
+}
+
+/// Registers the collations and functions that rendered queries need.
+pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
+    keep_conditions(connection);
+    connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
+    collations::register(connection)?;
+    functions::register(connection)?;
+    folds::register(connection)?;
+    groups::register(connection)?;
+    hash_join::register(connection)?;
+    windows::register(connection)?;
+    rows::register(connection)?;
+    super::temporary_table::register(connection)?;
+    written::register(connection)
+}
+
+/// SQLite's flag of the optimization that replaces `x` with 0 in the other terms
+/// of `x = 0 AND 1 / x > 1`.
+const PROPAGATE_CONSTANTS: c_int = 0x8000;
+
+/// Turns off the replacement of columns by constants. SQLite would then evaluate
+/// terms that have become constant even if no row satisfies the others, and
+/// they may fail.
+fn keep_conditions(connection: &Connection) {
+    // SAFETY: the handle lives as long as the connection, and the operation
+    // takes a handle and an int.
+    unsafe {
+        ffi::sqlite3_test_control(
+            ffi::SQLITE_TESTCTRL_OPTIMIZATIONS,
+            connection.handle(),
+            PROPAGATE_CONSTANTS,
+        );
+    }
+}
+
+/// Runs a query and passes its rows to `take` until that breaks or fails.
+pub fn run(
+    connection: &Connection,
+    execution: &Arc<Execution>,
+    take: &mut dyn FnMut(Row) -> Result<ControlFlow<()>, Failure>,
+) -> Result<(), Failure> {
+    let rendered = &execution.rendered;
+    let entered = execution::enter(execution.clone());
+    let (parameters, context) = (&execution.parameters, || execution.context.clone());
+    let Some(sorting) = &rendered.sorting else {
+        return run_native(connection, rendered, parameters, &context, take);
+    };
+    let (restart, mut has_rows) = (execution.context.restart_point(), false);
+    let ran = run_native(connection, rendered, parameters, &context, &mut |row| {
+        has_rows = true;
+        take(row)
+    });
+    drop(entered);
+    parallel_scan::abandon();
+    match ran {
+        Err(Failure::Statement(error)) if error.state() == execution::HASH_TOO_LARGE => {
+            if has_rows {
+                let error = Error::new(SqlState::OUT_OF_MEMORY, error.message());
+                return Err(Failure::Statement(error));
+            }
+            restart();
+            run(connection, &execution.of_form(sorting), take)
+        }
+        ran => ran,
+    }
+}
+
+/// Runs a part of a query that is a statement of its own, and whose result does not matter.
+pub(super) fn run_part(
+    connection: &Connection,
+    execution: &Arc<Execution>,
+    sql: &str,
+) -> Result<(), Failure> {
+    let _entered = execution::enter(execution.clone());
+    let prepared = scope::counting_allocations(|| connection.prepare_cached(sql));
+    let (mut statement, context) = (prepared.map_err(refused)?, || execution.context.clone());
+    bind(
+        &mut statement,
+        &execution.rendered,
+        &execution.parameters,
+        &context,
+    )?;
+    statement.raw_query().next().map_err(failed)?;
+    scope::check().map_err(Failure::of_function)
+}
+
+/// Runs a query that calls none of our functions, or whose execution is already
+/// the current one. `context` is called only if values have to be computed
+/// before the query.
+pub(super) fn run_native(
+    connection: &Connection,
+    rendered: &Rendered,
+    parameters: &[Value],
+    context: &dyn Fn() -> Arc<Context>,
+    take: &mut dyn FnMut(Row) -> Result<ControlFlow<()>, Failure>,
+) -> Result<(), Failure> {
+    let prepare = || connection.prepare_cached(&rendered.sql);
+    let mut statement = scope::counting_allocations(prepare).map_err(refused)?;
+    bind(&mut statement, rendered, parameters, context)?;
+    let mut rows = statement.raw_query();
+    while let Some(stored) = rows.next().map_err(failed)? {
+        let row = scope::make_row(|| read_row(stored, &rendered.columns))?;
+        // A function may have returned a wrong value because it was
+        // interrupted.
+        scope::check().map_err(Failure::of_function)?;
+        if take(row)?.is_break() {
+            break;
+        }
+    }
+    scope::check().map_err(Failure::of_function)
+}
+
+/// Returns all rows of a query. Only for queries with few rows.
+pub fn collect(connection: &Connection, execution: &Arc<Execution>) -> Result<Vec<Row>, Failure> {
+    let mut rows = Vec::new();
+    run(connection, execution, &mut |row| {
+        rows.push(row);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(rows)
+}
+
+fn read_row(stored: &rusqlite::Row<'_>, columns: &[Type]) -> Result<Row, Failure> {
+    let mut row = Vec::with_capacity(columns.len());
+    for (place, ty) in columns.iter().enumerate() {
+        let value = stored.get_ref(place).map_err(failed)?;
+        values::check_decoded(&value, ty).map_err(Failure::of_function)?;
+        row.push(values::decode(value, ty).map_err(|e| Failure::Database(e.message().to_owned()))?);
+    }
+    Ok(row)
+}
+
+/// A borrowed value that is passed to SQLite.
+struct Bound<'a>(&'a Value);
+
+impl ToSql for Bound<'_> {
+    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+        values::check_copy(self.0).map_err(execution::fail)?;
+        Ok(values::encode(self.0))
+    }
+}
+
+fn bind(
+    statement: &mut Statement<'_>,
+    rendered: &Rendered,
+    parameters: &[Value],
+    context: &dyn Fn() -> Arc<Context>,
+) -> Result<(), Failure> {
+    for (place, binding) in rendered.bindings.iter().enumerate() {
+        // The last parameters may not occur in the SQL text.
+        if place >= statement.parameter_count() {
+            break;
+        }
+        let bound = match binding {
+            Binding::Constant(value) => statement.raw_bind_parameter(place + 1, Bound(value)),
+            Binding::Parameter(index) => match parameters.get(*index) {
+                Some(value) => statement.raw_bind_parameter(place + 1, Bound(value)),
+                None => return Err(Failure::Statement(no_parameter(*index))),
+            },
+            Binding::Computed(expression) => {
+                let scope = RowScope {
+                    relation: ARGUMENTS,
+                    row: &[],
+                    parameters,
+                };
+                let value = evaluate(expression, &scope, &context());
+                let value = value.map_err(Failure::of_function)?;
+                statement.raw_bind_parameter(place + 1, Bound(&value))
+            }
+        };
+        bound.map_err(failed)?;
+    }
+    Ok(())
+}
+
+fn no_parameter(index: usize) -> Error {
+    Error::new(
+        SqlState::UNDEFINED_PARAMETER,
+        format!("there is no parameter ${}", index + 1),
+    )
+}
+
+/// Converts the error of a step of a query.
+fn failed(error: rusqlite::Error) -> Failure {
+    let own = execution::take_failure();
+    if let Some(own) = scope::check().err().or(own) {
+        return Failure::of_function(own);
+    }
+    let rusqlite::Error::SqliteFailure(code, message) = &error else {
+        return Failure::Database(error.to_string());
+    };
+    match (code.code, message.as_deref()) {
+        (ErrorCode::OperationInterrupted, _) => Failure::Interrupted,
+        (ErrorCode::OutOfMemory, _) => {
+            Failure::Statement(Error::new(SqlState::OUT_OF_MEMORY, "out of memory"))
+        }
+        (ErrorCode::TooBig, _) => Failure::Statement(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            "a value is too long",
+        )),
+        // This is the error of SQLite's own `sum`, which is used only for
+        // sum(integer).
+        (ErrorCode::Unknown, Some("integer overflow")) => Failure::Statement(Error::new(
+            SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+            "bigint out of range",
+        )),
+        (ErrorCode::Unknown, Some("argument of ntile must be a positive integer")) => {
+            Failure::Statement(Error::new(
+                SqlState(*b"22014"),
+                "argument of ntile must be greater than zero",
+            ))
+        }
+        (ErrorCode::Unknown, Some("second argument to nth_value must be a positive integer")) => {
+            Failure::Statement(Error::new(
+                SqlState(*b"22016"),
+                "argument of nth_value must be greater than zero",
+            ))
+        }
+        (ErrorCode::Unknown, Some(text)) if text.starts_with("frame ") => {
+            Failure::Statement(Error::new(SqlState(*b"22013"), bad_offset(text)))
+        }
+        (ErrorCode::Unknown, Some(text)) => Failure::Statement(Error::of_engine(
+            SqlState::INTERNAL_ERROR,
+            "the query could not be completed",
+            text,
+        )),
+        _ => Failure::Database(error.to_string()),
+    }
+}
+
+/// PostgreSQL's message for an invalid frame offset.
+fn bad_offset(text: &str) -> String {
+    // SQLite requires a number for RANGE, and an integer for ROWS and GROUPS.
+    if text.ends_with("number") {
+        return "invalid preceding or following size in window function".to_owned();
+    }
+    let end = match text.contains("starting") {
+        true => "starting",
+        false => "ending",
+    };
+    format!("frame {end} offset must not be negative")
+}
+
+/// Converts the error of preparing a statement, which may exceed a limit of
+/// SQLite.
+fn refused(error: rusqlite::Error) -> Failure {
+    const TOO_MUCH: [&str; 6] = [
+        "too many",
+        "too large",
+        "too deep",
+        "overflow",
+        "at most",
+        "Recursion limit",
+    ];
+    let text = match &error {
+        rusqlite::Error::SqlInputError { msg, .. } => msg,
+        rusqlite::Error::SqliteFailure(code, Some(text)) if code.code == ErrorCode::Unknown => text,
+        _ => return failed(error),
+    };
+    Failure::Statement(if text.contains("recursive") || text.contains("circular") {
+        Error::unsupported("a recursive query of this form")
+    } else if text.ends_with("between ?1 and ?32766") {
+        let message = "a query can have at most 32,766 values in this build";
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).hint(super::options::REMEDY)
+    } else if TOO_MUCH.iter().any(|sign| text.contains(sign)) {
+        Error::of_engine(
+            SqlState::STATEMENT_TOO_COMPLEX,
+            "statement too complex",
+            text,
+        )
+    } else {
+        // The binder has accepted the query, so it is valid, but has no form that SQLite can run.
+        Error::of_engine(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "a query of this form is not supported",
+            text,
+        )
+    })
+}

@@ -1,0 +1,669 @@
+//! Reads from one replica. Short queries run on the calling thread within a
+//! budget; others run on a thread of lower priority that streams the rows.
+//!
+//! Every read uses one snapshot and returns its position. A query that exceeds
+//! the budget starts again on a slow thread, and its first rows are discarded.
+//! For some time, queries with the same text then run there immediately.
+
+pub mod now;
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::scope;
+use pyql_base::limits::scope::BRIEF_UNITS;
+use pyql_base::runtime::{Runtime, Share, Shares};
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_types::id::{SchemaVersion, UserId};
+use pyql_types::overlay::Overlay;
+use pyql_types::{Row, Value, row_bytes};
+use pyql_vfs::read_ahead;
+use pyql_vfs::read_ahead::ReadAhead;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::connections::{Borrowed, Connections, ReadConnection, Snapshot};
+use super::dialect::Rendered;
+use super::execution::Execution;
+use super::plans::Plans;
+use super::query::{self, Failure};
+use super::slow::{SlowThreads, Turn, Unwanted};
+use super::{helpers, strategy};
+
+/// The number of ticks (of 1,000 steps each) that a query may run on the
+/// calling thread.
+const INLINE_TICKS: usize = 3;
+
+/// The maximum size of a result on the calling thread, in bytes.
+const INLINE_BYTES: usize = 256 * 1024;
+
+/// The maximum length of SQL text that is prepared on the calling thread, in
+/// bytes: the time that SQLite needs grows faster than the number of
+/// conditions.
+const INLINE_SQL_BYTES: usize = 32 * 1024;
+
+/// The number of rows in one streamed batch.
+const BATCH_ROWS: usize = 256;
+
+/// The size of one streamed batch in bytes, unless a single row is longer.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// The number of batches that are buffered for the receiver.
+const BATCHES_AHEAD: usize = 4;
+
+/// A batch of more bytes, which then has a single long row, is sent only when
+/// the buffer is empty.
+const LARGE_BATCH_BYTES: usize = 1 << 20;
+
+/// The maximum size of the remaining rows that a stream may buffer, in bytes,
+/// so that another query of its transaction can use the snapshot.
+const GATHERED_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The maximum number of snapshots that are held open for all users; see
+/// [`Shares`].
+const MAX_SNAPSHOTS: usize = 128;
+
+/// The interval at which a query that waits for a snapshot checks whether its
+/// result is still needed.
+const SNAPSHOT_CHECK_PERIOD: Duration = Duration::from_millis(100);
+
+/// A query to run.
+#[derive(Clone)]
+pub struct ReadRequest {
+    pub query: Arc<Query>,
+    pub parameters: Arc<[Value]>,
+    pub context: Arc<Context>,
+    pub overlay: Option<Arc<Overlay>>,
+    /// A held snapshot to read from; `None` for the newest.
+    pub snapshot: Option<HeldId>,
+    pub cancel: CancellationToken,
+}
+
+/// Identifies a held snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct HeldId(pub u64);
+
+/// The reason why a read returned no rows.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ReadFailure {
+    #[error(transparent)]
+    Statement(#[from] Error),
+    #[error("the replica may not answer: {0}")]
+    CannotServe(&'static str),
+    #[error("the replica has schema {0}")]
+    Schema(SchemaVersion),
+    #[error("the database failed: {0}")]
+    Database(String),
+}
+
+/// Converts a failure that ends a stream after it has begun.
+impl From<ReadFailure> for Error {
+    fn from(failure: ReadFailure) -> Error {
+        match failure {
+            ReadFailure::Statement(error) => error,
+            ReadFailure::Database(cause) => Error::of_engine(
+                SqlState::CANNOT_CONNECT_NOW,
+                "the database of the replica failed",
+                cause,
+            ),
+            other => Error::unavailable(other.to_string()),
+        }
+    }
+}
+
+/// Decides whether a read may use a snapshot.
+pub type Admit = Arc<dyn Fn(Snapshot) -> Result<(), ReadFailure> + Send + Sync>;
+
+/// The rows of a query.
+#[derive(Debug)]
+pub enum Answer {
+    Ready(Vec<Row>),
+    /// Batches of rows as they are read. An error ends the stream.
+    Flowing(mpsc::Receiver<Result<Vec<Row>>>),
+}
+
+/// Where slow queries run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlowReads {
+    Threads,
+    /// On the calling thread without a budget. This is for simulations, which
+    /// have no other threads.
+    Inline,
+}
+
+impl SlowReads {
+    pub fn on(runtime: &Runtime) -> SlowReads {
+        match runtime.is_simulated() {
+            true => SlowReads::Inline,
+            false => SlowReads::Threads,
+        }
+    }
+}
+
+/// Reads from one replica's file.
+pub struct Reader {
+    connections: Arc<Connections>,
+    plans: Plans,
+    slow: Option<SlowThreads>,
+    held: Mutex<HashMap<HeldId, Arc<HeldSnapshot>>>,
+    next_held: AtomicU64,
+    snapshot_shares: Arc<Shares<Option<UserId>>>,
+    /// Stops running queries when the reader is dropped.
+    closing: CancellationToken,
+}
+
+struct Held {
+    connection: Borrowed,
+    snapshot: Snapshot,
+}
+
+/// A held snapshot, which one query at a time can read. If another query needs
+/// it while a stream waits for its client, the stream buffers its remaining
+/// rows and releases the snapshot. Otherwise both could wait for each other.
+struct HeldSnapshot {
+    held: Mutex<Held>,
+    /// The number of queries that wait for the snapshot.
+    waiting: AtomicUsize,
+    wanted: Notify,
+    _share: Share<Option<UserId>>,
+}
+
+impl HeldSnapshot {
+    /// Waits until the snapshot is free. `None` if the result is no longer
+    /// needed.
+    fn lock(&self, turn: &Arc<Turn>) -> Option<MutexGuard<'_, Held>> {
+        if let Some(held) = self.held.try_lock() {
+            return Some(held);
+        }
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        self.wanted.notify_waiters();
+        let held = turn.yield_while(|| {
+            loop {
+                let held = self.held.try_lock_for(SNAPSHOT_CHECK_PERIOD);
+                if held.is_some() || turn.is_unwanted() {
+                    return held;
+                }
+            }
+        });
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        held
+    }
+
+    /// Completes when another query waits for the snapshot.
+    async fn is_wanted(&self) {
+        let wanted = self.wanted.notified();
+        if self.waiting.load(Ordering::SeqCst) == 0 {
+            wanted.await;
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.closing.cancel();
+    }
+}
+
+impl Reader {
+    pub fn new(path: PathBuf, slow: SlowReads) -> Reader {
+        Reader {
+            connections: Connections::new(path),
+            plans: Plans::new(),
+            slow: (slow == SlowReads::Threads).then(SlowThreads::new),
+            held: Mutex::new(HashMap::new()),
+            next_held: AtomicU64::new(1),
+            snapshot_shares: Shares::new(MAX_SNAPSHOTS),
+            closing: CancellationToken::new(),
+        }
+    }
+
+    /// The connections for short reads.
+    pub fn connections(&self) -> &Arc<Connections> {
+        &self.connections
+    }
+
+    /// Must be called when the file was replaced. Drops all connections to the
+    /// old file.
+    pub fn file_changed(&self) {
+        self.held.lock().clear();
+        self.connections.file_changed();
+    }
+
+    /// Runs a query on a snapshot that `admit` accepts.
+    pub async fn read(
+        &self,
+        request: ReadRequest,
+        admit: Admit,
+    ) -> Result<(Snapshot, Answer), ReadFailure> {
+        let overlay = request.overlay.as_deref();
+        let limits = &request.context.limits;
+        let rendered = limits.run(|| self.plans.get(&request.query, overlay))?;
+        let Some(slow) = &self.slow else {
+            return self
+                .read_inline(&request, &rendered, &admit, None)?
+                .ok_or_else(cancelled);
+        };
+        let may_be_short = rendered.sql.len() <= INLINE_SQL_BYTES
+            && !self.plans.is_slow(&rendered)
+            && !strategy::is_forced(&rendered, || request.context.clone());
+        if may_be_short {
+            let budget = Some(INLINE_TICKS);
+            let restart = request.context.restart_point();
+            match self.read_inline(&request, &rendered, &admit, budget)? {
+                Some(answer) => return Ok(answer),
+                None if request.cancel.is_cancelled() => return Err(cancelled()),
+                None => self.plans.mark_slow(&rendered),
+            }
+            restart();
+        }
+        let source = self.source(&request)?;
+        let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);
+        let (opened, snapshot) = oneshot::channel();
+        let stream = Stream {
+            connections: self.connections.clone(),
+            query: request.query.clone(),
+            execution: execution(&request, &rendered),
+            admit,
+            cancel: request.cancel.clone(),
+            closing: self.closing.clone(),
+            opened: Some(opened),
+            rows,
+            gathered: Vec::new(),
+            ended: false,
+        };
+        let (user, unwanted) = (&request.context.actor.login, stream.unwanted());
+        let job = Box::new(move |turn: &Arc<Turn>| stream.run(&source, turn));
+        slow.run(user, unwanted, job)
+            .map_err(|_| ReadFailure::CannotServe("too many slow queries"))?;
+        // The query may wait long for its turn, but a cancelled client must not
+        // wait.
+        tokio::select! {
+            biased;
+            () = request.cancel.cancelled() => Err(cancelled()),
+            snapshot = snapshot => {
+                Ok((snapshot.map_err(|_| cancelled())??, Answer::Flowing(receiver)))
+            }
+        }
+    }
+
+    /// Opens a snapshot that is held until [`Reader::close_snapshot`].
+    /// It counts towards the share of `user`.
+    pub fn open_snapshot(
+        &self,
+        user: Option<UserId>,
+        admit: &Admit,
+    ) -> Result<(HeldId, Snapshot), ReadFailure> {
+        let share = self.snapshot_shares.take(&user);
+        let share = share.ok_or(ReadFailure::CannotServe("too many snapshots are held open"))?;
+        let connection = self.connections.borrow().map_err(tell)?;
+        let snapshot = connection.hold().map_err(tell)?;
+        admit(snapshot)?;
+        let id = HeldId(self.next_held.fetch_add(1, Ordering::Relaxed));
+        let held = Held {
+            connection,
+            snapshot,
+        };
+        let held = HeldSnapshot {
+            held: Mutex::new(held),
+            waiting: AtomicUsize::new(0),
+            wanted: Notify::new(),
+            _share: share,
+        };
+        self.held.lock().insert(id, Arc::new(held));
+        Ok((id, snapshot))
+    }
+
+    /// Releases a held snapshot. A read that is still using it can continue to
+    /// its end.
+    pub fn close_snapshot(&self, id: HeldId) {
+        self.held.lock().remove(&id);
+    }
+
+    fn source(&self, request: &ReadRequest) -> Result<SourceConnection, ReadFailure> {
+        let Some(id) = request.snapshot else {
+            return Ok(SourceConnection::Newest(self.connections.clone()));
+        };
+        let held = self.held.lock().get(&id).cloned();
+        held.map(SourceConnection::Held)
+            .ok_or(ReadFailure::CannotServe("the snapshot is closed"))
+    }
+
+    /// Returns `None` if the query exceeds its budget or is cancelled.
+    fn read_inline(
+        &self,
+        request: &ReadRequest,
+        rendered: &Arc<Rendered>,
+        admit: &Admit,
+        ticks: Option<usize>,
+    ) -> Result<Option<(Snapshot, Answer)>, ReadFailure> {
+        let execution = execution(request, rendered);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut take = |row: Row| {
+            bytes += row_bytes(&row);
+            if ticks.is_some() && bytes > INLINE_BYTES {
+                return Err(Failure::Interrupted);
+            }
+            rows.push(row);
+            Ok(ControlFlow::Continue(()))
+        };
+        let cancel = request.cancel.clone();
+        let source = self.source(request)?;
+        let _brief = ticks.map(|_| scope::enter_brief(BRIEF_UNITS));
+        let outcome = match source.with(None, |connection, snapshot| {
+            connection.limit(ticks, Some(Box::new(move || cancel.is_cancelled())));
+            admit(snapshot)?;
+            query::run(connection.connection(), &execution, &mut take).map_err(tell)?;
+            Ok(snapshot)
+        }) {
+            Some(outcome) => outcome,
+            None => return Ok(None),
+        };
+        match outcome {
+            Ok(snapshot) => Ok(Some((snapshot, Answer::Ready(rows)))),
+            Err(ReadFailure::Statement(error)) if is_interruption(&error) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn execution(request: &ReadRequest, rendered: &Arc<Rendered>) -> Arc<Execution> {
+    Arc::new(Execution {
+        rendered: rendered.clone(),
+        parameters: request.parameters.clone(),
+        context: request.context.clone(),
+        overlay: request.overlay.clone(),
+    })
+}
+
+/// The source of a query's snapshot.
+enum SourceConnection {
+    Newest(Arc<Connections>),
+    Held(Arc<HeldSnapshot>),
+}
+
+impl SourceConnection {
+    /// Runs `body` on the snapshot. Returns `None` if the snapshot is in use
+    /// and the caller cannot wait because it has no turn to give up, or if the
+    /// result is no longer needed.
+    fn with<T>(
+        &self,
+        turn: Option<&Arc<Turn>>,
+        body: impl FnOnce(&ReadConnection, Snapshot) -> Result<T, ReadFailure>,
+    ) -> Option<Result<T, ReadFailure>> {
+        match self {
+            SourceConnection::Newest(connections) => {
+                let connection = match connections.borrow() {
+                    Ok(connection) => connection,
+                    Err(failure) => return Some(Err(tell(failure))),
+                };
+                let mut outcome = Ok(None);
+                let opened = connection.on_snapshot(|snapshot| {
+                    outcome = body(&connection, snapshot).map(Some);
+                    Ok(())
+                });
+                let outcome = match (opened, outcome) {
+                    (Err(failure), _) => Err(tell(failure)),
+                    (Ok(()), Ok(Some(value))) => Ok(value),
+                    (Ok(()), Ok(None)) => {
+                        Err(ReadFailure::CannotServe("the snapshot was not opened"))
+                    }
+                    (Ok(()), Err(failure)) => Err(failure),
+                };
+                if matches!(outcome, Err(ReadFailure::Database(_))) {
+                    connection.discard();
+                }
+                Some(outcome)
+            }
+            SourceConnection::Held(held) => {
+                let held = match turn {
+                    None => held.held.try_lock()?,
+                    Some(turn) => held.lock(turn)?,
+                };
+                // SQLite ends the transaction when a query runs out of memory.
+                if held.connection.connection().is_autocommit() {
+                    return Some(Err(ReadFailure::CannotServe("the snapshot is lost")));
+                }
+                let outcome = body(&held.connection, held.snapshot);
+                held.connection.limit(None, None);
+                Some(outcome)
+            }
+        }
+    }
+}
+
+impl SourceConnection {
+    /// Completes when another query of the same transaction waits for the
+    /// snapshot.
+    async fn is_wanted(&self) {
+        match self {
+            SourceConnection::Newest(_) => std::future::pending().await,
+            SourceConnection::Held(held) => held.is_wanted().await,
+        }
+    }
+}
+
+/// A query that runs on a slow thread and streams its rows.
+struct Stream {
+    connections: Arc<Connections>,
+    query: Arc<Query>,
+    execution: Arc<Execution>,
+    admit: Admit,
+    cancel: CancellationToken,
+    closing: CancellationToken,
+    opened: Option<oneshot::Sender<Result<Snapshot, ReadFailure>>>,
+    rows: mpsc::Sender<Result<Vec<Row>>>,
+    /// Batches that were buffered to release the snapshot for another query.
+    gathered: Vec<Vec<Row>>,
+    ended: bool,
+}
+
+/// The result of sending a batch.
+enum Sending {
+    Sent,
+    /// It was not sent, because another query waits for the snapshot.
+    Wanted(Vec<Row>),
+}
+
+impl Stream {
+    fn run(mut self, source: &SourceConnection, turn: &Arc<Turn>) {
+        let outcome = source.with(Some(turn), |connection, snapshot| {
+            let own = turn.clone();
+            let stop = move || own.is_over() || read_ahead::has_searched_enough();
+            connection.limit(None, Some(Box::new(stop)));
+            let own = turn.clone();
+            let limits = &self.execution.context.limits;
+            let _long = limits.enter(Some(Box::new(move || own.is_over())));
+            let _ahead = ReadAhead::begin(limits.statement_bytes());
+            let _helped = helpers::offer(&self.connections, snapshot, turn);
+            (self.admit)(snapshot)?;
+            if let Some(opened) = self.opened.take() {
+                // If the receiver no longer exists, sending the first batch
+                // will fail.
+                let _ = opened.send(Ok(snapshot));
+            }
+            self.gathered = self.stream(connection, source, turn)?;
+            Ok(())
+        });
+        match outcome {
+            Some(Ok(())) => match self.send_gathered(turn) {
+                Ok(()) => self.ended = true,
+                Err(failure) => turn.yield_while(|| self.fail(tell(failure))),
+            },
+            Some(Err(failure)) => turn.yield_while(|| self.fail(failure)),
+            None => {}
+        }
+    }
+
+    /// Returns a check whether the query was cancelled, the reader is closing
+    /// or the receiver no longer exists.
+    fn unwanted(&self) -> Unwanted {
+        let tokens = [self.cancel.clone(), self.closing.clone()];
+        let rows = self.rows.clone();
+        Box::new(move || tokens.iter().any(CancellationToken::is_cancelled) || rows.is_closed())
+    }
+
+    /// Sends the rows of the query. Returns those that it had to buffer.
+    fn stream(
+        &self,
+        connection: &ReadConnection,
+        source: &SourceConnection,
+        turn: &Arc<Turn>,
+    ) -> Result<Vec<Vec<Row>>, ReadFailure> {
+        let mut gathered: Vec<Vec<Row>> = Vec::new();
+        let (mut batch, mut bytes, mut gathered_bytes) = (Vec::new(), 0, 0);
+        let mut pass = |batch: Vec<Row>, bytes: usize| {
+            scope::hand_over_rows();
+            if gathered.is_empty() {
+                match self.send(batch, bytes, source, turn)? {
+                    Sending::Sent => return Ok(()),
+                    Sending::Wanted(batch) => gathered.push(batch),
+                }
+            } else {
+                gathered.push(batch);
+            }
+            gathered_bytes += bytes;
+            match gathered_bytes <= GATHERED_BYTES_MAX {
+                true => Ok(()),
+                false => Err(Failure::Statement(too_much_left())),
+            }
+        };
+        let mut take = |row: Row| {
+            bytes += row_bytes(&row);
+            batch.push(row);
+            if batch.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {
+                pass(std::mem::take(&mut batch), std::mem::take(&mut bytes))?;
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        strategy::run(
+            connection.connection(),
+            &self.query,
+            &self.execution,
+            &mut take,
+        )
+        .map_err(tell)?;
+        if !batch.is_empty() {
+            pass(batch, bytes).map_err(tell)?;
+        }
+        Ok(gathered)
+    }
+
+    /// Sends the buffered batches after the snapshot was released.
+    fn send_gathered(&mut self, turn: &Arc<Turn>) -> Result<(), Failure> {
+        for batch in std::mem::take(&mut self.gathered) {
+            turn.yield_while(|| {
+                futures::executor::block_on(async {
+                    tokio::select! {
+                        biased;
+                        () = self.closing.cancelled() => Err(Failure::Interrupted),
+                        () = self.cancel.cancelled() => Err(Failure::Interrupted),
+                        sent = self.rows.send(Ok(batch)) => sent.map_err(|_| Failure::Interrupted),
+                    }
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the batch can be sent, or another query waits for the
+    /// snapshot.
+    fn send(
+        &self,
+        batch: Vec<Row>,
+        bytes: usize,
+        source: &SourceConnection,
+        turn: &Arc<Turn>,
+    ) -> Result<Sending, Failure> {
+        let places = match bytes > LARGE_BATCH_BYTES {
+            true => BATCHES_AHEAD,
+            false => 1,
+        };
+        let cancelled = self.cancel.is_cancelled() || self.closing.is_cancelled();
+        if !cancelled
+            && let Ok(mut room) = self.rows.try_reserve_many(places)
+            && let Some(place) = room.next()
+        {
+            place.send(Ok(batch));
+            return Ok(Sending::Sent);
+        }
+        turn.yield_while(|| {
+            futures::executor::block_on(async {
+                tokio::select! {
+                    biased;
+                    () = self.closing.cancelled() => Err(Failure::Interrupted),
+                    () = self.cancel.cancelled() => Err(Failure::Interrupted),
+                    room = self.rows.reserve_many(places) => {
+                        let mut room = room.map_err(|_| Failure::Interrupted)?;
+                        room.next().ok_or(Failure::Interrupted)?.send(Ok(batch));
+                        Ok(Sending::Sent)
+                    }
+                    () = source.is_wanted() => Ok(Sending::Wanted(batch)),
+                }
+            })
+        })
+    }
+
+    /// Sends an error, however long that takes. Without it, the receiver would
+    /// take the end of the stream for the end of the rows.
+    fn fail(&mut self, failure: ReadFailure) {
+        self.ended = true;
+        match self.opened.take() {
+            Some(opened) => drop(opened.send(Err(failure))),
+            None => drop(futures::executor::block_on(
+                self.rows.send(Err(failure.into())),
+            )),
+        }
+    }
+}
+
+/// A panic must also send an error.
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if !self.ended {
+            self.fail(ReadFailure::Database("a read was given up".to_owned()));
+        }
+    }
+}
+
+/// The failure of a query that was cancelled.
+pub fn cancelled() -> ReadFailure {
+    ReadFailure::Statement(interruption())
+}
+
+fn too_much_left() -> Error {
+    let message = format!(
+        "a result that is read in parts has more than {GATHERED_BYTES_MAX} bytes left, \
+         which its transaction must take in to run another statement"
+    );
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
+
+fn interruption() -> Error {
+    Error::new(
+        SqlState::QUERY_CANCELED,
+        "canceling statement due to user request",
+    )
+}
+
+fn is_interruption(error: &Error) -> bool {
+    error.state() == SqlState::QUERY_CANCELED
+}
+
+fn tell(failure: Failure) -> ReadFailure {
+    match failure {
+        Failure::Statement(error) => ReadFailure::Statement(error),
+        Failure::Interrupted => cancelled(),
+        Failure::Database(message) => ReadFailure::Database(message),
+    }
+}
+
+#[cfg(test)]
+mod tests;

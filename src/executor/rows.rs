@@ -1,0 +1,329 @@
+//! `_pyql_rows`: the table-valued function for functions in FROM, LATERAL and `=
+//! ANY (array)`.
+//!
+//! Its first argument is the index of a [`Source`] of the running query.
+
+use std::borrow::Cow;
+use std::ffi::{CStr, c_int};
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::rows::all_rows;
+use pyql_expression::function::{ArgumentTypes, Call, FunctionBody, Returns, Series};
+use pyql_types::{Type, Value};
+use rusqlite::vtab::{Context, Filters, IndexInfo, VTab, VTabConnection, VTabCursor};
+use rusqlite::{Connection, ffi};
+
+use super::dialect::from::{MAX_SOURCE_ARGUMENTS, NARROW_COLUMNS, WIDE_COLUMNS};
+use super::dialect::{ARGUMENTS, Source};
+use super::execution::{self, Execution};
+use super::functions::{Stored, missing};
+use super::parallel_scan::Ranges;
+use super::{table_function, values};
+
+/// The estimated number of rows for SQLite's planner.
+const ESTIMATED_ROWS: i64 = 100;
+
+/// Registers the function for both numbers of columns.
+pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    table_function::register::<RowsTable<NARROW_COLUMNS>, RowsTable<WIDE_COLUMNS>>(
+        connection,
+        "_pyql_rows",
+    )
+}
+
+#[repr(C)]
+struct RowsTable<const WIDTH: usize> {
+    base: ffi::sqlite3_vtab,
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
+// requires.
+unsafe impl<'vtab, const WIDTH: usize> VTab<'vtab> for RowsTable<WIDTH> {
+    type Aux = ();
+    type Cursor = RowsCursor<'vtab, WIDTH>;
+
+    fn connect(
+        _: &mut VTabConnection,
+        _: Option<&()>,
+        _: &[u8],
+        _: &[u8],
+        _: &[u8],
+        _: &[&[u8]],
+    ) -> rusqlite::Result<(Cow<'static, CStr>, Self)> {
+        // The index of the source, followed by its arguments.
+        let arguments = (0..=MAX_SOURCE_ARGUMENTS).map(|place| format!("a{place}"));
+        let declaration = table_function::declaration(WIDTH, arguments)?;
+        let base = ffi::sqlite3_vtab::default();
+        Ok((declaration, RowsTable { base }))
+    }
+
+    fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
+        Ok(table_function::use_arguments(info, WIDTH, ESTIMATED_ROWS))
+    }
+
+    fn open(&'vtab mut self) -> rusqlite::Result<RowsCursor<'vtab, WIDTH>> {
+        Ok(RowsCursor {
+            base: ffi::sqlite3_vtab_cursor::default(),
+            rows: Rows::Listed(Vec::new()),
+            place: 0,
+            table: PhantomData,
+        })
+    }
+}
+
+#[repr(C)]
+struct RowsCursor<'vtab, const WIDTH: usize> {
+    base: ffi::sqlite3_vtab_cursor,
+    rows: Rows,
+    place: usize,
+    table: PhantomData<&'vtab RowsTable<WIDTH>>,
+}
+
+enum Rows {
+    Listed(Vec<Vec<Value>>),
+    /// A series of one column, whose rows are not stored because there may be
+    /// many.
+    Series {
+        /// `None` after the end.
+        current: Option<Value>,
+        rest: Series,
+    },
+    /// The first and the last key of each part of a table that this thread scans.
+    Ranges {
+        current: Option<[i64; 2]>,
+        rest: Ranges,
+    },
+}
+
+// SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
+// requires.
+unsafe impl<const WIDTH: usize> VTabCursor for RowsCursor<'_, WIDTH> {
+    fn filter(&mut self, _: c_int, _: Option<&str>, call: &Filters<'_>) -> rusqlite::Result<()> {
+        self.place = 0;
+        self.rows = execution::with(|execution| {
+            let source = table_function::source(execution, call.iter().next());
+            let read = |types: &[Type]| -> Result<Vec<Value>> {
+                let pairs = call.iter().skip(1).zip(types);
+                pairs.map(|(value, ty)| values::decode(value, ty)).collect()
+            };
+            rows(execution, source.ok_or_else(missing)?, &read)
+        })?;
+        Ok(())
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.place += 1;
+        match &mut self.rows {
+            Rows::Listed(_) => {}
+            Rows::Series { current, rest } => {
+                *current = rest.next().transpose().map_err(execution::fail)?
+            }
+            Rows::Ranges { current, rest } => *current = rest.next(),
+        }
+        Ok(())
+    }
+
+    fn eof(&self) -> bool {
+        match &self.rows {
+            Rows::Listed(rows) => self.place >= rows.len(),
+            Rows::Series { current, .. } => current.is_none(),
+            Rows::Ranges { current, .. } => current.is_none(),
+        }
+    }
+
+    fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        let column = usize::try_from(column).unwrap_or(usize::MAX);
+        match &self.rows {
+            Rows::Listed(rows) => match rows.get(self.place).and_then(|row| row.get(column)) {
+                Some(value) => answer.set_result(values::encode(value)),
+                None => answer.set_result(Stored(Value::Null)),
+            },
+            Rows::Series { current, .. } => match column {
+                0 => answer.set_result(Stored(current.clone().unwrap_or(Value::Null))),
+                // The column of WITH ORDINALITY.
+                _ => answer.set_result(self.place as i64 + 1),
+            },
+            Rows::Ranges { current, .. } => {
+                answer.set_result(current.and_then(|it| it.get(column).copied()))
+            }
+        }
+    }
+
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        Ok(self.place as i64)
+    }
+}
+
+type ReadArguments<'a> = &'a dyn Fn(&[Type]) -> Result<Vec<Value>>;
+
+fn rows(execution: &Arc<Execution>, source: &Source, read: ReadArguments<'_>) -> Result<Rows> {
+    let rows = match source {
+        Source::Calls {
+            calls,
+            leaves,
+            ordinality,
+            packed,
+        } => {
+            let mut rows = called(execution, calls, &read(leaves)?, *packed)?;
+            if *ordinality && let Rows::Listed(rows) = &mut rows {
+                for (row, number) in rows.iter_mut().zip(1..) {
+                    row.push(Value::Int(number));
+                }
+            }
+            return Ok(rows);
+        }
+        Source::Elements(element) => {
+            let array = read(&[Type::Array(Box::new(element.clone()))])?;
+            match array.into_iter().next() {
+                Some(Value::Array(array)) => array
+                    .unpadded()
+                    .values
+                    .iter()
+                    .map(|v| vec![v.clone()])
+                    .collect(),
+                _ => vec![vec![Value::Null]],
+            }
+        }
+        Source::Records(_) => {
+            let array = read(&[Type::Array(Box::new(Type::Record))])?;
+            match array.into_iter().next() {
+                Some(Value::Array(array)) => array.values.iter().map(fields).collect(),
+                _ => Vec::new(),
+            }
+        }
+        Source::Groups(grouping) => match execution::take_groups().ok_or_else(missing)? {
+            // Without GROUP BY there is a row in any case. Its columns are NULL.
+            rows if rows.is_empty() && grouping.keys == 0 => vec![Vec::new()],
+            rows => rows,
+        },
+        Source::Ranges(sql) => match read(&[Type::Int8, Type::Int8])?[..] {
+            [Value::Int(first), Value::Int(last)] => {
+                let mut rest = Ranges::begin([first, last], execution, sql);
+                let current = rest.next();
+                return Ok(Rows::Ranges { current, rest });
+            }
+            _ => Vec::new(),
+        },
+        Source::Overlay { .. } | Source::Keys(_) => return Err(missing()),
+    };
+    Ok(Rows::Listed(rows))
+}
+
+fn fields(record: &Value) -> Vec<Value> {
+    match record {
+        Value::Record(fields) => fields.to_vec(),
+        other => vec![other.clone()],
+    }
+}
+
+fn called(
+    execution: &Execution,
+    calls: &[Expression],
+    leaves: &[Value],
+    packed: bool,
+) -> Result<Rows> {
+    let mut lists = Vec::new();
+    for call in calls {
+        match call_rows(execution, call, leaves, calls.len() == 1)? {
+            Rows::Listed(rows) if call.is_spread() => {
+                let spread = |row: Vec<Value>| match row.first() {
+                    _ if packed => row,
+                    Some(Value::Record(fields)) => fields.to_vec(),
+                    _ => vec![Value::Null; width(call)],
+                };
+                lists.push(rows.into_iter().map(spread).collect());
+            }
+            Rows::Listed(rows) if packed && width(call) > 1 => {
+                let records = rows.into_iter().map(|row| vec![Value::Record(row.into())]);
+                lists.push(records.collect());
+            }
+            Rows::Listed(rows) => lists.push(rows),
+            series => return Ok(series),
+        }
+    }
+    Ok(Rows::Listed(match <[_; 1]>::try_from(lists) {
+        Ok([rows]) => rows,
+        Err(lists) => {
+            let widths = calls
+                .iter()
+                .map(|call| if packed { 1 } else { width(call) });
+            side_by_side(&lists, &widths.collect::<Vec<_>>())
+        }
+    }))
+}
+
+/// The number of columns that a call returns.
+fn width(call: &Expression) -> usize {
+    match &call.kind {
+        _ if call.is_spread() => call.ty.fields().map_or(0, |it| it.len()),
+        ExpressionKind::Call { function, .. } => match &function.result {
+            Returns::Columns(columns) => columns.len(),
+            _ => 1,
+        },
+        _ => 1,
+    }
+}
+
+/// Combines several lists of rows into one, whose rows have the columns of all.
+/// Shorter lists are filled with NULLs.
+fn side_by_side(lists: &[Vec<Vec<Value>>], widths: &[usize]) -> Vec<Vec<Value>> {
+    let length = lists.iter().map(Vec::len).max().unwrap_or(0);
+    let row = |place: usize| {
+        let cells = lists.iter().zip(widths).flat_map(|(list, width)| {
+            let cell = move |column: usize| list.get(place).and_then(|row| row.get(column));
+            (0..*width).map(move |column| cell(column).cloned().unwrap_or(Value::Null))
+        });
+        cells.collect()
+    };
+    (0..length).map(row).collect()
+}
+
+/// Calls a function in FROM. The rows of a series are listed unless it `may_flow`.
+fn call_rows(
+    execution: &Execution,
+    call: &Expression,
+    leaves: &[Value],
+    may_flow: bool,
+) -> Result<Rows> {
+    let scope = RowScope {
+        relation: ARGUMENTS,
+        row: leaves,
+        parameters: &execution.parameters,
+    };
+    let ExpressionKind::Call {
+        function,
+        arguments,
+    } = &call.kind
+    else {
+        let value = evaluate(call, &scope, &execution.context)?;
+        return Ok(Rows::Listed(vec![vec![value]]));
+    };
+    if !function.is_set() {
+        let value = evaluate(call, &scope, &execution.context)?;
+        return Ok(Rows::Listed(vec![vec![value]]));
+    }
+    let given = arguments
+        .iter()
+        .map(|argument| evaluate(argument, &scope, &execution.context))
+        .collect::<Result<Vec<Value>>>()?;
+    if function.strict && given.iter().any(Value::is_null) {
+        return Ok(Rows::Listed(Vec::new()));
+    }
+    let context = Call {
+        context: &execution.context,
+        arguments: ArgumentTypes::Expressions(arguments),
+        result_type: &call.ty,
+    };
+    if let (FunctionBody::Series(start), true) = (function.body, may_flow) {
+        let mut rest = start(&context, &given)?;
+        let current = rest.next().transpose()?;
+        return Ok(Rows::Series { current, rest });
+    }
+    all_rows(function, &context, &given)
+        .ok_or_else(missing)?
+        .map(Rows::Listed)
+}

@@ -1,0 +1,105 @@
+//! Measures tables and indexes by their pages, which SQLite lists in its table `dbstat`.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::monitor::Stored;
+use rusqlite::Connection;
+
+use super::connections::Connections;
+use crate::layout::{index_name, side_table_name};
+
+/// The work that a page counts as.
+const UNITS_PER_PAGE: usize = 2_000;
+
+/// The inner pages of a table with a rowid hold only keys, and no payload.
+const PAGES: &str =
+    "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
+    FROM dbstat('main') WHERE name = ?";
+
+const FILE: &str =
+    "SELECT page_count * page_size, 0 FROM pragma_page_count, pragma_page_size WHERE ? IS NOT NULL";
+
+const FREE: &str = "SELECT freelist_count * page_size, 0
+    FROM pragma_freelist_count, pragma_page_size WHERE ? IS NOT NULL";
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Size {
+    pub bytes: u64,
+    pub rows: u64,
+}
+
+/// Reads all pages of a table or index. What the file does not have is empty.
+pub fn measure(connections: &Arc<Connections>, schema: &Schema, stored: Stored) -> Result<Size> {
+    let (sql, names) = match stored {
+        Stored::Database(_) => (FILE, vec![String::new()]),
+        Stored::FreePages => (FREE, vec![String::new()]),
+        Stored::Index(id) => (PAGES, vec![index_name(id), side_table_name(id)]),
+        Stored::Table(id) => {
+            let name = schema.table(id).map(|it| String::from(&*it.flat_name()));
+            (PAGES, Vec::from_iter(name))
+        }
+    };
+    let borrowed = connections
+        .borrow()
+        .map_err(|_| failed("it cannot be opened"))?;
+    borrowed
+        .end_snapshot()
+        .map_err(|_| failed("it cannot be read"))?;
+    let mut size = Size::default();
+    for name in names {
+        add_pages(borrowed.connection(), sql, &name, &mut size)?;
+    }
+    Ok(size)
+}
+
+/// Estimates the size of a table from the pages between its root and its first row. `None` if the
+/// file does not have it.
+pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<Size> {
+    if table.id.is_temporary() || table.namespace.is_system() {
+        return None;
+    }
+    estimate_named(connection, &table.flat_name())
+}
+
+/// The same for the table that has this name in the file.
+pub fn estimate_named(connection: &Connection, name: &str) -> Option<Size> {
+    let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
+    let mut statement = connection.prepare_cached(sql).ok()?;
+    let mut pages = statement.query([name]).ok()?;
+    let mut leaves = 1_u32;
+    loop {
+        let page = pages.next().ok()??;
+        let (cells, bytes): (u32, u32) = (page.get(1).ok()?, page.get(2).ok()?);
+        match page.get_ref(0).ok()?.as_str().ok()? {
+            "internal" => leaves = leaves.saturating_mul(cells + 1),
+            "leaf" => {
+                let [rows, bytes] = [cells, bytes].map(|it| u64::from(it) * u64::from(leaves));
+                return Some(Size { bytes, rows });
+            }
+            _ => {}
+        }
+    }
+}
+
+fn add_pages(connection: &Connection, sql: &str, name: &str, size: &mut Size) -> Result<()> {
+    let mut statement = connection.prepare_cached(sql).map_err(failed)?;
+    let mut pages = statement.query([name]).map_err(failed)?;
+    while let Some(page) = pages.next().map_err(failed)? {
+        limits::spend(UNITS_PER_PAGE)?;
+        let number = |place| page.get::<_, i64>(place).map_err(failed);
+        size.bytes += number(0)? as u64;
+        size.rows += number(1)? as u64;
+    }
+    Ok(())
+}
+
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::of_engine(
+        SqlState::CANNOT_CONNECT_NOW,
+        "a replica was not measured",
+        cause,
+    )
+}

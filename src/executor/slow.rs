@@ -1,0 +1,572 @@
+//! Threads for long queries. They have a low priority, so that point reads
+//! remain fast.
+//!
+//! Each query has its own thread from start to end, but only a few of them
+//! compute at the same time. After a query has computed for [`SLICE`], another
+//! waiting one may continue: it is chosen from the queries of the user whose
+//! queries have computed least. Therefore a long query does not block the
+//! others, and many queries of one user get no more time together than a single
+//! query of another user.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+/// The time that a query computes before another one may continue.
+const SLICE: Duration = Duration::from_millis(50);
+
+/// The maximum number of queries of one replica that compute at the same time.
+/// It is lower on machines with fewer processors, but at least
+/// [`MIN_COMPUTING`], since some queries wait for the disk.
+const MAX_COMPUTING: usize = 8;
+const MIN_COMPUTING: usize = 2;
+
+/// The maximum number of threads for one replica. Each also uses a connection,
+/// and some must remain for other queries. A user may have at most as many
+/// threads as are free, so that some always remain free.
+const MAX_THREADS: usize = 192;
+
+/// The interval at which a waiting query checks whether its result is still
+/// needed.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
+
+/// If no query has let another continue for this long, one more may compute.
+/// This can happen because a single function call in SQLite cannot be
+/// interrupted.
+const STALL_LIMIT: Duration = Duration::from_secs(1);
+
+/// The time after which an idle thread ends.
+const IDLE_TIME: Duration = Duration::from_secs(10);
+
+/// The nice value of the threads. It was chosen by measurements, which are in
+/// the design document.
+const NICENESS: i32 = 10;
+
+/// The time after which a query offers its processor to other threads. The kernel may otherwise
+/// let them wait until its next tick, for several milliseconds.
+const YIELD_AFTER: Duration = Duration::from_micros(200);
+
+/// The number of queries that compute. The pools of all replicas share the processors.
+static COMPUTING: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns whether the result is no longer needed. Called often.
+pub(super) type Unwanted = Box<dyn Fn() -> bool + Send + Sync>;
+
+type Job = Box<dyn FnOnce(&Arc<Turn>) + Send>;
+
+/// A pool of threads for long queries. When it is dropped, idle threads end at
+/// once and the others after their job.
+pub struct SlowThreads {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    state: Mutex<State>,
+    /// Wakes idle threads.
+    wake: Condvar,
+    max_computing: usize,
+}
+
+struct State {
+    /// Jobs that an idle or new thread will take.
+    queue: VecDeque<(Arc<Turn>, Job)>,
+    threads: usize,
+    idle: usize,
+    users: HashMap<Arc<str>, User>,
+    /// Jobs that wait for permission to compute.
+    waiting: Vec<Waiting>,
+    computing: usize,
+    /// Whether these count in [`COMPUTING`].
+    are_queries: bool,
+    /// The number of times that a waiting job was allowed to continue.
+    turns: u64,
+    last_turn: Instant,
+    closed: bool,
+}
+
+/// The jobs of one user and the time that they have used together.
+#[derive(Default)]
+struct User {
+    jobs: usize,
+    computing: u32,
+    computed: Duration,
+}
+
+struct Waiting {
+    turn: Arc<Turn>,
+    thread: Thread,
+    computed: Duration,
+}
+
+/// Controls when one job may compute.
+pub struct Turn {
+    shared: Arc<Shared>,
+    user: Arc<str>,
+    unwanted: Unwanted,
+    time: Mutex<Time>,
+}
+
+struct Time {
+    /// Whether the job is allowed to compute now.
+    computes: bool,
+    /// The time at which its time slice began.
+    since: Instant,
+    /// The time that it has computed in earlier slices.
+    computed: Duration,
+    /// When it last offered its processor to other threads.
+    yielded: Instant,
+}
+
+impl SlowThreads {
+    pub(crate) fn new() -> SlowThreads {
+        let processors = std::thread::available_parallelism().map_or(MIN_COMPUTING, usize::from);
+        SlowThreads::computing(processors.clamp(MIN_COMPUTING, MAX_COMPUTING))
+    }
+
+    /// For jobs that pause more than they compute and do not yield to others.
+    pub fn resting() -> SlowThreads {
+        let threads = SlowThreads::computing(MAX_COMPUTING);
+        threads.shared.state.lock().are_queries = false;
+        threads
+    }
+
+    fn computing(max_computing: usize) -> SlowThreads {
+        SlowThreads {
+            shared: Arc::new(Shared {
+                state: Mutex::new(State {
+                    queue: VecDeque::new(),
+                    threads: 0,
+                    idle: 0,
+                    users: HashMap::new(),
+                    waiting: Vec::new(),
+                    computing: 0,
+                    are_queries: true,
+                    turns: 0,
+                    last_turn: Instant::now(),
+                    closed: false,
+                }),
+                wake: Condvar::new(),
+                max_computing,
+            }),
+        }
+    }
+
+    /// Runs a job of this user on a thread. Fails if the user already has too
+    /// many threads, or if no thread can be started.
+    pub fn run(&self, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
+        self.shared.run(user, unwanted, job)
+    }
+}
+
+impl Shared {
+    fn run(self: &Arc<Self>, user: &Arc<str>, unwanted: Unwanted, job: Job) -> Result<(), TooMany> {
+        let mut state = self.state.lock();
+        let jobs = state.users.values().map(|user| user.jobs).sum::<usize>();
+        let own = state.users.get(user).map_or(0, |user| user.jobs);
+        if own >= MAX_THREADS.saturating_sub(jobs) {
+            return Err(TooMany);
+        }
+        if state.queue.len() >= state.idle {
+            match start(self) {
+                Ok(()) => state.threads += 1,
+                // The job waits until another one has ended.
+                Err(_) if state.threads > 0 => {}
+                Err(_) => return Err(TooMany),
+            }
+        }
+        state.enter(user);
+        let turn = Turn::new(self, user, unwanted);
+        state.queue.push_back((Arc::new(turn), job));
+        drop(state);
+        self.wake.notify_one();
+        Ok(())
+    }
+}
+
+/// There is no thread for the job.
+#[derive(Debug)]
+pub struct TooMany;
+
+fn start(shared: &Arc<Shared>) -> std::io::Result<()> {
+    let shared = shared.clone();
+    std::thread::Builder::new()
+        .name("slow-reads".to_owned())
+        .stack_size(pyql_base::runtime::STACK_BYTES)
+        .spawn(move || work(&shared))?;
+    Ok(())
+}
+
+impl Drop for SlowThreads {
+    fn drop(&mut self) {
+        let mut state = self.shared.state.lock();
+        state.closed = true;
+        let abandoned = std::mem::take(&mut state.queue);
+        drop(state);
+        self.shared.wake.notify_all();
+        drop(abandoned);
+    }
+}
+
+fn work(shared: &Shared) {
+    lower_priority();
+    let mut state = shared.state.lock();
+    loop {
+        if let Some((turn, job)) = state.queue.pop_front() {
+            turn.begin(state);
+            // If the job panics, it informs its receiver itself.
+            let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| job(&turn)));
+            state = shared.state.lock();
+            turn.stop(&mut state);
+            state.leave(&turn.user);
+            continue;
+        }
+        if state.closed {
+            break;
+        }
+        state.idle += 1;
+        let waited = shared.wake.wait_for(&mut state, IDLE_TIME);
+        state.idle -= 1;
+        if waited.timed_out() && state.queue.is_empty() {
+            break;
+        }
+    }
+    state.threads -= 1;
+}
+
+impl Turn {
+    fn new(shared: &Arc<Shared>, user: &Arc<str>, unwanted: Unwanted) -> Turn {
+        Turn {
+            shared: shared.clone(),
+            user: user.clone(),
+            unwanted,
+            time: Mutex::new(Time {
+                computes: false,
+                since: Instant::now(),
+                computed: Duration::ZERO,
+                yielded: Instant::now(),
+            }),
+        }
+    }
+
+    /// Called by a job from time to time while it computes. If its time slice
+    /// is over, waits until the job may continue. Returns `true` if the job
+    /// should end.
+    pub(super) fn is_over(self: &Arc<Turn>) -> bool {
+        if (self.unwanted)() {
+            return true;
+        }
+        let (now, mut time) = (Instant::now(), self.time.lock());
+        let (slice, must_yield) = (now - time.since, now - time.yielded >= YIELD_AFTER);
+        if must_yield {
+            time.yielded = now;
+        }
+        drop(time);
+        if must_yield {
+            std::thread::yield_now();
+        }
+        if slice < SLICE {
+            return false;
+        }
+        let mut state = self.shared.state.lock();
+        self.account(&mut state);
+        self.begin(state);
+        (self.unwanted)()
+    }
+
+    /// Lets other jobs compute while this one waits for something other than
+    /// the processor.
+    pub(super) fn yield_while<T>(self: &Arc<Turn>, wait: impl FnOnce() -> T) -> T {
+        self.stop(&mut self.shared.state.lock());
+        let waited = wait();
+        self.begin(self.shared.state.lock());
+        waited
+    }
+
+    /// Whether the result is no longer needed.
+    pub(super) fn is_unwanted(&self) -> bool {
+        (self.unwanted)()
+    }
+
+    /// The number of further queries that could compute now.
+    pub(super) fn free_processors(&self) -> usize {
+        self.shared
+            .max_computing
+            .saturating_sub(COMPUTING.load(Ordering::Relaxed))
+    }
+
+    /// Whether more queries compute than there are processors for them.
+    pub(super) fn is_crowded(&self) -> bool {
+        COMPUTING.load(Ordering::Relaxed) > self.shared.max_computing
+    }
+
+    /// Runs another job of the same user, if there is a thread for it. It is no longer needed
+    /// when this one is not, or when `unwanted` says so.
+    pub(super) fn run_beside(
+        self: &Arc<Turn>,
+        unwanted: impl Fn() -> bool + Send + Sync + 'static,
+        job: Job,
+    ) {
+        let own = Arc::downgrade(self);
+        let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
+        let _ = self.shared.run(&self.user, Box::new(unwanted), job);
+    }
+
+    /// Waits until the job may compute. If its result is no longer needed, the
+    /// job continues immediately, so that it can end.
+    fn begin<'a>(self: &'a Arc<Turn>, mut state: MutexGuard<'a, State>) {
+        if state.waiting.is_empty() {
+            state.last_turn = Instant::now();
+        }
+        let waiting = Waiting {
+            turn: self.clone(),
+            thread: std::thread::current(),
+            computed: self.time.lock().computed,
+        };
+        state.waiting.push(waiting);
+        state.grant(self.shared.max_computing);
+        while state.waits(self) {
+            drop(state);
+            std::thread::park_timeout(CHECK_PERIOD);
+            let unwanted = (self.unwanted)();
+            state = self.shared.state.lock();
+            if unwanted && state.waits(self) {
+                state.waiting.retain(|it| !Arc::ptr_eq(&it.turn, self));
+                state.compute(&self.user);
+            } else if state.last_turn.elapsed() >= STALL_LIMIT {
+                state.grant_next();
+            }
+        }
+        let mut time = self.time.lock();
+        time.computes = true;
+        time.since = Instant::now();
+    }
+
+    /// Ends the time slice and lets the next job compute.
+    fn stop(&self, state: &mut State) {
+        self.account(state);
+        state.grant(self.shared.max_computing);
+    }
+
+    /// Ends the time slice, if there is one. There is none if a job panics
+    /// while it waits.
+    fn account(&self, state: &mut State) {
+        let mut time = self.time.lock();
+        if !std::mem::take(&mut time.computes) {
+            return;
+        }
+        let computed = time.since.elapsed();
+        time.computed += computed;
+        state.computing -= 1;
+        COMPUTING.fetch_sub(state.are_queries.into(), Ordering::Relaxed);
+        if let Some(user) = state.users.get_mut(&self.user) {
+            user.computing -= 1;
+            user.computed += computed;
+        }
+    }
+}
+
+impl State {
+    /// Registers a job of a user. A new user starts with the lowest computing
+    /// time of the others, so that it gets no advantage from the time before.
+    fn enter(&mut self, name: &Arc<str>) {
+        let least = self.users.values().map(|user| user.computed).min();
+        let user = self.users.entry(name.clone()).or_insert_with(|| User {
+            computed: least.unwrap_or_default(),
+            ..User::default()
+        });
+        user.jobs += 1;
+    }
+
+    fn leave(&mut self, name: &Arc<str>) {
+        if let Some(user) = self.users.get_mut(name) {
+            user.jobs -= 1;
+            if user.jobs == 0 {
+                self.users.remove(name);
+            }
+        }
+    }
+
+    fn compute(&mut self, user: &Arc<str>) {
+        self.computing += 1;
+        COMPUTING.fetch_add(self.are_queries.into(), Ordering::Relaxed);
+        if let Some(user) = self.users.get_mut(user) {
+            user.computing += 1;
+        }
+    }
+
+    fn waits(&self, turn: &Arc<Turn>) -> bool {
+        self.waiting.iter().any(|it| Arc::ptr_eq(&it.turn, turn))
+    }
+
+    /// Lets waiting jobs compute while fewer than the maximum number do.
+    fn grant(&mut self, max_computing: usize) {
+        while self.computing < max_computing && !self.waiting.is_empty() {
+            self.grant_next();
+        }
+    }
+
+    /// Lets the next job compute. It is a job of the user who has computed
+    /// least. Of that user's jobs, the choice alternates between the one that
+    /// has computed least, so that short jobs end soon, and the one that has
+    /// waited longest, so that long jobs end too.
+    fn grant_next(&mut self) {
+        self.turns += 1;
+        self.last_turn = Instant::now();
+        let shortest_first = self.turns.is_multiple_of(2);
+        let order = |waiting: &Waiting| {
+            let user = self.users.get(&waiting.turn.user);
+            let of_user = user.map(|user| user.computed + SLICE * user.computing);
+            (of_user, shortest_first.then_some(waiting.computed))
+        };
+        let next = (0..self.waiting.len()).min_by_key(|place| order(&self.waiting[*place]));
+        if let Some(next) = next {
+            let next = self.waiting.remove(next);
+            self.compute(&next.turn.user);
+            next.thread.unpark();
+        }
+    }
+}
+
+/// Lowers the priority of this thread, and asks for short time slices: a thread that yields may
+/// lose the rest of its slice. Only on Linux does a thread have its own priority; elsewhere nothing
+/// changes.
+fn lower_priority() {
+    #[cfg(target_os = "linux")]
+    // SAFETY: the attributes are plain numbers, of the size that they state, and are only read.
+    // If a call fails, nothing changes.
+    unsafe {
+        let thread = libc::syscall(libc::SYS_gettid) as libc::id_t;
+        libc::setpriority(libc::PRIO_PROCESS, thread, NICENESS);
+        let attributes = libc::sched_attr {
+            size: size_of::<libc::sched_attr>() as u32,
+            sched_nice: NICENESS,
+            sched_runtime: YIELD_AFTER.as_nanos() as u64,
+            ..std::mem::zeroed()
+        };
+        libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::mpsc;
+
+    use super::*;
+
+    /// Longer than any wait in these tests, even on a busy machine.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    fn user(name: &str) -> Arc<str> {
+        Arc::from(name)
+    }
+
+    /// Starts jobs that compute until `end` is set.
+    fn endless(threads: &SlowThreads, name: &str, count: usize, end: &Arc<AtomicBool>) {
+        for _ in 0..count {
+            let unwanted = end.clone();
+            let unwanted = Box::new(move || unwanted.load(Ordering::Relaxed));
+            let job = Box::new(|turn: &Arc<Turn>| while !turn.is_over() {});
+            threads.run(&user(name), unwanted, job).unwrap();
+        }
+    }
+
+    /// Starts a job that needs several time slices. The receiver is told when
+    /// it ends.
+    fn long(threads: &SlowThreads, name: &str) -> mpsc::Receiver<()> {
+        let (ended, end) = mpsc::channel();
+        let job = Box::new(move |turn: &Arc<Turn>| {
+            for _ in 0..3 {
+                std::thread::sleep(SLICE);
+                assert!(!turn.is_over());
+            }
+            ended.send(()).unwrap();
+        });
+        threads.run(&user(name), Box::new(|| false), job).unwrap();
+        end
+    }
+
+    #[test]
+    fn endless_jobs_leave_time_for_others() {
+        let threads = SlowThreads::computing(2);
+        let end = Arc::new(AtomicBool::new(false));
+        endless(&threads, "a", 20, &end);
+        for name in ["a", "b"] {
+            long(&threads, name).recv_timeout(PATIENCE).unwrap();
+        }
+        end.store(true, Ordering::Relaxed);
+    }
+
+    #[test]
+    fn what_cannot_be_interrupted_keeps_nobody_waiting() {
+        let threads = SlowThreads::computing(1);
+        let (end, wait) = mpsc::channel::<()>();
+        let stuck = Box::new(move |_: &Arc<Turn>| {
+            let _ = wait.recv();
+        });
+        threads.run(&user("a"), Box::new(|| false), stuck).unwrap();
+        long(&threads, "b").recv_timeout(PATIENCE).unwrap();
+        drop(end);
+    }
+
+    #[test]
+    fn a_user_leaves_as_many_threads_as_it_takes() {
+        let threads = SlowThreads::computing(2);
+        let end = Arc::new(AtomicBool::new(false));
+        endless(&threads, "a", MAX_THREADS / 2, &end);
+        let job = || Box::new(|_: &Arc<Turn>| ());
+        let refused = threads.run(&user("a"), Box::new(|| false), job());
+        assert!(refused.is_err());
+        endless(&threads, "b", MAX_THREADS / 4, &end);
+        end.store(true, Ordering::Relaxed);
+    }
+
+    /// The order in which waiting jobs may compute. Each is given by its user
+    /// and the time slices that it has used.
+    fn turns_of(waiting: &[(&str, u32)]) -> Vec<usize> {
+        let threads = SlowThreads::computing(1);
+        let mut state = threads.shared.state.lock();
+        let turns = waiting.iter().map(|(name, slices)| {
+            let computed = SLICE * *slices;
+            let turn = Turn::new(&threads.shared, &user(name), Box::new(|| false));
+            turn.time.lock().computed = computed;
+            (Arc::new(turn), computed)
+        });
+        let turns: Vec<(Arc<Turn>, Duration)> = turns.collect();
+        for (turn, computed) in &turns {
+            state.enter(&turn.user);
+            state.waiting.push(Waiting {
+                turn: turn.clone(),
+                thread: std::thread::current(),
+                computed: *computed,
+            });
+        }
+        let next = |_| {
+            let before = state.waiting.len();
+            state.grant_next();
+            assert_eq!(state.waiting.len() + 1, before);
+            let taken = |(turn, _): &(Arc<Turn>, _)| !state.waits(turn);
+            let taken: Vec<bool> = turns.iter().map(taken).collect();
+            taken
+        };
+        let mut known = vec![false; turns.len()];
+        let mut order = Vec::new();
+        for taken in (0..turns.len()).map(next) {
+            order.extend((0..taken.len()).find(|place| taken[*place] && !known[*place]));
+            known = taken;
+        }
+        order
+    }
+
+    #[test]
+    fn users_take_turns_and_short_jobs_overtake_every_other_time() {
+        let many = [("a", 0), ("a", 0), ("a", 0), ("b", 0)];
+        assert_eq!(turns_of(&many), [0, 3, 1, 2]);
+        let long = [("a", 9), ("a", 8), ("a", 7), ("a", 0)];
+        assert_eq!(turns_of(&long), [0, 3, 1, 2]);
+    }
+}

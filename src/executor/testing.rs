@@ -1,0 +1,153 @@
+//! Queries and tables for tests.
+
+#![allow(clippy::unwrap_used)] // It is only compiled for tests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use parking_lot::Mutex;
+use pyql_catalog::actor::Actor;
+use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
+use pyql_expression::context::{Context, FOLDING_UNITS, RandomState, Variables};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve;
+use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::settings::Settings;
+use pyql_types::{Numeric, Type, Value};
+
+struct NoVariables;
+
+impl Variables for NoVariables {
+    fn get(&self, _: &str) -> Option<String> {
+        None
+    }
+}
+
+pub fn context() -> Arc<Context> {
+    context_of(Arc::new(Schema::empty()))
+}
+
+pub fn context_of(schema: Arc<Schema>) -> Arc<Context> {
+    Arc::new(Context {
+        settings: Arc::new(Settings::default()),
+        transaction_time: 0,
+        statement_time: 0,
+        actor: Actor::system(),
+        database: "d".into(),
+        database_oid: 0,
+        schema,
+        system: Arc::new(Schema::empty()),
+        catalog: Arc::default(),
+        random: Mutex::new(RandomState(1)),
+        sequences: None,
+        variables: Arc::new(NoVariables),
+        effects: None,
+        calling: Default::default(),
+        limits: Arc::default(),
+        folding_units: AtomicUsize::new(FOLDING_UNITS),
+        clock_read: AtomicBool::new(false),
+    })
+}
+
+pub fn table() -> Arc<Table> {
+    let columns = [
+        ("id", Type::Int4),
+        ("na\"me", Type::Text),
+        ("n", Type::NUMERIC),
+    ];
+    table_of(16384, "t", &columns)
+}
+
+/// A table whose first column is the primary key.
+pub fn table_of(id: u32, name: &str, columns: &[(&str, Type)]) -> Arc<Table> {
+    let column = |(number, (name, ty)): (u16, &(&str, Type))| Column {
+        not_null: number == 1,
+        ..Column::new(ColumnId(number), *name, ty.clone())
+    };
+    Arc::new(Table {
+        id: TableId(id),
+        namespace: Namespace::Public,
+        name: name.to_owned(),
+        columns: (1..).zip(columns).map(column).collect(),
+        next_column: columns.len() as u16 + 1,
+        key: PrimaryKey::Declared {
+            id: ObjectId(id + 1),
+            name: format!("{name}_pkey"),
+            columns: vec![ColumnId(1)],
+            include: Vec::new(),
+        },
+        indexes: Vec::new(),
+        foreign_keys: Vec::new(),
+        checks: Vec::new(),
+    })
+}
+
+pub const T: RelationId = RelationId(0);
+
+pub fn id() -> Expression {
+    Expression::column(T, 0, Type::Int4)
+}
+
+pub fn name() -> Expression {
+    Expression::column(T, 1, Type::Text)
+}
+
+pub fn number() -> Expression {
+    Expression::column(T, 2, Type::NUMERIC)
+}
+
+pub fn int(value: i64) -> Expression {
+    Expression::constant(Value::Int(value), Type::Int4)
+}
+
+pub fn decimal(text: &str) -> Expression {
+    Expression::constant(Value::Numeric(Numeric::parse(text).unwrap()), Type::NUMERIC)
+}
+
+pub fn operate(symbol: &str, left: Expression, right: Expression) -> Expression {
+    let types = [left.ty.clone(), right.ty.clone()];
+    let resolved = resolve::operator(symbol, &types).unwrap();
+    Expression {
+        kind: ExpressionKind::Call {
+            function: resolved.function,
+            arguments: vec![left, right],
+        },
+        ty: resolved.result,
+    }
+}
+
+pub fn select(projection: Vec<Expression>) -> Select {
+    let alias = "t".to_owned();
+    Select {
+        distinct: Distinct::No,
+        projection,
+        from: vec![From::Table {
+            relation: T,
+            table: table(),
+            alias,
+        }],
+        filter: None,
+        group_by: Vec::new(),
+        grouped: false,
+        having: None,
+    }
+}
+
+pub fn query(select: Select) -> Query {
+    let column = |expression: &Expression| OutputColumn {
+        name: "?column?".to_owned(),
+        ty: expression.ty.clone(),
+        origin: None,
+        domain: None,
+    };
+    Query {
+        with: Vec::new(),
+        columns: select.projection.iter().map(column).collect(),
+        body: Body::Select(Box::new(select)),
+        order_by: Vec::new(),
+        limit: None,
+        offset: None,
+        locks: Vec::new(),
+    }
+}

@@ -1,0 +1,131 @@
+//! Makes definitions for the engines whose databases do not print them as PostgreSQL does.
+
+use pyql_catalog::schema::Action;
+use pyql_types::Type;
+use pyql_types::name::{public, quote};
+
+use super::{Constraint, ConstraintKind, Identity, Index, Sequence};
+
+impl Constraint {
+    /// A primary key or a unique constraint.
+    pub fn key(kind: ConstraintKind, columns: Vec<String>) -> Constraint {
+        let words = match kind {
+            ConstraintKind::PrimaryKey => "PRIMARY KEY",
+            _ => "UNIQUE",
+        };
+        Constraint {
+            name: None,
+            kind,
+            definition: format!("{words} ({})", quoted(&columns)),
+            columns,
+        }
+    }
+
+    pub fn check(condition: &str) -> Constraint {
+        Constraint {
+            name: None,
+            kind: ConstraintKind::Check,
+            columns: Vec::new(),
+            definition: format!("CHECK ({condition})"),
+        }
+    }
+
+    /// The actions are words such as `SET NULL`.
+    pub fn foreign_key(
+        columns: Vec<String>,
+        (parent, parent_columns): (String, Vec<String>),
+        on_delete: &str,
+        on_update: &str,
+    ) -> Constraint {
+        Constraint {
+            name: None,
+            definition: format!(
+                "FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {on_delete} ON UPDATE {on_update}",
+                quoted(&columns),
+                public(&parent),
+                quoted(&parent_columns),
+            ),
+            columns,
+            kind: ConstraintKind::ForeignKey {
+                parent,
+                parent_columns,
+                on_delete: action(on_delete),
+                on_update: action(on_update),
+            },
+        }
+    }
+}
+
+impl Index {
+    /// An index over these expressions, each with whether it descends.
+    pub fn over(
+        table: &str,
+        name: String,
+        unique: bool,
+        parts: impl Iterator<Item = (String, bool)>,
+    ) -> Index {
+        let parts = parts.map(|(part, descends)| if descends { part + " DESC" } else { part });
+        let definition = format!(
+            "CREATE {}INDEX {} ON {} ({})",
+            if unique { "UNIQUE " } else { "" },
+            quote(&name),
+            public(table),
+            parts.collect::<Vec<_>>().join(", ")
+        );
+        Index {
+            name,
+            unique,
+            columns: None,
+            definition,
+        }
+    }
+}
+
+impl Identity {
+    /// Numbers a column from 1, or after `last`, unless a statement gives a value.
+    pub fn counting(
+        name: String,
+        (table, column): (&str, &str),
+        ty: Type,
+        last: Option<i64>,
+    ) -> Identity {
+        let max = match ty {
+            Type::Int2 => i16::MAX.into(),
+            Type::Int4 => i32::MAX.into(),
+            _ => i64::MAX,
+        };
+        let last = last.filter(|last| *last > 0);
+        let sequence = Sequence {
+            name,
+            ty,
+            start: 1,
+            increment: 1,
+            min: 1,
+            max,
+            cycle: false,
+            last: last.unwrap_or(1).min(max),
+            called: last.is_some(),
+            owner: Some((table.to_owned(), column.to_owned())),
+        };
+        Identity {
+            always: false,
+            sequence,
+        }
+    }
+}
+
+/// Quoted names, separated by commas.
+fn quoted(names: &[String]) -> String {
+    let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
+    names.join(", ")
+}
+
+fn action(words: &str) -> Action {
+    match words {
+        "RESTRICT" => Action::Restrict,
+        "CASCADE" => Action::Cascade,
+        "SET NULL" => Action::SetNull,
+        "SET DEFAULT" => Action::SetDefault,
+        _ => Action::NoAction,
+    }
+}

@@ -1,0 +1,235 @@
+//! Built-in functions and operators as the catalogs and the reg types show them.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_types::Type;
+
+use super::string::quote_identifier;
+use super::{Function, Parameter, Returns, names, oids, registry, type_names};
+use crate::context::Context;
+use crate::procedure::Procedure;
+
+const CITEXT: &str = "citext";
+
+/// The oids of the types that a function takes and returns.
+pub struct Types {
+    /// That of a variadic parameter is an array type.
+    pub arguments: Vec<u32>,
+    /// That of a single variadic argument.
+    pub variadic: Option<u32>,
+    pub result: u32,
+}
+
+impl Types {
+    pub fn of(function: &Function, schema: &Schema) -> Types {
+        let parameter = |it: &Parameter| match it {
+            Parameter::Of(ty) => ty.oid(),
+            Parameter::Citext => {
+                let namespace = schema.namespace_of(Some(CITEXT));
+                let found = namespace.and_then(|it| schema.user_type_named(it, CITEXT));
+                found.map_or(0, |it| it.defined.oid)
+            }
+            other => type_oid(&other.to_string()),
+        };
+        let mut arguments: Vec<u32> = function.arguments.iter().map(parameter).collect();
+        let variadic = arguments.last().copied().filter(|_| function.variadic);
+        if let (Some(last), Some(ty)) = (arguments.last_mut(), variadic.and_then(Type::from_oid)) {
+            *last = ty.element().array_oid();
+        }
+        let variadic = variadic.or_else(|| {
+            let spread =
+                registry::named(function.name).find(|other| registry::spreads_operator(other))?;
+            spread.arguments.last().map(parameter)
+        });
+        let result = match (&function.result, function.arguments.first()) {
+            (Returns::Of(ty), _) => ty.oid(),
+            (Returns::Columns(columns), _) => Returns::row_type(columns).oid(),
+            (Returns::Element, Some(it @ (Parameter::Citext | Parameter::AnyEnum))) => {
+                parameter(it)
+            }
+            (Returns::Element, _) => parameter(&Parameter::AnyElement),
+            (Returns::Array, _) => parameter(&Parameter::AnyArray),
+            (Returns::Range, _) => parameter(&Parameter::AnyRange),
+            (Returns::Multirange, _) => parameter(&Parameter::AnyMultirange),
+            (Returns::Compatible, _) => parameter(&Parameter::Compatible),
+            (Returns::CompatibleArray, _) => parameter(&Parameter::CompatibleArray),
+        };
+        Types {
+            arguments,
+            variadic,
+            result,
+        }
+    }
+
+    /// Those of a function that exists only by name.
+    pub fn of_support(function: &oids::TypeFunction) -> Types {
+        Types {
+            arguments: function.arguments.iter().copied().map(type_oid).collect(),
+            variadic: None,
+            result: type_oid(function.result),
+        }
+    }
+
+    fn with_oid(oid: i64, schema: &Schema) -> Option<Types> {
+        let named = || oids::support().iter().find(|it| i64::from(it.oid) == oid);
+        let implemented = oids::function(oid).map(|it| Types::of(&it, schema));
+        implemented.or_else(|| named().map(Types::of_support))
+    }
+
+    /// The left and the right operand of an operator; 0 if there is none.
+    pub fn operands(&self) -> [u32; 2] {
+        match self.arguments[..] {
+            [left, right] => [left, right],
+            [right] => [0, right],
+            _ => [0, 0],
+        }
+    }
+}
+
+/// The oid of a built-in type by its name in a signature; 0 if there is none.
+pub fn type_oid(name: &str) -> u32 {
+    let plain = || Type::named(name.trim_matches('"')).map(|it| it.oid());
+    let found = names::pseudo_type_oid(name).or_else(plain);
+    found.unwrap_or_else(|| names::type_oid(name).unwrap_or(0))
+}
+
+fn type_list(oids: &[u32], context: &Context) -> Vec<String> {
+    let name = |oid: &u32| match oid {
+        0 => "NONE".to_owned(),
+        _ => type_names::of_oid((*oid).into(), context),
+    };
+    oids.iter().map(name).collect()
+}
+
+/// The parameters of a function as `pg_get_function_arguments` prints them.
+pub(super) fn arguments(oid: i64, context: &Context) -> Option<String> {
+    let types = Types::with_oid(oid, &context.schema)?;
+    let mut shown = type_list(&types.arguments, context);
+    if let (Some(last), Some(_)) = (shown.last_mut(), types.variadic) {
+        last.insert_str(0, "VARIADIC ");
+    }
+    // The last parameter of an ordered-set aggregate is that of WITHIN GROUP.
+    if oids::function(oid).is_some_and(|it| it.is_ordered_set()) {
+        let key = shown.pop()?;
+        return Some(
+            format!("{} ORDER BY {key}", shown.join(", "))
+                .trim_start()
+                .to_owned(),
+        );
+    }
+    Some(shown.join(", "))
+}
+
+/// The result of a function as `pg_get_function_result` prints it.
+pub(super) fn result(oid: i64, context: &Context) -> Option<String> {
+    let (function, types) = (oids::function(oid), Types::with_oid(oid, &context.schema)?);
+    let name = type_names::of_oid(types.result.into(), context);
+    Some(match function.map(|it| (it.is_set(), &it.0.result)) {
+        Some((_, Returns::Columns(columns))) if columns.len() > 1 => {
+            let columns = columns.iter().map(|(name, ty)| format!("{name} {ty}"));
+            format!("TABLE({})", columns.collect::<Vec<_>>().join(", "))
+        }
+        Some((true, _)) => format!("SETOF {name}"),
+        _ => name,
+    })
+}
+
+/// A function or procedure as regprocedure prints it.
+pub fn function_name(oid: i64, context: &Context) -> Option<String> {
+    let mut procedures = Procedure::ALL.into_iter();
+    let (name, arguments) = match procedures.find(|it| i64::from(it.oid()) == oid) {
+        Some(it) => (
+            names::full_name(Namespace::Pyql, it.name()),
+            it.parameters().iter().map(|it| it.ty.oid()).collect(),
+        ),
+        None => {
+            let extension = oids::function(oid).and_then(|it| it.extension);
+            let name = quote_identifier(oids::name(u32::try_from(oid).ok()?)?);
+            (
+                names::extension_prefix(extension, context) + &name,
+                Types::with_oid(oid, &context.schema)?.arguments,
+            )
+        }
+    };
+    Some(format!(
+        "{name}({})",
+        type_list(&arguments, context).join(",")
+    ))
+}
+
+/// An operator as regoperator prints it.
+pub fn operator_name(oid: i64, context: &Context) -> Option<String> {
+    let function = oids::operator_function(oid)?;
+    let operands = Types::of(&function, &context.schema).operands();
+    Some(format!(
+        "{}{}({})",
+        names::extension_prefix(function.extension, context),
+        function.operator?,
+        type_list(&operands, context).join(",")
+    ))
+}
+
+/// The oid of the function that a regprocedure literal names.
+pub fn function_oid(text: &str, context: &Context) -> Result<u32> {
+    if let Some(oid) = number(text) {
+        return Ok(oid);
+    }
+    let (name, types) = split_signature(text, context)?;
+    let mut path = names::split_name(name)?;
+    let (name, schema) = (path.pop().unwrap_or_default(), path.pop());
+    let found = oids::named(&name).into_iter().find(|oid| {
+        let oid = i64::from(*oid);
+        let extension = oids::function(oid).and_then(|it| it.extension);
+        is_found(extension, schema.as_deref(), context)
+            && Types::with_oid(oid, &context.schema).is_some_and(|it| it.arguments == types)
+    });
+    found.ok_or_else(|| names::unknown_function(text))
+}
+
+/// The oid of the operator that a regoperator literal names.
+pub fn operator_oid(text: &str, context: &Context) -> Result<u32> {
+    if let Some(oid) = number(text) {
+        return Ok(oid);
+    }
+    let (name, types) = split_signature(text, context)?;
+    let (schema, symbol) = match name.rsplit_once('.') {
+        Some((schema, symbol)) => (names::split_name(schema)?.pop(), symbol),
+        None => (None, name),
+    };
+    let found = registry::operators(symbol.trim()).find(|it| {
+        is_found(it.extension, schema.as_deref(), context)
+            && Types::of(it, &context.schema).operands() == types[..]
+    });
+    found.map(|it| oids::operator(&it)).ok_or_else(|| {
+        let message = format!("operator does not exist: {text}");
+        Error::new(SqlState::UNDEFINED_FUNCTION, message)
+    })
+}
+
+fn number(text: &str) -> Option<u32> {
+    (text == "-").then_some(0).or(text.trim().parse().ok())
+}
+
+/// Whether a member of an extension is found in this schema, or without one in the search path.
+fn is_found(extension: Option<&str>, schema: Option<&str>, context: &Context) -> bool {
+    let own = context.schema.namespace_of(extension);
+    own.is_some_and(|own| match schema {
+        Some(name) => own.is_named(name),
+        None => names::searched(context).contains(&own),
+    })
+}
+
+/// Splits `name(type, …)`. The type NONE is 0.
+fn split_signature<'a>(text: &'a str, context: &Context) -> Result<(&'a str, Vec<u32>)> {
+    let call = text.trim().strip_suffix(')');
+    let Some((name, types)) = call.and_then(|it| it.split_once('(')) else {
+        let message = "expected a left parenthesis";
+        return Err(Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message));
+    };
+    let types = types.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let oid = |name: &str| match name.eq_ignore_ascii_case("none") {
+        true => Ok(0),
+        false => type_names::oid(name, context),
+    };
+    Ok((name, types.map(oid).collect::<Result<_>>()?))
+}

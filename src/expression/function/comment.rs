@@ -1,0 +1,117 @@
+//! obj_description and similar functions, which return the text of COMMENT ON.
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::{CommentTarget, Namespace};
+use pyql_types::Value;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::arguments::{int, text};
+use super::definition::{Definition, scalar};
+use super::{Call, names};
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("obj_description", "oid -> text", |call, a| {
+        const CATALOGS: [&str; 6] = [
+            "pg_class",
+            "pg_type",
+            "pg_constraint",
+            "pg_namespace",
+            "pg_proc",
+            "pg_trigger",
+        ];
+        let mut found = CATALOGS
+            .iter()
+            .map(|catalog| described(call, &a[0], catalog));
+        let found = found.find(|found| !matches!(found, Ok(Value::Null)));
+        found.unwrap_or(Ok(Value::Null))
+    })
+    .stable(),
+    scalar("obj_description", "oid name -> text", |call, a| {
+        described(call, &a[0], text(&a[1])?)
+    })
+    .stable(),
+    scalar(
+        "shobj_description",
+        "oid name -> text",
+        |call, a| match &**text(&a[1])? {
+            "pg_database" if int(&a[0])? == i64::from(call.context.database_oid) => {
+                Ok(comment(call, CommentTarget::Database))
+            }
+            _ => Ok(Value::Null),
+        },
+    )
+    .stable(),
+    scalar("col_description", "oid int4 -> text", |call, a| {
+        let (table, column) = (u32::try_from(int(&a[0])?), u16::try_from(int(&a[1])?));
+        Ok(match (table, column) {
+            (Ok(table), Ok(column)) => comment(
+                call,
+                CommentTarget::Column(TableId(table), ColumnId(column)),
+            ),
+            _ => Value::Null,
+        })
+    })
+    .stable(),
+]];
+
+fn comment(call: &Call<'_>, on: CommentTarget) -> Value {
+    let found = call.context.schema.comments.get(&on);
+    found.map_or(Value::Null, |text| Value::text(text.as_str()))
+}
+
+fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
+    let Ok(oid) = u32::try_from(int(oid)?) else {
+        return Ok(Value::Null);
+    };
+    Ok(match catalog {
+        "pg_class" => comment(call, CommentTarget::Relation(ObjectId(oid))),
+        "pg_extension" => {
+            let found = call
+                .context
+                .schema
+                .all_extensions()
+                .find(|(_, it)| it.id.0 == oid);
+            found
+                .and_then(|(_, it)| it.comment)
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_proc" => {
+            let routine = call.context.schema.routines.get(&ObjectId(oid));
+            routine
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_trigger" => {
+            let found = call
+                .context
+                .schema
+                .all_triggers()
+                .find(|(_, it)| it.id.0 == oid);
+            found
+                .and_then(|(_, it)| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_policy" => {
+            let mut policies = call
+                .context
+                .schema
+                .rights
+                .values()
+                .flat_map(|it| &it.policies);
+            let found = policies.find(|it| it.id.0 == oid);
+            found
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
+        "pg_type" => comment(call, CommentTarget::Type(ObjectId(oid))),
+        "pg_constraint" => comment(call, CommentTarget::Constraint(ObjectId(oid))),
+        "pg_namespace" if oid != Namespace::Public.oid() => {
+            comment(call, CommentTarget::Namespace(oid))
+        }
+        "pg_namespace" => match comment(call, CommentTarget::Schema) {
+            Value::Null => Value::text(names::PUBLIC_COMMENT),
+            said => said,
+        },
+        _ => Value::Null,
+    })
+}

@@ -1,0 +1,133 @@
+//! The extension pgcrypto: hashes, HMAC and random bytes.
+//!
+//! Not handled: ciphers and PGP.
+
+use hmac::Hmac;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
+use pyql_types::Value;
+use sha2::{Sha224, Sha256, Sha384, Sha512};
+
+use super::Call;
+use super::arguments::{bytes, int, text};
+use super::definition::{Definition, scalar};
+use super::digest::CHUNK_BYTES;
+
+pub(super) const TABLE: &[Definition] = &[
+    scalar("digest", "text text -> bytea", digest),
+    scalar("digest", "bytea text -> bytea", digest),
+    scalar("hmac", "text text text -> bytea", keyed),
+    scalar("hmac", "bytea bytea text -> bytea", keyed),
+    scalar("gen_random_bytes", "int4 -> bytea", random_bytes).volatile(),
+    // Its `gen_random_uuid`, which the built-in function hides unless it is qualified.
+    scalar("pyql_random_uuid", "-> uuid", super::digest::random_uuid).volatile(),
+];
+
+/// The most bytes that one call draws, as in PostgreSQL.
+const RANDOM_BYTES_MAX: i64 = 1024;
+
+fn random_bytes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let count @ 1..=RANDOM_BYTES_MAX = int(&arguments[0])? else {
+        return Err(Error::new(
+            SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION,
+            "Length not in range",
+        ));
+    };
+    let mut bytes = vec![0; count as usize];
+    call.effects()?.random_bytes(&mut bytes);
+    Ok(Value::Bytes(bytes.into()))
+}
+
+fn digest(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let hashed = hash(text(&arguments[1])?, data(&arguments[0])?)?;
+    Ok(Value::Bytes(hashed.into()))
+}
+
+/// Hashes a message with the algorithm of this name.
+pub(super) fn hash(algorithm: &str, message: &[u8]) -> Result<Vec<u8>> {
+    fn sha<D: sha2::Digest>(message: &[u8]) -> Result<Vec<u8>> {
+        Ok(fed(D::new(), message, |it, part| it.update(part))?
+            .finalize()
+            .to_vec())
+    }
+    spend(algorithm.len())?;
+    match algorithm.to_ascii_lowercase().as_str() {
+        "md5" => {
+            use md5::Digest;
+            Ok(fed(md5::Md5::new(), message, |it, part| it.update(part))?
+                .finalize()
+                .to_vec())
+        }
+        "sha1" => {
+            use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY as SHA1};
+            Ok(fed(Context::new(&SHA1), message, Context::update)?
+                .finish()
+                .as_ref()
+                .to_vec())
+        }
+        "sha224" => sha::<Sha224>(message),
+        "sha256" => sha::<Sha256>(message),
+        "sha384" => sha::<Sha384>(message),
+        "sha512" => sha::<Sha512>(message),
+        _ => Err(unknown_algorithm(algorithm)),
+    }
+}
+
+fn keyed(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    const ANY_LENGTH: &str = "HMAC takes keys of any length";
+    fn sha<M: hmac::Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Result<Vec<u8>> {
+        let state = <M as hmac::Mac>::new_from_slice(key).expect(ANY_LENGTH);
+        Ok(fed(state, message, M::update)?
+            .finalize()
+            .into_bytes()
+            .to_vec())
+    }
+    let (message, key) = (data(&arguments[0])?, data(&arguments[1])?);
+    let algorithm = text(&arguments[2])?;
+    spend(key.len() + algorithm.len())?;
+    let code = match algorithm.to_ascii_lowercase().as_str() {
+        "md5" => {
+            use hmac_013::{Hmac, KeyInit, Mac};
+            let state = Hmac::<md5::Md5>::new_from_slice(key).expect(ANY_LENGTH);
+            fed(state, message, Mac::update)?
+                .finalize()
+                .into_bytes()
+                .to_vec()
+        }
+        "sha1" => {
+            use ring::hmac::{Context, HMAC_SHA1_FOR_LEGACY_USE_ONLY as SHA1, Key};
+            let state = Context::with_key(&Key::new(SHA1, key));
+            fed(state, message, Context::update)?
+                .sign()
+                .as_ref()
+                .to_vec()
+        }
+        "sha224" => sha::<Hmac<Sha224>>(key, message)?,
+        "sha256" => sha::<Hmac<Sha256>>(key, message)?,
+        "sha384" => sha::<Hmac<Sha384>>(key, message)?,
+        "sha512" => sha::<Hmac<Sha512>>(key, message)?,
+        _ => return Err(unknown_algorithm(algorithm)),
+    };
+    Ok(Value::Bytes(code.into()))
+}
+
+/// Passes a message to a hash in parts, between which the statement can be cancelled.
+fn fed<S>(mut state: S, message: &[u8], update: impl Fn(&mut S, &[u8])) -> Result<S> {
+    for part in message.chunks(CHUNK_BYTES) {
+        spend(part.len())?;
+        update(&mut state, part);
+    }
+    Ok(state)
+}
+
+fn data(value: &Value) -> Result<&[u8]> {
+    match value {
+        Value::Text(text) => Ok(text.as_bytes()),
+        other => Ok(bytes(other)?),
+    }
+}
+
+fn unknown_algorithm(name: &str) -> Error {
+    let message = format!("Cannot use \"{name}\": No such hash algorithm");
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}

@@ -1,0 +1,598 @@
+//! Functions that return the definitions of objects as SQL: pg_get_expr,
+//! pg_get_indexdef, pg_get_constraintdef and others.
+
+use std::ops::Range;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::index_method::{ChosenClass, IndexMethod, Parameters};
+use pyql_catalog::properties::Collation;
+use pyql_catalog::schema::{
+    Action, Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table,
+};
+use pyql_types::Value;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::arguments::{boolean, int, text};
+use super::definition::{Definition, scalar};
+use super::partition_text::bound_text;
+use super::string::{quote_identifier, quote_literal};
+use super::{Call, built_in, names, routine_text, shown};
+use crate::context::Context;
+use crate::procedure::Procedure;
+
+/// `pg_node_tree` columns already contain SQL text.
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("pg_get_expr", "text oid -> text", expression).stable(),
+    scalar("pg_get_expr", "text oid bool -> text", expression).stable(),
+    scalar("pg_get_indexdef", "oid -> text", index_definition).stable(),
+    scalar("pg_get_indexdef", "oid int4 bool -> text", index_definition).stable(),
+    scalar(
+        "pg_index_column_has_property",
+        "regclass int4 text -> bool",
+        column_property,
+    )
+    .stable(),
+    scalar(
+        "pg_index_has_property",
+        "regclass text -> bool",
+        index_property,
+    )
+    .stable(),
+    scalar("pg_indexam_has_property", "oid text -> bool", |_, a| {
+        Ok(match (int(&a[0])?, &**text(&a[1])?) {
+            (BTREE, "can_order" | "can_unique" | "can_multi_col") => Value::Bool(true),
+            (BTREE, "can_exclude" | "can_include") => Value::Bool(false),
+            _ => Value::Null,
+        })
+    })
+    .stable(),
+    scalar("pg_get_constraintdef", "oid -> text", constraint_definition).stable(),
+    scalar(
+        "pg_get_constraintdef",
+        "oid bool -> text",
+        constraint_definition,
+    )
+    .stable(),
+    scalar(
+        "pg_get_serial_sequence",
+        "text text -> text",
+        serial_sequence,
+    )
+    .stable(),
+    scalar("pg_get_statisticsobjdef_columns", "oid -> text", |_, _| {
+        Ok(Value::Null)
+    })
+    .stable(),
+    scalar("pg_get_function_result", "oid -> text", |call, a| {
+        if let Some(routine) = call.context.schema.routine_with(int(&a[0])?) {
+            return Ok(routine_text::result(routine, call.context).map_or(Value::Null, Value::text));
+        }
+        Ok(built_in::result(int(&a[0])?, call.context).map_or(Value::Null, Value::text))
+    })
+    .stable(),
+    scalar("pg_get_function_arguments", "oid -> text", |call, a| {
+        arguments(call, &a[0], true)
+    })
+    .stable(),
+    scalar(
+        "pg_get_function_identity_arguments",
+        "oid -> text",
+        |call, a| arguments(call, &a[0], false),
+    )
+    .stable(),
+    scalar("pg_get_function_sqlbody", "oid -> text", |_, _| {
+        Ok(Value::Null)
+    })
+    .stable(),
+]];
+
+fn expression(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (stored, oid) = (text(&arguments[0])?, int(&arguments[1])?);
+    let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
+    if let Some(condition) = shown::policy_condition(stored, call.context, is_pretty) {
+        return Ok(Value::text(condition));
+    }
+    let id = TableId(u32::try_from(oid).unwrap_or_default());
+    if (stored.starts_with("FOR VALUES ") || &**stored == "DEFAULT")
+        && let Some(bound) = bound_text(&call.context.schema, id, call.io())
+    {
+        return Ok(Value::text(bound));
+    }
+    let mut schemas = schemas(call).into_iter();
+    let table = schemas.find_map(|schema| schema.tables.get(&id));
+    let table = table.map(|table| &**table);
+    let shown = shown::expression(stored, table, call.context, is_pretty);
+    Ok(Value::text(shown.text))
+}
+
+/// Finds the names in the constants of a stored text that end with a cast, such as `'::regclass`
+/// in `nextval('t_id_seq'::regclass)`.
+pub fn names_before(stored: &str, cast: &str) -> Vec<Range<usize>> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    if !stored.contains(cast) {
+        return found;
+    }
+    // Identifiers and other strings may look like such a constant.
+    while let Some(start) = stored[at..].find(['\'', '"']).map(|it| at + it + 1) {
+        let (quote, mut end) = (&stored[start - 1..start], start);
+        loop {
+            let Some(length) = stored[end..].find(quote) else {
+                return found;
+            };
+            end += length;
+            // A quote within is doubled.
+            if !stored[end + 1..].starts_with(quote) {
+                break;
+            }
+            end += 2;
+        }
+        found.extend(stored[end..].starts_with(cast).then_some(start..end));
+        at = end + 1;
+    }
+    found
+}
+
+/// `pg_am.oid` of B-tree.
+const BTREE: i64 = 403;
+
+/// Returns a property of an index column, as for any B-tree.
+fn column_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let found = find_index(call.context, int(&arguments[0])?, false);
+    let place = usize::try_from(int(&arguments[1])? - 1);
+    let columns = found.as_ref().map(|index| index.columns.as_slice());
+    let Some((_, order)) = columns.zip(place.ok()).and_then(|(all, at)| all.get(at)) else {
+        return Ok(Value::Null);
+    };
+    let descends = order.contains("DESC");
+    let nulls_first = match descends {
+        true => !order.contains("NULLS LAST"),
+        false => order.contains("NULLS FIRST"),
+    };
+    Ok(match &**text(&arguments[2])? {
+        "asc" => Value::Bool(!descends),
+        "desc" => Value::Bool(descends),
+        "nulls_first" => Value::Bool(nulls_first),
+        "nulls_last" => Value::Bool(!nulls_first),
+        "orderable" | "returnable" | "search_array" | "search_nulls" => Value::Bool(true),
+        "distance_orderable" => Value::Bool(false),
+        _ => Value::Null,
+    })
+}
+
+fn index_property(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let found = find_index(call.context, int(&arguments[0])?, false);
+    let known = ["clusterable", "index_scan", "bitmap_scan", "backward_scan"];
+    let name = &**text(&arguments[1])?;
+    Ok(match found.is_some() && known.contains(&name) {
+        true => Value::Bool(true),
+        false => Value::Null,
+    })
+}
+
+/// Returns the types of a function's arguments as text, or the parameters of a
+/// procedure.
+fn arguments(call: &Call<'_>, oid: &Value, with_defaults: bool) -> Result<Value> {
+    if let Some(routine) = call.context.schema.routine_with(int(oid)?) {
+        return Ok(Value::text(routine_text::parameters(
+            routine,
+            with_defaults,
+            call.context,
+        )));
+    }
+    let (oid, mut procedures) = (int(oid)?, Procedure::ALL.into_iter());
+    let shown = match procedures.find(|it| i64::from(it.oid()) == oid) {
+        Some(procedure) => Some(procedure.shown_parameters(with_defaults)),
+        None => built_in::arguments(oid, call.context),
+    };
+    Ok(shown.map_or(Value::Null, Value::text))
+}
+
+/// Returns `CREATE INDEX` for an index or primary key.
+pub fn index(context: &Context, id: ObjectId) -> Option<String> {
+    find_index(context, id.0.into(), false).map(|index| index.definition(false))
+}
+
+/// Returns the definition of a table's constraint, as after ADD CONSTRAINT and its
+/// name.
+pub fn constraint(context: &Context, table: &Table, id: ObjectId) -> Option<String> {
+    constraint_of(context, table, id.0.into(), false)
+}
+
+/// Returns the default of a column, as after SET DEFAULT.
+pub fn default(context: &Context, column: &Column) -> Option<String> {
+    let stored = column.default.as_ref()?;
+    Some(shown::expression(stored, None, context, false).text)
+}
+
+/// How the default of a column that draws from a sequence begins, as shown to a
+/// session that finds the sequence by its name.
+pub fn next_value(sequence: &pyql_catalog::schema::Sequence) -> String {
+    let name = names::stored_name(sequence.namespace, &sequence.name).replace('\'', "''");
+    format!("nextval('{name}'")
+}
+
+fn schemas<'a>(call: &Call<'a>) -> [&'a Schema; 2] {
+    [&call.context.schema, &call.context.system]
+}
+
+/// An index or primary key, with the data needed to print it.
+struct Shown<'a> {
+    table: &'a Table,
+    is_partitioned: bool,
+    name: &'a str,
+    unique: bool,
+    nulls_not_distinct: bool,
+    columns: Vec<(String, &'static str)>,
+    include: &'a [ColumnId],
+    predicate: Option<String>,
+    method: IndexMethod,
+    /// What follows each column for its collation and operator class. May be empty.
+    classes: Vec<String>,
+    parameters: Parameters,
+}
+
+fn column_name(table: &Table, id: ColumnId) -> String {
+    let column = table.column(id);
+    column.map_or_else(|| "?".to_owned(), |column| quote_identifier(&column.name))
+}
+
+fn names_of(table: &Table, ids: &[ColumnId]) -> String {
+    let names: Vec<String> = ids.iter().map(|id| column_name(table, *id)).collect();
+    names.join(", ")
+}
+
+/// Finds an index by its oid. `is_pretty` selects how its expressions are
+/// printed.
+fn find_index(context: &Context, oid: i64, is_pretty: bool) -> Option<Shown<'_>> {
+    let id = ObjectId(u32::try_from(oid).ok()?);
+    let mut tables = context
+        .schemas()
+        .into_iter()
+        .flat_map(|schema| schema.tables.values());
+    tables.find_map(|table| {
+        if let PrimaryKey::Declared {
+            id: key,
+            name,
+            columns,
+            include,
+        } = &table.key
+            && *key == id
+        {
+            return Some(Shown {
+                table,
+                is_partitioned: context.schema.is_partitioned(table.id),
+                name,
+                unique: true,
+                nulls_not_distinct: false,
+                columns: columns
+                    .iter()
+                    .map(|c| (column_name(table, *c), ""))
+                    .collect(),
+                include,
+                predicate: None,
+                method: IndexMethod::Btree,
+                classes: Vec::new(),
+                parameters: context.schema.relation_properties(id.0).parameters,
+            });
+        }
+        let index = table.indexes.iter().find(|index| index.id == id)?;
+        Some(show(table, index, context, is_pretty))
+    })
+}
+
+fn show<'a>(table: &'a Table, index: &'a Index, context: &Context, is_pretty: bool) -> Shown<'a> {
+    let printed = |text: &str| shown::expression(text, Some(table), context, is_pretty);
+    let columns = index.columns.iter().map(|column| {
+        let key = match &column.key {
+            IndexKey::Column(id) => column_name(table, *id),
+            IndexKey::Expression(text, _) => match printed(text) {
+                shown if shown.is_call => shown.text,
+                shown => format!("({})", shown.text),
+            },
+        };
+        let order = match (column.descending, column.nulls_first) {
+            (false, false) => "",
+            (false, true) => " NULLS FIRST",
+            (true, true) => " DESC",
+            (true, false) => " DESC NULLS LAST",
+        };
+        (key, order)
+    });
+    let method = index.options.method;
+    let class = |chosen: &ChosenClass| {
+        let extension = method.class_named(&chosen.name).and_then(|it| it.extension);
+        let prefix = names::extension_prefix(extension, context);
+        format!(
+            " {prefix}{}{}",
+            chosen.name,
+            parameter_list("", &chosen.parameters)
+        )
+    };
+    let classes = index.columns.iter().enumerate().map(|(at, column)| {
+        let inherited = match column.key {
+            IndexKey::Column(id) => context.schema.column_collation(table, id),
+            IndexKey::Expression(..) => None,
+        };
+        let named = index
+            .options
+            .collations
+            .get(at)
+            .copied()
+            .flatten()
+            .filter(|it| *it != inherited.unwrap_or(Collation::Default));
+        let collate = named.map(|it| format!(" COLLATE {}", quote_identifier(it.name())));
+        let chosen = index.options.classes.get(at).and_then(Option::as_ref);
+        collate.into_iter().chain(chosen.map(class)).collect()
+    });
+    Shown {
+        method,
+        classes: classes.collect(),
+        parameters: context.schema.relation_properties(index.id.0).parameters,
+        table,
+        is_partitioned: context.schema.is_partitioned(table.id),
+        name: &index.name,
+        unique: index.unique,
+        nulls_not_distinct: index.nulls_not_distinct,
+        columns: columns.collect(),
+        include: &index.options.include,
+        predicate: index.predicate.as_ref().map(|text| printed(text).text),
+    }
+}
+
+fn index_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let is_pretty = arguments.get(2).map(boolean).transpose()?.unwrap_or(false);
+    let Some(index) = find_index(call.context, int(&arguments[0])?, is_pretty) else {
+        return Ok(Value::Null);
+    };
+    let column = match arguments.get(1) {
+        Some(column) => int(column)?,
+        None => 0,
+    };
+    if column != 0 {
+        let found = usize::try_from(column - 1)
+            .ok()
+            .and_then(|place| index.columns.get(place));
+        let included = usize::try_from(column - 1)
+            .ok()
+            .and_then(|place| index.include.get(place.checked_sub(index.columns.len())?))
+            .map(|id| column_name(index.table, *id));
+        let key = match &included {
+            Some(name) => name,
+            None => found.map_or("", |(key, _)| key.as_str()),
+        };
+        return Ok(Value::text(key));
+    }
+    let bare =
+        is_pretty && names::is_visible(index.table.namespace, &index.table.name, call.context);
+    Ok(Value::text(index.definition(bare)))
+}
+
+impl Shown<'_> {
+    /// The columns with their classes and orders.
+    fn complete_columns(&self) -> impl Iterator<Item = String> {
+        self.columns.iter().enumerate().map(|(at, (key, order))| {
+            let class = self.classes.get(at).map_or("", String::as_str);
+            format!("{key}{class}{order}")
+        })
+    }
+
+    /// Returns the definition of an exclusion constraint.
+    fn exclusion(&self, index: &Index, context: &Context) -> String {
+        let operators = index.operators(self.table);
+        let parts = self
+            .complete_columns()
+            .zip(operators)
+            .map(|(column, (symbol, ty))| {
+                // The types of extensions have the names of these, and bring their operators.
+                let extension = ty.is_of_extension().then(|| ty.catalog_name());
+                match names::extension_prefix(extension.as_deref(), context).as_str() {
+                    "" => format!("{column} WITH {symbol}"),
+                    prefix => format!("{column} WITH OPERATOR({prefix}{symbol})"),
+                }
+            });
+        let predicate = self.predicate.as_ref().map(|it| format!(" WHERE ({it})"));
+        format!(
+            "EXCLUDE USING {} ({}){}{}{}",
+            self.method.name(),
+            parts.collect::<Vec<_>>().join(", "),
+            including(self.table, self.include),
+            parameter_list(" WITH", &self.parameters),
+            predicate.unwrap_or_default()
+        )
+    }
+
+    /// Returns CREATE INDEX. With `bare`, the table is written without its
+    /// schema.
+    fn definition(&self, bare: bool) -> String {
+        let columns: Vec<String> = self.complete_columns().collect();
+        let mut out = format!(
+            "CREATE {}INDEX {} ON {}{}{} USING {} ({})",
+            if self.unique { "UNIQUE " } else { "" },
+            quote_identifier(self.name),
+            if self.is_partitioned { "ONLY " } else { "" },
+            match bare {
+                true => String::new(),
+                false => format!("{}.", quote_identifier(self.table.namespace.name())),
+            },
+            quote_identifier(&self.table.name),
+            self.method.name(),
+            columns.join(", ")
+        );
+        out.push_str(&including(self.table, self.include));
+        if self.nulls_not_distinct {
+            out.push_str(" NULLS NOT DISTINCT");
+        }
+        out.push_str(&parameter_list(" WITH", &self.parameters));
+        if let Some(predicate) = &self.predicate {
+            out.push_str(" WHERE ");
+            out.push_str(predicate);
+        }
+        out
+    }
+}
+
+fn constraint_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let oid = int(&arguments[0])?;
+    let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
+    for domain in call.context.schema.types.values() {
+        if let Some(check) = domain.checks.iter().find(|it| i64::from(it.id.0) == oid) {
+            let shown = shown::expression(
+                &check.expression,
+                Some(&domain.value_table()),
+                call.context,
+                is_pretty,
+            );
+            let validity = if check.not_valid { " NOT VALID" } else { "" };
+            return Ok(Value::text(format!("CHECK ({}){validity}", shown.text)));
+        }
+    }
+    for schema in schemas(call) {
+        for table in schema.tables.values() {
+            if let Some(text) = constraint_of(call.context, table, oid, is_pretty) {
+                return Ok(Value::text(text));
+            }
+        }
+    }
+    Ok(Value::Null)
+}
+
+fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) -> Option<String> {
+    let is = |id: &ObjectId| i64::from(id.0) == oid;
+    if let PrimaryKey::Declared {
+        id,
+        columns,
+        include,
+        ..
+    } = &table.key
+        && is(id)
+    {
+        let (columns, include) = (names_of(table, columns), including(table, include));
+        return Some(format!("PRIMARY KEY ({columns}){include}"));
+    }
+    if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
+        let shown = shown::expression(&check.expression, Some(table), context, is_pretty);
+        return Some(format!(
+            "CHECK ({}){}",
+            shown.text,
+            validity(check.not_valid)
+        ));
+    }
+    if let Some(key) = table.foreign_keys.iter().find(|key| is(&key.id)) {
+        return Some(foreign_key(context, table, key) + validity(key.not_valid));
+    }
+    let index = table
+        .indexes
+        .iter()
+        .find(|index| is(&index.id) && index.constraint)?;
+    let shown = show(table, index, context, is_pretty);
+    let deferral = match (index.options.deferrable, index.options.initially_deferred) {
+        (_, true) => " DEFERRABLE INITIALLY DEFERRED",
+        (true, _) => " DEFERRABLE",
+        _ => "",
+    };
+    if index.is_exclusion() {
+        return Some(shown.exclusion(index, context) + deferral);
+    }
+    let columns: Vec<&str> = shown.columns.iter().map(|(key, _)| key.as_str()).collect();
+    let nulls = if index.nulls_not_distinct {
+        " NULLS NOT DISTINCT"
+    } else {
+        ""
+    };
+    let kind = match index.options.primary {
+        true => "PRIMARY KEY",
+        false => "UNIQUE",
+    };
+    Some(format!(
+        "{kind}{nulls} ({}){}{deferral}",
+        columns.join(", "),
+        including(table, &index.options.include),
+    ))
+}
+
+/// Returns ` (a='1', b=off)` after a word, or an empty text if there are no parameters.
+fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
+    let shown = |(name, value): &(String, String)| match quote_identifier(value) == *value {
+        true => format!("{}={value}", quote_identifier(name)),
+        false => format!("{}={}", quote_identifier(name), quote_literal(value)),
+    };
+    let all: Vec<String> = parameters.iter().map(shown).collect();
+    match all.is_empty() {
+        true => String::new(),
+        false => format!("{word} ({})", all.join(", ")),
+    }
+}
+
+fn validity(not_valid: bool) -> &'static str {
+    if not_valid { " NOT VALID" } else { "" }
+}
+
+/// Returns ` INCLUDE (a, b)`, or an empty text if there are no such columns.
+fn including(table: &Table, include: &[ColumnId]) -> String {
+    match include.is_empty() {
+        true => String::new(),
+        false => format!(" INCLUDE ({})", names_of(table, include)),
+    }
+}
+
+fn foreign_key(context: &Context, table: &Table, key: &ForeignKey) -> String {
+    let mut schemas = context.schemas().into_iter();
+    let parent = schemas.find_map(|schema| schema.table(key.parent));
+    let (parent_name, parent_columns) = match parent {
+        Some(parent) => (
+            names::shown_name(parent.namespace, &parent.name, context),
+            names_of(parent, &key.parent_columns),
+        ),
+        None => ("?".to_owned(), "?".to_owned()),
+    };
+    let mut out = format!(
+        "FOREIGN KEY ({}) REFERENCES {parent_name}({parent_columns})",
+        names_of(table, &key.columns)
+    );
+    if key.match_full {
+        out.push_str(" MATCH FULL");
+    }
+    for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
+        let action = match action {
+            Action::NoAction => continue,
+            Action::Restrict => "RESTRICT",
+            Action::Cascade => "CASCADE",
+            Action::SetNull => "SET NULL",
+            Action::SetDefault => "SET DEFAULT",
+        };
+        out.push_str(&format!(" ON {event} {action}"));
+    }
+    if !key.delete_columns.is_empty() {
+        out.push_str(&format!(" ({})", names_of(table, &key.delete_columns)));
+    }
+    if key.deferrable {
+        out.push_str(" DEFERRABLE");
+    }
+    if key.initially_deferred {
+        out.push_str(" INITIALLY DEFERRED");
+    }
+    out
+}
+
+fn serial_sequence(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (table_name, column_name) = (text(&arguments[0])?, text(&arguments[1])?);
+    let oid = names::relation_oid(table_name, call.context)?
+        .ok_or_else(|| names::unknown_relation(table_name))?;
+    let schema = &call.context.schema;
+    let table = schema.heading(TableId(oid));
+    let table = table.ok_or_else(|| names::unknown_relation(table_name))?;
+    let Some((_, column)) = table.column_named(column_name) else {
+        return Err(Error::new(
+            SqlState::UNDEFINED_COLUMN,
+            format!(
+                "column \"{column_name}\" of relation \"{}\" does not exist",
+                table.name
+            ),
+        ));
+    };
+    let mut sequences = schema.sequences.values();
+    let owned = sequences.find(|sequence| sequence.owner == Some((table.id, column.id)));
+    Ok(owned.map_or(Value::Null, |sequence| {
+        Value::text(names::full_name(sequence.namespace, &sequence.name))
+    }))
+}

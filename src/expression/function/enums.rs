@@ -1,0 +1,60 @@
+//! Functions of enums. Most use only the type of their argument.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_types::compare::compare;
+use pyql_types::{Type, Value};
+
+use super::Call;
+use super::array::one_dimensional;
+use super::definition::{Definition, scalar};
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("enum_first", "anyenum -> anyelement", |call, _| {
+        values(call).next().ok_or_else(|| empty(call))
+    })
+    .lenient()
+    .stable(),
+    scalar("enum_last", "anyenum -> anyelement", |call, _| {
+        values(call).next_back().ok_or_else(|| empty(call))
+    })
+    .lenient()
+    .stable(),
+    scalar("enum_range", "anyenum -> anyarray", |call, _| {
+        Ok(range(call, &Value::Null, &Value::Null))
+    })
+    .lenient()
+    .stable(),
+    scalar("enum_range", "anyenum anyenum -> anyarray", |call, a| {
+        Ok(range(call, &a[0], &a[1]))
+    })
+    .lenient()
+    .stable(),
+    scalar("enum_cmp", "anyenum anyenum -> int4", |_, a| {
+        Ok(Value::Int(compare(&a[0], &a[1]) as i64))
+    }),
+]];
+
+fn values(call: &Call<'_>) -> impl DoubleEndedIterator<Item = Value> {
+    let labels = match call.argument_type(0) {
+        Type::Defined(defined) => defined.labels(),
+        _ => &[],
+    };
+    labels.iter().map(|it| Value::Enum(Arc::clone(&it.value)))
+}
+
+/// The values between two bounds. NULL stands for the first or last one.
+fn range(call: &Call<'_>, first: &Value, last: &Value) -> Value {
+    let within =
+        |it: &Value| (first.is_null() || compare(first, it).is_le()) && compare(it, last).is_le();
+    one_dimensional(
+        call.argument_type(0).clone(),
+        values(call).filter(within).collect(),
+    )
+}
+
+fn empty(call: &Call<'_>) -> Error {
+    let message = format!("enum {} contains no values", call.argument_type(0));
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+}

@@ -1,0 +1,65 @@
+//! `hashtext`, with which programs turn names into the keys of advisory locks. It is Bob
+//! Jenkins's lookup3 with the results of PostgreSQL on little-endian machines.
+
+use pyql_base::error::Result;
+use pyql_base::limits::spend;
+use pyql_types::Value;
+
+use super::arguments::{int, text};
+use super::definition::{Definition, scalar};
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("hashtext", "text -> int4", |_, a| {
+        Ok(Value::Int(
+            (hash(text(&a[0])?.as_bytes(), 0)? as i32).into(),
+        ))
+    }),
+    scalar("hashtextextended", "text int8 -> int8", |_, a| {
+        hash(text(&a[0])?.as_bytes(), int(&a[1])?).map(Value::Int)
+    }),
+]];
+
+const INITIAL: u32 = 0x9e37_79b9 + 3_923_095;
+const BLOCK_BYTES: usize = 12;
+
+pub(super) fn hash(bytes: &[u8], seed: i64) -> Result<i64> {
+    let mut state = [INITIAL.wrapping_add(bytes.len() as u32); 3];
+    if seed != 0 {
+        state = mix(add(state, [(seed >> 32) as u32, seed as u32, 0]));
+    }
+    let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();
+    for block in blocks {
+        spend(BLOCK_BYTES)?;
+        state = mix(add(state, words(block)));
+    }
+    let [first, second, third] = words(rest);
+    state = add(state, [first, second, third << 8]);
+    for (round, bits) in [14, 11, 25, 16, 4, 14, 24].into_iter().enumerate() {
+        let (at, other) = ((round + 2) % 3, state[(round + 1) % 3]);
+        state[at] = (state[at] ^ other).wrapping_sub(other.rotate_left(bits));
+    }
+    Ok((i64::from(state[1]) << 32) | i64::from(state[2]))
+}
+
+fn words(bytes: &[u8]) -> [u32; 3] {
+    let mut words = [0; 3];
+    for (at, byte) in bytes.iter().enumerate() {
+        words[at / 4] |= u32::from(*byte) << (at % 4 * 8);
+    }
+    words
+}
+
+fn add(state: [u32; 3], words: [u32; 3]) -> [u32; 3] {
+    std::array::from_fn(|at| state[at].wrapping_add(words[at]))
+}
+
+fn mix(state: [u32; 3]) -> [u32; 3] {
+    let round = |[a, b, c]: [u32; 3], bits| {
+        [
+            b,
+            c.wrapping_add(b),
+            a.wrapping_sub(c) ^ c.rotate_left(bits),
+        ]
+    };
+    [4, 6, 8, 16, 19, 4].into_iter().fold(state, round)
+}

@@ -1,0 +1,387 @@
+//! Functions, operators and aggregates. Each has one definition with
+//! PostgreSQL's name, and one implementation in Rust, which the evaluator and
+//! the SQLite engine share.
+//!
+//! The definitions are in tables, one file per topic. `registry` reads them
+//! once, and `resolve` chooses among them by PostgreSQL's rules.
+
+pub mod acl;
+mod aggregate;
+mod arguments;
+mod array;
+mod bit_string;
+mod bits;
+pub mod built_in;
+mod citext;
+mod comment;
+mod compare;
+mod conversion;
+mod crypt;
+mod crypto;
+mod datetime;
+mod decimal;
+mod definition;
+pub mod definitions;
+mod degrees;
+mod description;
+mod digest;
+mod effects;
+mod encoding;
+mod enums;
+mod float;
+mod hashtext;
+mod hstore;
+mod integer;
+mod json;
+mod json_build;
+mod jsonpath;
+mod like;
+mod memo;
+mod money;
+pub mod monitor;
+pub mod names;
+mod network;
+mod notation;
+pub mod oids;
+mod ordered;
+pub mod partition;
+pub mod partition_hash;
+pub mod partition_text;
+pub mod parts;
+mod point;
+mod privilege;
+mod range;
+pub(crate) mod records;
+mod reduce;
+mod regex;
+pub mod registry;
+pub mod resolve;
+pub mod roles;
+mod routine;
+pub mod routine_text;
+pub mod rows;
+mod sample;
+pub mod search;
+mod sequence;
+pub mod shown;
+mod signature;
+mod statistics;
+pub mod string;
+mod system;
+mod template;
+#[cfg(test)]
+pub(crate) mod tests;
+mod timetz;
+mod trigram;
+pub mod type_names;
+mod unaccent;
+mod unimplemented;
+mod user_aggregate;
+mod uuids;
+mod variadic;
+mod view;
+pub mod window;
+mod xml;
+
+use std::fmt;
+
+use pyql_base::error::{Error, Result};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value};
+pub use system::SERVER_VERSION;
+
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::expression::Expression;
+
+/// A function, operator or aggregate.
+pub struct Function {
+    /// `pg_proc.proname`. An operator has the name of its function, such as
+    /// `int4pl`.
+    pub name: &'static str,
+    /// A unique name that contains the argument types, such as
+    /// `int4pl_int4_int4`.
+    pub sql_id: String,
+    /// The operator that calls the function. It is a prefix operator if the
+    /// function takes one argument.
+    pub operator: Option<&'static str>,
+    pub arguments: Vec<Parameter>,
+    /// Whether the last parameter can be repeated. Its type is that of a single
+    /// argument.
+    pub variadic: bool,
+    pub result: Returns,
+    pub volatility: Volatility,
+    /// Whether the result is NULL, without a call, if an argument is NULL.
+    pub strict: bool,
+    /// Whether it acts on its session or transaction.
+    pub has_effects: bool,
+    /// Whether it can use rights outside the data cluster, or those of an admin.
+    pub is_outward: bool,
+    pub body: FunctionBody,
+    /// The extension that must be created before a statement can call it.
+    pub extension: Option<&'static str>,
+}
+
+/// The type of a parameter.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Parameter {
+    Of(Type),
+    /// A polymorphic type of PostgreSQL. All such parameters of a call have the
+    /// same type.
+    AnyElement,
+    AnyArray,
+    AnyNonArray,
+    AnyEnum,
+    /// The range or multirange over AnyElement.
+    AnyRange,
+    AnyMultirange,
+    /// The type citext, which has another oid in each data cluster.
+    Citext,
+    /// Polymorphic types whose arguments can differ, but must have a common
+    /// type.
+    Compatible,
+    CompatibleArray,
+    /// Any type, independently of the other arguments.
+    Any,
+}
+
+/// The type of a result.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Returns {
+    Of(Type),
+    /// The type for which AnyElement stands.
+    Element,
+    /// The array type whose element is AnyElement.
+    Array,
+    /// The range or multirange over AnyElement.
+    Range,
+    Multirange,
+    /// The common type of the Compatible arguments.
+    Compatible,
+    CompatibleArray,
+    /// Rows with these columns. The type of the call is `record`, or the type
+    /// of the column if there is only one.
+    Columns(Vec<(String, Type)>),
+}
+
+impl Returns {
+    /// Returns the type of a call that returns rows with these columns.
+    pub fn row_type(columns: &[(String, Type)]) -> Type {
+        match columns {
+            [(_, only)] => only.clone(),
+            _ => Type::Record,
+        }
+    }
+}
+
+/// Whether repeated calls with the same arguments can have different results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Volatility {
+    Immutable,
+    /// The result is constant within a statement. It depends on settings, the
+    /// time or the schema.
+    Stable,
+    Volatile,
+}
+
+/// The implementation of a scalar function.
+pub type Evaluate = fn(&Call<'_>, &[Value]) -> Result<Value>;
+
+/// The implementation of a set-returning function, which returns all rows.
+pub type EvaluateRows = fn(&Call<'_>, &[Value]) -> Result<Vec<Row>>;
+
+/// The values of a set that is too large to be in memory as a whole.
+pub type Series = Box<dyn Iterator<Item = Result<Value>>>;
+
+/// The implementation of a set-returning function of one column whose values
+/// are computed when they are needed.
+pub type EvaluateSeries = fn(&Call<'_>, &[Value]) -> Result<Series>;
+
+/// The data that a function can use besides the values of its arguments.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    pub context: &'a Context,
+    pub arguments: ArgumentTypes<'a>,
+    pub result_type: &'a Type,
+}
+
+/// The types of a call's arguments, in the form that the caller has.
+#[derive(Clone, Copy)]
+pub enum ArgumentTypes<'a> {
+    Expressions(&'a [Expression]),
+    Types(&'a [Type]),
+    Pair(&'a Type, &'a Type),
+}
+
+#[derive(Clone, Copy)]
+pub enum FunctionBody {
+    Scalar(Evaluate),
+    /// An ordinary aggregate.
+    Aggregate(fn(&Call<'_>) -> Box<dyn Accumulator>),
+    /// An ordered-set aggregate. It receives the rows in the order of WITHIN
+    /// GROUP, each with the direct arguments followed by the sort keys.
+    Ordered(fn(&Call<'_>) -> Box<dyn Accumulator>),
+    /// A function that requires OVER, such as row_number, rank or lag.
+    Window,
+    /// A set-returning function, such as generate_series. The planner moves its
+    /// calls to FROM.
+    Rows(EvaluateRows),
+    /// A set-returning function that computes one value after another.
+    Series(EvaluateSeries),
+}
+
+/// The state of one aggregate for one group. `step` of a strict aggregate is
+/// not called with a NULL argument.
+pub trait Accumulator: Send + std::any::Any {
+    fn step(&mut self, arguments: &[Value]) -> Result<()>;
+    fn finish(&mut self) -> Result<Value>;
+
+    /// A faster `step` for one numeric argument. If it returns `false`, `step` must be called.
+    fn add(&mut self, _: pyql_types::numeric::ShortDecimal) -> bool {
+        false
+    }
+
+    /// Adds the state of the same aggregate over other rows. Only counts, extremes, `bool_and`,
+    /// `bool_or` and exact sums and averages can do that.
+    fn merge(&mut self, _: Box<dyn Accumulator>) -> Result<()> {
+        Err(Error::internal("an aggregate cannot be computed in parts"))
+    }
+}
+
+/// A reference to a definition, which is compared by identity.
+#[derive(Clone, Copy)]
+pub struct FunctionRef(pub &'static Function);
+
+impl Call<'_> {
+    /// Returns the session. Constraints and replicas evaluate without one.
+    fn effects(&self) -> Result<&dyn Effects> {
+        let effects = self.context.effects.as_deref();
+        effects.ok_or_else(|| Error::unsupported("a function that needs a session at this place"))
+    }
+
+    /// Returns the type of an argument, or `unknown` if there is no such
+    /// argument.
+    pub fn argument_type(&self, index: usize) -> &Type {
+        let ty = match self.arguments {
+            ArgumentTypes::Expressions(expressions) => expressions.get(index).map(|e| &e.ty),
+            ArgumentTypes::Types(types) => types.get(index),
+            ArgumentTypes::Pair(left, right) => [left, right].get(index).copied(),
+        };
+        ty.unwrap_or(&Type::Unknown)
+    }
+
+    pub fn io(&self) -> Io<'_> {
+        self.context.io()
+    }
+}
+
+impl Function {
+    /// Returns PostgreSQL's `proname(argument types)`.
+    pub fn signature(&self) -> String {
+        let arguments: Vec<String> = self.arguments.iter().map(Parameter::to_string).collect();
+        format!("{}({})", self.name, arguments.join(","))
+    }
+
+    /// Whether its first argument is the oid of a routine, which it calls.
+    pub fn calls_routine(&self) -> bool {
+        self.name.starts_with("pyql_call")
+    }
+
+    /// Whether only the binder may call it, since it skips a check of privileges.
+    pub fn is_internal(&self) -> bool {
+        self.calls_routine() || self.name == "pyql_next_key"
+    }
+
+    /// Whether the catalogs list it. They leave out those that only implement some syntax.
+    pub fn is_listed(&self) -> bool {
+        !self.name.starts_with("pyql_")
+    }
+
+    /// Whether that routine runs in the session; see [`crate::replay`].
+    pub fn needs_session(&self) -> bool {
+        self.name.starts_with("pyql_call_session")
+    }
+
+    /// Whether a call too many would be noticed.
+    pub fn changes(&self) -> bool {
+        self.has_effects
+            || matches!(self.name, "nextval" | "setval" | "pyql_next_key")
+            || self.needs_session() && self.name.ends_with("changing")
+    }
+
+    /// Whether it builds rows like its first argument from the JSON in its second.
+    pub fn populates_rows(&self) -> bool {
+        matches!(
+            self.name,
+            "json_populate_record"
+                | "json_populate_recordset"
+                | "jsonb_populate_record"
+                | "jsonb_populate_recordset"
+        )
+    }
+
+    /// Whether only the session can run it, because it sleeps.
+    pub fn waits(&self) -> bool {
+        self.name.starts_with("pg_sleep")
+    }
+
+    pub fn is_scalar(&self) -> bool {
+        matches!(self.body, FunctionBody::Scalar(_))
+    }
+
+    pub fn is_aggregate(&self) -> bool {
+        matches!(self.body, FunctionBody::Aggregate(_))
+    }
+
+    /// Whether this is an ordered-set aggregate, which requires WITHIN GROUP.
+    pub fn is_ordered_set(&self) -> bool {
+        matches!(self.body, FunctionBody::Ordered(_))
+    }
+
+    pub fn is_window(&self) -> bool {
+        matches!(self.body, FunctionBody::Window)
+    }
+
+    /// Whether this is a set-returning function.
+    pub fn is_set(&self) -> bool {
+        matches!(self.body, FunctionBody::Rows(_) | FunctionBody::Series(_))
+    }
+}
+
+impl fmt::Display for Parameter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Parameter::Of(ty) => write!(f, "{ty}"),
+            Parameter::AnyElement => f.write_str("anyelement"),
+            Parameter::AnyArray => f.write_str("anyarray"),
+            Parameter::AnyEnum => f.write_str("anyenum"),
+            Parameter::AnyRange => f.write_str("anyrange"),
+            Parameter::AnyMultirange => f.write_str("anymultirange"),
+            Parameter::Citext => f.write_str("citext"),
+            Parameter::AnyNonArray => f.write_str("anynonarray"),
+            Parameter::Compatible => f.write_str("anycompatible"),
+            Parameter::CompatibleArray => f.write_str("anycompatiblearray"),
+            Parameter::Any => f.write_str("\"any\""),
+        }
+    }
+}
+
+impl PartialEq for FunctionRef {
+    fn eq(&self, other: &FunctionRef) -> bool {
+        std::ptr::eq(self.0, other.0)
+    }
+}
+
+impl fmt::Debug for FunctionRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.sql_id)
+    }
+}
+
+impl std::ops::Deref for FunctionRef {
+    type Target = Function;
+
+    fn deref(&self) -> &Function {
+        self.0
+    }
+}

@@ -1,0 +1,65 @@
+//! The arithmetic of money.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::Value;
+use pyql_types::packed::money::{cents, pack};
+
+use super::arguments::int;
+use super::definition::{Definition, aggregate, scalar};
+use super::{Call, reduce};
+
+/// Defines products and quotients with numbers. Each type has a second name in those of the
+/// functions.
+macro_rules! scaling {
+    ($($name:literal $ty:literal),*) => {
+        &[$(
+            scalar(concat!("cash_mul_", $name), concat!("money ", $ty, " -> money"), |_, a| multiply(&a[0], &a[1])).operator("*"),
+            scalar(concat!($name, "_mul_cash"), concat!($ty, " money -> money"), |_, a| multiply(&a[1], &a[0])).operator("*"),
+            scalar(concat!("cash_div_", $name), concat!("money ", $ty, " -> money"), divide).operator("/"),
+        )*]
+    };
+}
+
+pub(super) const TABLES: &[&[Definition]] = &[
+    scaling!("int2" "int2", "int4" "int4", "int8" "int8", "flt4" "float4", "flt8" "float8"),
+    &[
+        scalar("cash_pl", "money money -> money", |_, a| add(a)).operator("+"),
+        scalar("cash_mi", "money money -> money", |_, a| {
+            checked(cents(&a[0]).checked_sub(cents(&a[1])))
+        })
+        .operator("-"),
+        scalar("cash_div_cash", "money money -> float8", divide).operator("/"),
+        aggregate("sum", "money -> money", |_| reduce::by(add)),
+    ],
+];
+
+fn add(arguments: &[Value]) -> Result<Value> {
+    checked(cents(&arguments[0]).checked_add(cents(&arguments[1])))
+}
+
+fn multiply(amount: &Value, factor: &Value) -> Result<Value> {
+    match factor {
+        Value::Float(factor) => rounded(cents(amount) as f64 * factor),
+        _ => checked(cents(amount).checked_mul(int(factor)?)),
+    }
+}
+
+fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let amount = cents(&arguments[0]);
+    match &arguments[1] {
+        Value::Int(divisor) if *divisor != 0 => checked(amount.checked_div(*divisor)),
+        Value::Float(divisor) if *divisor != 0.0 => rounded(amount as f64 / divisor),
+        other if cents(other) != 0 => Ok(Value::Float(amount as f64 / cents(other) as f64)),
+        _ => Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero")),
+    }
+}
+
+fn rounded(cents: f64) -> Result<Value> {
+    let (whole, limit) = (cents.round_ties_even(), -(i64::MIN as f64));
+    checked((-limit..limit).contains(&whole).then_some(whole as i64))
+}
+
+fn checked(cents: Option<i64>) -> Result<Value> {
+    let out_of_range = || Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "money out of range");
+    cents.map(pack).ok_or_else(out_of_range)
+}

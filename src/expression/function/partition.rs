@@ -1,0 +1,150 @@
+//! The functions that describe partitioned tables and indexes.
+
+use pyql_base::error::Result;
+use pyql_catalog::partition::KeyPart;
+use pyql_catalog::schema::Schema;
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::{Row, Value};
+
+use super::arguments::int;
+use super::definition::{Definition, rows, scalar};
+use super::partition_text::{condition_text, part_text};
+use super::{Call, shown};
+use crate::context::Context;
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("pg_get_partkeydef", "oid -> text", |call, a| {
+        let key = key_text(TableId(int(&a[0])? as u32), call.context);
+        Ok(key.map_or(Value::Null, Value::text))
+    })
+    .stable(),
+    scalar(
+        "pg_get_partition_constraintdef",
+        "oid -> text",
+        |call, a| {
+            let (context, id) = (call.context, TableId(int(&a[0])? as u32));
+            let table = context.schema.table(id).map(|it| &**it);
+            let shown =
+                |text: String| Value::text(shown::expression(&text, table, context, false).text);
+            Ok(condition_text(&context.schema, id).map_or(Value::Null, shown))
+        },
+    )
+    .stable(),
+    scalar("pg_partition_root", "regclass -> regclass", |call, a| {
+        let root = lineage(&call.context.schema, int(&a[0])?).pop();
+        Ok(root.map_or(Value::Null, Member::oid))
+    })
+    .stable(),
+    rows(
+        "pg_partition_ancestors",
+        "regclass -> (relid regclass)",
+        |call, a| {
+            let all = lineage(&call.context.schema, int(&a[0])?);
+            Ok(all.into_iter().map(|it| vec![it.oid()]).collect())
+        },
+    )
+    .stable(),
+    rows(
+        "pg_partition_tree",
+        "regclass -> (relid regclass, parentrelid regclass, isleaf bool, level int4)",
+        tree,
+    )
+    .stable(),
+]];
+
+/// A table or one of its indexes.
+#[derive(Clone, Copy)]
+struct Member {
+    table: TableId,
+    index: Option<ObjectId>,
+}
+
+impl Member {
+    fn oid(self) -> Value {
+        Value::Int(self.index.map_or(self.table.0, |it| it.0).into())
+    }
+
+    fn lineage(self, schema: &Schema) -> Vec<Member> {
+        match self.index {
+            None => schema
+                .lineage(self.table)
+                .map(|table| Member { table, index: None })
+                .collect(),
+            Some(index) => {
+                let all = schema.object_lineage(self.table, index);
+                all.map(|(table, index)| Member {
+                    table,
+                    index: Some(index),
+                })
+                .collect()
+            }
+        }
+    }
+}
+
+/// What follows PARTITION BY.
+pub fn key_text(id: TableId, context: &Context) -> Option<String> {
+    let (key, table) = context
+        .schema
+        .partition_key(id)
+        .zip(context.schema.table(id))?;
+    let parts = key.parts.iter().map(|part| match part {
+        KeyPart::Column(_) => part_text(table, part),
+        KeyPart::Expression(text, _) => {
+            match shown::expression(text, Some(table), context, false) {
+                shown if shown.is_call => shown.text,
+                shown => format!("({})", shown.text),
+            }
+        }
+    });
+    let (strategy, parts) = (
+        key.strategy.name().to_uppercase(),
+        parts.collect::<Vec<_>>(),
+    );
+    Some(format!("{strategy} ({})", parts.join(", ")))
+}
+
+/// A relation and those above it. Empty unless it is partitioned or a partition.
+fn lineage(schema: &Schema, oid: i64) -> Vec<Member> {
+    let mut tables = schema
+        .partitioning
+        .keys()
+        .filter_map(|id| schema.table(*id));
+    let table = tables.find(|table| table.relations().any(|it| i64::from(it.oid) == oid));
+    let Some(table) = table.map(|it| it.id) else {
+        return Vec::new();
+    };
+    let index = (i64::from(table.0) != oid).then_some(ObjectId(oid as u32));
+    let all = Member { table, index }.lineage(schema);
+    match all.len() > 1 || schema.is_partitioned(table) {
+        true => all,
+        false => Vec::new(),
+    }
+}
+
+fn tree(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+    let schema = &*call.context.schema;
+    let Some(&top) = lineage(schema, int(&arguments[0])?).first() else {
+        return Ok(Vec::new());
+    };
+    let mut rows = Vec::new();
+    for table in schema.partition_tree(top.table) {
+        let indexes = schema
+            .table(table)
+            .into_iter()
+            .flat_map(|it| it.relations().skip(1));
+        let indexes = indexes.map(|it| Some(ObjectId(it.oid)));
+        for index in [None].into_iter().chain(indexes) {
+            let above = Member { table, index }.lineage(schema);
+            if let Some(level) = above.iter().position(|it| it.oid() == top.oid()) {
+                rows.push(vec![
+                    above[0].oid(),
+                    above.get(1).map_or(Value::Null, |it| it.oid()),
+                    Value::Bool(!schema.is_partitioned(table)),
+                    Value::Int(level as i64),
+                ]);
+            }
+        }
+    }
+    Ok(rows)
+}

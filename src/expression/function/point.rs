@@ -1,0 +1,197 @@
+//! The functions and operators of point.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::Value;
+use pyql_types::packed::point::Point;
+
+use super::Call;
+use super::arguments::{float, int};
+use super::definition::{Definition, scalar};
+
+/// Coordinates that differ by at most this much count as equal.
+const TOLERANCE: f64 = 1e-6;
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("point", "float8 float8 -> point", |_, a| {
+        Ok(Point {
+            x: float(&a[0])?,
+            y: float(&a[1])?,
+        }
+        .pack())
+    }),
+    scalar("point_distance", "point point -> float8", distance).operator("<->"),
+    scalar("point_add", "point point -> point", |_, a| {
+        computed(a, |a, b| (a.x + b.x, a.y + b.y))
+    })
+    .operator("+"),
+    scalar("point_sub", "point point -> point", |_, a| {
+        computed(a, |a, b| (a.x - b.x, a.y - b.y))
+    })
+    .operator("-"),
+    scalar("point_mul", "point point -> point", |_, a| {
+        check_products(Point::of(&a[0]), Point::of(&a[1]))?;
+        computed(a, |a, b| (a.x * b.x - a.y * b.y, a.x * b.y + a.y * b.x))
+    })
+    .operator("*"),
+    scalar("point_div", "point point -> point", divide).operator("/"),
+    scalar("point_eq", "point point -> bool", |_, a| test(a, is_same)).operator("~="),
+    scalar("point_ne", "point point -> bool", |_, a| {
+        test(a, |a, b| !is_same(a, b))
+    })
+    .operator("<>"),
+    scalar("point_left", "point point -> bool", |_, a| {
+        test(a, |a, b| a.x + TOLERANCE < b.x)
+    })
+    .operator("<<"),
+    scalar("point_right", "point point -> bool", |_, a| {
+        test(a, |a, b| a.x > b.x + TOLERANCE)
+    })
+    .operator(">>"),
+    scalar("point_below", "point point -> bool", |_, a| {
+        test(a, |a, b| a.y + TOLERANCE < b.y)
+    })
+    .operator("<<|"),
+    scalar("point_above", "point point -> bool", |_, a| {
+        test(a, |a, b| a.y > b.y + TOLERANCE)
+    })
+    .operator("|>>"),
+    scalar("point_horiz", "point point -> bool", |_, a| {
+        test(a, |a, b| is_near(a.y, b.y))
+    })
+    .operator("?-"),
+    scalar("point_vert", "point point -> bool", |_, a| {
+        test(a, |a, b| is_near(a.x, b.x))
+    })
+    .operator("?|"),
+    scalar("pyql_coordinate", "point int4 -> float8", |_, a| {
+        Ok(coordinate(&mut Point::of(&a[0]), int(&a[1])?)
+            .map_or(Value::Null, |it| Value::Float(*it)))
+    }),
+    scalar(
+        "pyql_set_coordinate",
+        "point float8 int4 -> point",
+        set_coordinate,
+    )
+    .lenient(),
+]];
+
+fn coordinate(point: &mut Point, index: i64) -> Option<&mut f64> {
+    match index {
+        0 => Some(&mut point.x),
+        1 => Some(&mut point.y),
+        _ => None,
+    }
+}
+
+/// A point that is NULL stays so, and no coordinate can become NULL.
+fn set_coordinate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [
+        old @ Value::Packed(..),
+        Value::Float(new),
+        Value::Int(index),
+    ] = arguments
+    else {
+        let message = "array subscript in assignment must not be null";
+        return match arguments[2] {
+            Value::Null => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message)),
+            _ => Ok(arguments[0].clone()),
+        };
+    };
+    let mut point = Point::of(old);
+    let outside = || {
+        Error::new(
+            SqlState::ARRAY_SUBSCRIPT_ERROR,
+            "array subscript out of range",
+        )
+    };
+    *coordinate(&mut point, *index).ok_or_else(outside)? = *new;
+    Ok(point.pack())
+}
+
+fn is_near(a: f64, b: f64) -> bool {
+    a == b || (a - b).abs() <= TOLERANCE
+}
+
+/// Beside a NaN, which equals itself, there is no tolerance.
+fn is_same(a: Point, b: Point) -> bool {
+    let is_equal = |a: f64, b: f64| a == b || (a.is_nan() && b.is_nan());
+    (is_near(a.x, b.x) && is_near(a.y, b.y)) || (is_equal(a.x, b.x) && is_equal(a.y, b.y))
+}
+
+fn test(arguments: &[Value], holds: fn(Point, Point) -> bool) -> Result<Value> {
+    Ok(Value::Bool(holds(
+        Point::of(&arguments[0]),
+        Point::of(&arguments[1]),
+    )))
+}
+
+/// Computes two numbers, and fails if finite points have led to others.
+fn checked(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Result<(f64, f64)> {
+    let (a, b) = (Point::of(&arguments[0]), Point::of(&arguments[1]));
+    let (x, y) = compute(a, b);
+    match [a.x, a.y, b.x, b.y].iter().all(|it| it.is_finite()) && !(x.is_finite() && y.is_finite())
+    {
+        true => Err(Error::new(
+            SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+            "value out of range: overflow",
+        )),
+        false => Ok((x, y)),
+    }
+}
+
+fn computed(arguments: &[Value], compute: fn(Point, Point) -> (f64, f64)) -> Result<Value> {
+    checked(arguments, compute).map(|(x, y)| Point { x, y }.pack())
+}
+
+/// Fails if the product of a coordinate of each point is out of range.
+fn check_products(a: Point, b: Point) -> Result<()> {
+    for (left, right) in [(a.x, b.x), (a.y, b.y), (a.x, b.y), (a.y, b.x)] {
+        product(left, right)?;
+    }
+    Ok(())
+}
+
+fn product(a: f64, b: f64) -> Result<f64> {
+    let product = a * b;
+    let what = if product.is_infinite() && a.is_finite() && b.is_finite() {
+        "overflow"
+    } else if product == 0.0 && a != 0.0 && b != 0.0 {
+        "underflow"
+    } else {
+        return Ok(product);
+    };
+    let message = format!("value out of range: {what}");
+    Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))
+}
+
+/// Divides as complex numbers do.
+fn divide(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    if let Point { x: 0.0, y: 0.0 } = Point::of(&arguments[1]) {
+        return Err(Error::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
+    }
+    let divisor = Point::of(&arguments[1]);
+    product(divisor.x, divisor.x)?;
+    product(divisor.y, divisor.y)?;
+    check_products(Point::of(&arguments[0]), divisor)?;
+    computed(arguments, |a, b| {
+        let square = b.x * b.x + b.y * b.y;
+        (
+            (a.x * b.x + a.y * b.y) / square,
+            (a.y * b.x - a.x * b.y) / square,
+        )
+    })
+}
+
+/// `f64::hypot` would round otherwise than PostgreSQL, and not alike on all platforms.
+fn distance(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (distance, _) = checked(arguments, |a, b| {
+        let (x, y) = ((a.x - b.x).abs(), (a.y - b.y).abs());
+        let (long, short) = if x < y { (y, x) } else { (x, y) };
+        match () {
+            () if x.is_infinite() || y.is_infinite() => (f64::INFINITY, 0.0),
+            () if short == 0.0 => (long, 0.0),
+            () => (long * (1.0 + (short / long) * (short / long)).sqrt(), 0.0),
+        }
+    })?;
+    Ok(Value::Float(distance))
+}

@@ -1,0 +1,296 @@
+//! The functions, operators and aggregates of ranges and multiranges. Both are lists of spans,
+//! so each operator has one implementation for all combinations.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{push, spend};
+use pyql_types::Value;
+use pyql_types::packed::range::{Bound, Span, difference, intersection, pack, spans, union};
+use pyql_types::packed::{Kind, Subtype};
+
+use super::arguments::text;
+use super::definition::{Definition, aggregate, rows, scalar};
+use super::{Accumulator, Call};
+
+/// Defines the constructors of ranges and of their multiranges.
+macro_rules! constructors {
+    ($($range:literal $multirange:literal $bound:literal),*) => {
+        &[$(
+            scalar($range, concat!($bound, " ", $bound, " -> ", $range), construct).lenient(),
+            scalar($range, concat!($bound, " ", $bound, " text -> ", $range), construct).lenient(),
+            scalar($multirange, concat!("-> ", $multirange), unite),
+            scalar($multirange, concat!("variadic ", $range, " -> ", $multirange), collect).lenient(),
+        )*]
+    };
+}
+
+/// Defines tests for two ranges, which have a name of their own, and for the three
+/// combinations with multiranges.
+macro_rules! tests {
+    ($($symbol:literal $of_ranges:literal $name:literal $test:expr;)*) => {
+        &[$(
+            scalar($of_ranges, "anyrange anyrange -> bool", |_, a| test(a, $test)).operator($symbol),
+            scalar(concat!("range_", $name, "_multirange"), "anyrange anymultirange -> bool", |_, a| test(a, $test)).operator($symbol),
+            scalar(concat!("multirange_", $name, "_range"), "anymultirange anyrange -> bool", |_, a| test(a, $test)).operator($symbol),
+            scalar(concat!("multirange_", $name, "_multirange"), "anymultirange anymultirange -> bool", |_, a| test(a, $test)).operator($symbol),
+        )*]
+    };
+}
+
+/// Defines what ranges and multiranges both have.
+macro_rules! common {
+    ($name:literal, $ty:literal) => {
+        &[
+            scalar("lower", concat!($ty, " -> anyelement"), |_, a| {
+                Ok(lower(a).map_or(Value::Null, |it| it.value))
+            }),
+            scalar("upper", concat!($ty, " -> anyelement"), |_, a| {
+                Ok(upper(a).map_or(Value::Null, |it| it.value))
+            }),
+            scalar("isempty", concat!($ty, " -> bool"), |_, a| {
+                Ok(Value::Bool(lower(a).is_none()))
+            }),
+            scalar("lower_inc", concat!($ty, " -> bool"), |_, a| {
+                Ok(is_included(lower(a)))
+            }),
+            scalar("upper_inc", concat!($ty, " -> bool"), |_, a| {
+                Ok(is_included(upper(a)))
+            }),
+            scalar("lower_inf", concat!($ty, " -> bool"), |_, a| {
+                Ok(is_unbounded(lower(a)))
+            }),
+            scalar("upper_inf", concat!($ty, " -> bool"), |_, a| {
+                Ok(is_unbounded(upper(a)))
+            }),
+            scalar(
+                concat!($name, "_contains_elem"),
+                concat!($ty, " anyelement -> bool"),
+                |_, a| has(&a[0], &a[1]),
+            )
+            .operator("@>"),
+            scalar(
+                concat!("elem_contained_by_", $name),
+                concat!("anyelement ", $ty, " -> bool"),
+                |_, a| has(&a[1], &a[0]),
+            )
+            .operator("<@"),
+            scalar(
+                concat!($name, "_union"),
+                concat!($ty, " ", $ty, " -> ", $ty),
+                unite,
+            )
+            .operator("+"),
+            scalar(
+                concat!($name, "_minus"),
+                concat!($ty, " ", $ty, " -> ", $ty),
+                |call, a| {
+                    contiguous(
+                        call,
+                        difference(&spans(&a[0]), &spans(&a[1]))?,
+                        "difference",
+                    )
+                },
+            )
+            .operator("-"),
+            scalar(
+                concat!($name, "_intersect"),
+                concat!($ty, " ", $ty, " -> ", $ty),
+                |call, a| {
+                    Ok(pack(
+                        result_kind(call),
+                        intersection(&spans(&a[0]), &spans(&a[1]))?,
+                    ))
+                },
+            )
+            .operator("*"),
+            aggregate("range_agg", concat!($ty, " -> anymultirange"), |call| {
+                Gathered::start(call, false)
+            }),
+            aggregate("range_intersect_agg", concat!($ty, " -> ", $ty), |call| {
+                Gathered::start(call, true)
+            }),
+        ]
+    };
+}
+
+pub(super) const TABLES: &[&[Definition]] = &[
+    CONSTRUCTORS,
+    TESTS,
+    common!("range", "anyrange"),
+    common!("multirange", "anymultirange"),
+    CONVERSIONS,
+];
+
+const CONSTRUCTORS: &[Definition] = constructors!(
+    "int4range" "int4multirange" "int4",
+    "int8range" "int8multirange" "int8",
+    "numrange" "nummultirange" "numeric",
+    "tsrange" "tsmultirange" "timestamp",
+    "tstzrange" "tstzmultirange" "timestamptz",
+    "daterange" "datemultirange" "date"
+);
+
+const TESTS: &[Definition] = tests! {
+    "@>" "range_contains" "contains" |a, b| Ok(difference(b, a)?.is_empty());
+    "<@" "range_contained_by" "contained_by" |a, b| Ok(difference(a, b)?.is_empty());
+    "&&" "range_overlaps" "overlaps" |a, b| Ok(!intersection(a, b)?.is_empty());
+    "<<" "range_before" "before" |a, b| hulls(a, b, Span::is_before);
+    ">>" "range_after" "after" |a, b| hulls(b, a, Span::is_before);
+    "&<" "range_overleft" "overleft" |a, b| hulls(a, b, |a, b| a.upper.compare(&b.upper).is_le());
+    "&>" "range_overright" "overright" |a, b| hulls(a, b, |a, b| a.lower.compare(&b.lower).is_ge());
+    "-|-" "range_adjacent" "adjacent" |a, b| hulls(a, b, |a, b| a.meets(b) || b.meets(a));
+};
+
+const CONVERSIONS: &[Definition] = &[
+    scalar("multirange", "anyrange -> anymultirange", unite),
+    scalar("range_merge", "anyrange anyrange -> anyrange", merge),
+    scalar("range_merge", "anymultirange -> anyrange", merge),
+    rows("unnest", "anymultirange -> anyrange", |call, a| {
+        spend(a[0].heap_bytes())?;
+        let ranges = spans(&a[0])
+            .into_iter()
+            .map(|it| pack(result_kind(call), [it]));
+        Ok(ranges.map(|it| vec![it]).collect())
+    }),
+];
+
+fn result_kind(call: &Call<'_>) -> Kind {
+    // Resolution has made sure that the result is a range or multirange.
+    call.result_type
+        .kind()
+        .unwrap_or(Kind::Range(Subtype::Int4))
+}
+
+fn construct(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let marks = match arguments.get(2) {
+        Some(Value::Null) => {
+            let message = "range constructor flags argument must not be null";
+            return Err(Error::new(SqlState::DATA_EXCEPTION, message));
+        }
+        Some(marks) => text(marks)?.as_bytes(),
+        None => b"[)",
+    };
+    let (&[opening @ (b'[' | b'('), closing @ (b']' | b')')], Kind::Range(subtype)) =
+        (marks, result_kind(call))
+    else {
+        return Err(
+            Error::new(SqlState::SYNTAX_ERROR, "invalid range bound flags")
+                .hint("Valid values are \"[]\", \"[)\", \"(]\", and \"()\"."),
+        );
+    };
+    let span = Span::between(
+        (arguments[0].clone(), opening == b'['),
+        (arguments[1].clone(), closing == b']'),
+    );
+    Ok(pack(Kind::Range(subtype), span.canonical(subtype)?))
+}
+
+fn collect(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [Value::Null] => Ok(Value::Null),
+        _ if arguments.iter().any(Value::is_null) => Err(Error::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            "multirange values cannot contain null members",
+        )),
+        _ => unite(call, arguments),
+    }
+}
+
+fn unite(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    contiguous(
+        call,
+        union(arguments.iter().flat_map(spans).collect())?,
+        "union",
+    )
+}
+
+/// Fails if the result is a range and has a gap.
+fn contiguous(call: &Call<'_>, spans: Vec<Span>, operation: &str) -> Result<Value> {
+    match result_kind(call) {
+        Kind::Range(_) if spans.len() > 1 => Err(Error::new(
+            SqlState::DATA_EXCEPTION,
+            format!("result of range {operation} would not be contiguous"),
+        )),
+        kind => Ok(pack(kind, spans)),
+    }
+}
+
+fn merge(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let all = union(arguments.iter().flat_map(spans).collect())?;
+    Ok(pack(result_kind(call), hull(&all)))
+}
+
+/// The smallest span that contains all of these.
+fn hull(spans: &[Span]) -> Option<Span> {
+    Some(Span {
+        lower: spans.first()?.lower.clone(),
+        upper: spans.last()?.upper.clone(),
+    })
+}
+
+fn hulls(left: &[Span], right: &[Span], holds: fn(&Span, &Span) -> bool) -> Result<bool> {
+    Ok(hull(left)
+        .zip(hull(right))
+        .is_some_and(|(a, b)| holds(&a, &b)))
+}
+
+fn test(arguments: &[Value], holds: fn(&[Span], &[Span]) -> Result<bool>) -> Result<Value> {
+    holds(&spans(&arguments[0]), &spans(&arguments[1])).map(Value::Bool)
+}
+
+fn has(range: &Value, element: &Value) -> Result<Value> {
+    let point = Span::between((element.clone(), true), (element.clone(), true));
+    Ok(Value::Bool(
+        !intersection(&spans(range), &[point])?.is_empty(),
+    ))
+}
+
+fn lower(arguments: &[Value]) -> Option<Bound> {
+    hull(&spans(&arguments[0])).map(|it| it.lower)
+}
+
+fn upper(arguments: &[Value]) -> Option<Bound> {
+    hull(&spans(&arguments[0])).map(|it| it.upper)
+}
+
+fn is_included(bound: Option<Bound>) -> Value {
+    Value::Bool(bound.is_some_and(|it| it.is_included))
+}
+
+fn is_unbounded(bound: Option<Bound>) -> Value {
+    Value::Bool(bound.is_some_and(|it| it.value.is_null()))
+}
+
+/// The union or the intersection of a group.
+struct Gathered {
+    kind: Kind,
+    intersects: bool,
+    /// `None` before the first row. Those of a union are joined at the end.
+    spans: Option<Vec<Span>>,
+}
+
+impl Gathered {
+    fn start(call: &Call<'_>, intersects: bool) -> Box<dyn Accumulator> {
+        Box::new(Gathered {
+            kind: result_kind(call),
+            intersects,
+            spans: None,
+        })
+    }
+}
+
+impl Accumulator for Gathered {
+    fn step(&mut self, arguments: &[Value]) -> Result<()> {
+        let new = spans(&arguments[0]);
+        match &mut self.spans {
+            None => self.spans = Some(new),
+            Some(all) if self.intersects => *all = intersection(all, &new)?,
+            Some(all) => new.into_iter().try_for_each(|it| push(all, it))?,
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<Value> {
+        let all = self.spans.take().map(union).transpose()?;
+        Ok(all.map_or(Value::Null, |it| pack(self.kind, it)))
+    }
+}

@@ -1,0 +1,238 @@
+//! JSON as rows with a column definition list: json_to_record,
+//! json_to_recordset.
+//! The populate functions take the columns from a composite type.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::array::{check_dimensions, checked};
+use pyql_types::json::navigate;
+use pyql_types::json::navigate::Kind;
+use pyql_types::{Row, Type, Value, json, text as text_io};
+
+use super::arguments::{array, int, text};
+use super::definition::{Definition, rows, scalar};
+use super::json::readable;
+use super::{ArgumentTypes, Call, names};
+use crate::context::Context;
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar(
+        "json_populate_record",
+        "anyelement json -> anyelement",
+        populate,
+    )
+    .lenient()
+    .stable(),
+    rows(
+        "json_populate_recordset",
+        "anyelement json -> anyelement",
+        populate_set,
+    )
+    .lenient()
+    .stable(),
+    scalar(
+        "jsonb_populate_record",
+        "anyelement jsonb -> anyelement",
+        populate,
+    )
+    .lenient()
+    .stable(),
+    rows(
+        "jsonb_populate_recordset",
+        "anyelement jsonb -> anyelement",
+        populate_set,
+    )
+    .lenient()
+    .stable(),
+    rows(
+        "pyql_to_records",
+        "text json text[] oid[] int4[] -> record",
+        records,
+    ),
+    rows(
+        "pyql_to_records",
+        "text jsonb text[] oid[] int4[] -> record",
+        records,
+    ),
+]];
+
+struct Column<'a> {
+    name: &'a str,
+    ty: Type,
+}
+
+fn records(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+    let (function, source) = (text(&arguments[0])?, readable(&arguments[1])?);
+    let lists = (
+        array(&arguments[2])?,
+        array(&arguments[3])?,
+        array(&arguments[4])?,
+    );
+    let mut columns = Vec::with_capacity(lists.0.values.len());
+    let described = lists
+        .0
+        .values
+        .iter()
+        .zip(&lists.1.values)
+        .zip(&lists.2.values);
+    for ((name, oid), modifier) in described {
+        let base = super::type_names::with_oid(int(oid)?, call.context);
+        let base = base.ok_or_else(|| Error::internal("a column of an unknown type"))?;
+        let modifier = i32::try_from(int(modifier)?).unwrap_or(-1);
+        columns.push(Column {
+            name: text(name)?,
+            ty: names::with_modifier(base, modifier),
+        });
+    }
+    let refused = |what: &str| {
+        Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            // PostgreSQL reports the name of an internal function here.
+            match function.ends_with("set") {
+                true => format!("cannot call {function} on {what}"),
+                false => format!("cannot call populate_composite on {what}"),
+            },
+        )
+    };
+    let is_set = function.ends_with("set");
+    match (navigate::kind(source), is_set) {
+        (Kind::Object, false) => Ok(vec![record(call, source, &columns)?]),
+        (Kind::Array, true) => navigate::elements(source)
+            .map(|element| match navigate::kind(element) {
+                Kind::Object => record(call, element, &columns),
+                _ => Err(Error::new(
+                    SqlState::INVALID_PARAMETER_VALUE,
+                    format!("argument of {function} must be an array of objects"),
+                )),
+            })
+            .collect(),
+        (Kind::Object, true) => Err(refused("an object")),
+        (Kind::Array, false) => Err(refused("an array")),
+        _ => Err(refused("a scalar")),
+    }
+}
+
+fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> {
+    let cell = |column: &Column<'_>| {
+        navigate::field(object, column.name)
+            .map_or(Ok(Value::Null), |part| converted(call, part, &column.ty))
+    };
+    columns.iter().map(cell).collect()
+}
+
+fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
+    match (ty, navigate::kind(part)) {
+        (_, Kind::Null) => Ok(Value::Null),
+        (Type::Json, _) => Ok(Value::Json(part.into())),
+        (Type::Jsonb, _) => json::canonical(part).map(Value::Jsonb),
+        (Type::Array(element), Kind::Array) => json_array(call, part, element),
+        (_, Kind::Object) if ty.is_composite() => composite(call, part, ty, &Value::Null),
+        _ => navigate::as_text(part)
+            .map_or(Ok(Value::Null), |text| text_io::input(&text, ty, call.io())),
+    }
+}
+
+/// Converts a JSON array. Arrays in it are further dimensions.
+fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
+    let (mut level, mut dimensions) = (vec![source], Vec::new());
+    while let Some(first) = level.first().filter(|it| navigate::kind(it) == Kind::Array) {
+        let length = navigate::elements(first).count();
+        if !level
+            .iter()
+            .all(|it| navigate::kind(it) == Kind::Array && navigate::elements(it).count() == length)
+        {
+            return Err(Error::new(
+                SqlState::INVALID_TEXT_REPRESENTATION,
+                "malformed JSON array",
+            ));
+        }
+        dimensions.push((length as i32, 1));
+        check_dimensions(&dimensions)?;
+        level = level.into_iter().flat_map(navigate::elements).collect();
+    }
+    dimensions.retain(|_| !level.is_empty());
+    let values = level
+        .iter()
+        .map(|it| converted(call, it, element))
+        .collect::<Result<_>>()?;
+    Ok(Value::Array(
+        checked(element.clone(), dimensions, values)?.into(),
+    ))
+}
+
+/// Converts a JSON object. Fields that it lacks are taken from `base`.
+fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<Value> {
+    let fields = ty.fields().ok_or_else(|| {
+        Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            "first argument must be a row type",
+        )
+    })?;
+    let refused = |what| {
+        Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("cannot call populate_composite on {what}"),
+        ))
+    };
+    match navigate::kind(object) {
+        Kind::Object => {}
+        Kind::Array => return refused("an array"),
+        _ => return refused("a scalar"),
+    }
+    let values = fields.iter().enumerate().map(|(place, (name, ty))| {
+        match (navigate::field(object, name), base) {
+            (Some(part), Value::Record(base))
+                if ty.is_composite() && navigate::kind(part) == Kind::Object =>
+            {
+                composite(call, part, ty, base.get(place).unwrap_or(&Value::Null))
+            }
+            (Some(part), _) => converted(call, part, ty),
+            (None, Value::Record(base)) => Ok(base.get(place).cloned().unwrap_or(Value::Null)),
+            (None, _) => Ok(Value::Null),
+        }
+    });
+    Ok(Value::Record(values.collect::<Result<_>>()?))
+}
+
+/// Converts a JSON object to a row of a type. Fields that it lacks are null.
+pub(crate) fn from_object(object: &str, ty: &Type, context: &Context) -> Result<Value> {
+    let call = Call {
+        context,
+        arguments: ArgumentTypes::Types(&[]),
+        result_type: ty,
+    };
+    composite(&call, object, ty, &Value::Null)
+}
+
+fn populate(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match &arguments[1] {
+        Value::Null => Ok(arguments[0].clone()),
+        json => composite(call, readable(json)?, call.argument_type(0), &arguments[0]),
+    }
+}
+
+fn populate_set(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
+    if *call.argument_type(0) == Type::Record && arguments[0].is_null() {
+        let message = "could not determine row type for the result";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if arguments[1].is_null() {
+        return Ok(Vec::new());
+    }
+    let source = readable(&arguments[1])?;
+    if navigate::kind(source) != Kind::Array {
+        return Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            "cannot populate records from a non-array",
+        ));
+    }
+    navigate::elements(source)
+        .map(|it| {
+            Ok(vec![composite(
+                call,
+                it,
+                call.argument_type(0),
+                &arguments[0],
+            )?])
+        })
+        .collect()
+}

@@ -1,0 +1,285 @@
+//! Regular expressions: `~` and similar operators, the regexp functions and
+//! SIMILAR TO.
+//!
+//! The regex crate prefers the first alternative, PostgreSQL the longest match.
+//! Where this makes a difference, an automaton that finds all matches
+//! determines the end of the match. For expressions that mix greedy and
+//! non-greedy parts, PostgreSQL has additional rules. These expressions are
+//! refused, except where only the existence of a match matters.
+
+mod functions;
+mod similar;
+
+use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
+
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::spend;
+use pyql_types::regex::{Alphabet, Flags, invalid, translate};
+use regex::{Captures, Regex};
+use regex_automata::hybrid::dfa;
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
+use regex_automata::{Anchored, Input, MatchKind};
+
+use super::definition::Definition;
+use super::memo::Memo;
+
+pub(super) const TABLES: &[&[Definition]] = &[functions::OPERATORS, functions::FUNCTIONS];
+
+/// The maximum size of a compiled expression in bytes.
+const MAXIMUM_PROGRAM: usize = 4 << 20;
+
+/// The work that compiling an expression counts as, for itself and for each byte
+/// of its text.
+const COMPILE_UNITS: usize = 8192;
+const COMPILE_UNITS_PER_BYTE: usize = 512;
+
+/// The size of a compiled expression that is compiled on any thread, in bytes, and
+/// the work that compiling a larger one counts as.
+const SMALL_PROGRAM: usize = 128 << 10;
+const LARGE_PROGRAM_UNITS: usize = 1 << 20;
+
+thread_local! {
+    static EXPRESSIONS: Memo<(String, Flags), Expression> = Memo::new();
+}
+
+/// Whether a pattern matches a part of a text, with flags as in `regexp_like`.
+pub(super) fn is_like(source: &str, pattern: &str, flags: &str) -> Result<bool> {
+    spend(source.len())?;
+    Ok(Expression::get(pattern, Flags::parse(flags)?, source)?.is_match(source))
+}
+
+/// A compiled expression.
+struct Expression {
+    regex: Regex,
+    text: String,
+    /// The expression with its alternatives in reverse order, if it has both
+    /// alternatives and groups.
+    reversed: Option<String>,
+    ignore_case: bool,
+    choice: Choice,
+    /// An automaton that finds the longest match; `None` if it cannot be built.
+    longest: OnceCell<Option<(dfa::DFA, RefCell<dfa::Cache>)>>,
+}
+
+/// How the end of a match is determined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Choice {
+    /// The first match found has the end that PostgreSQL chooses.
+    First,
+    Longest,
+    /// PostgreSQL uses a rule that is not implemented.
+    Unknown,
+}
+
+impl Expression {
+    /// Returns an expression from the cache of this thread, or compiles it. It may only be
+    /// matched against `source` and its parts.
+    fn get(pattern: &str, mut flags: Flags, source: &str) -> Result<Rc<Expression>> {
+        flags.global = false;
+        flags.alphabet = Alphabet::needed(pattern, source);
+        let key = (pattern.to_owned(), flags);
+        EXPRESSIONS
+            .with(|known| known.get(&key, pattern.len(), || Expression::compile(pattern, flags)))
+    }
+
+    fn compile(pattern: &str, mut flags: Flags) -> Result<Expression> {
+        spend(COMPILE_UNITS + pattern.len() * COMPILE_UNITS_PER_BYTE)?;
+        let translated = translate(pattern, &mut flags, false)?;
+        let ambiguous = translated.alternation && translated.groups > 0;
+        let reversed = match ambiguous {
+            true => Some(translate(pattern, &mut flags, true)?.text),
+            false => None,
+        };
+        let regex = build(&translated.text, flags.ignore_case)?;
+        let choice = match (translated.lazy, translated.greedy, translated.alternation) {
+            (0, 0, false) | (0, 1, false) | (1, 0, false) => Choice::First,
+            (0, ..) => Choice::Longest,
+            _ => Choice::Unknown,
+        };
+        Ok(Expression {
+            regex,
+            text: translated.text,
+            reversed,
+            ignore_case: flags.ignore_case,
+            choice,
+            longest: OnceCell::new(),
+        })
+    }
+
+    fn is_match(&self, source: &str) -> bool {
+        self.regex.is_match(source)
+    }
+
+    /// Returns the number of groups, without the whole match.
+    fn groups(&self) -> usize {
+        self.regex.captures_len() - 1
+    }
+
+    /// Finds the first match at or after a byte offset, with its groups.
+    fn find(&self, source: &str, from: usize) -> Result<Option<Match>> {
+        if from > source.len() {
+            return Ok(None);
+        }
+        let Some(captures) = self.regex.captures_at(source, from) else {
+            return Ok(None);
+        };
+        let found = Match::new(&captures, 0);
+        match self.choice {
+            Choice::First => Ok(Some(found)),
+            Choice::Unknown => Err(Error::unsupported(
+                "a regular expression of greedy and non-greedy parts here",
+            )),
+            Choice::Longest => self.lengthen(source, found).map(Some),
+        }
+    }
+
+    /// Returns the longest match that starts at the same offset as this one.
+    fn lengthen(&self, source: &str, found: Match) -> Result<Match> {
+        let (start, end) = found.whole();
+        let failed = || invalid("it is too complex");
+        // The automaton does not support Unicode word boundaries. For
+        // expressions with them, the match is tried with each possible end
+        // instead.
+        let Some(longest) = self.longest.get_or_init(|| self.automaton()) else {
+            return self.lengthen_by_trial(source, found);
+        };
+        let longest = {
+            let (automaton, cache) = longest;
+            let input = Input::new(source).range(start..).anchored(Anchored::Yes);
+            let half = automaton.try_search_fwd(&mut cache.borrow_mut(), &input);
+            half.map_err(|_| failed())?
+                .map_or(end, |half| half.offset())
+        };
+        if longest <= end && self.reversed.is_none() {
+            return Ok(found);
+        }
+        self.within(source, start, longest.max(end))
+    }
+
+    fn automaton(&self) -> Option<(dfa::DFA, RefCell<dfa::Cache>)> {
+        let built = dfa::DFA::builder()
+            .configure(dfa::Config::new().match_kind(MatchKind::All))
+            .thompson(thompson::Config::new().nfa_size_limit(Some(MAXIMUM_PROGRAM)))
+            .syntax(syntax::Config::new().case_insensitive(self.ignore_case))
+            .build(&self.text);
+        let automaton = built.ok()?;
+        let cache = automaton.create_cache();
+        Some((automaton, RefCell::new(cache)))
+    }
+
+    /// Matches exactly this range. Fails if its groups depend on the order in
+    /// which alternatives are tried, since PostgreSQL prefers the longest text
+    /// for earlier groups.
+    fn within(&self, source: &str, start: usize, end: usize) -> Result<Match> {
+        let part = &source[start..end];
+        let find = |text: &str| -> Result<Match> {
+            let captures = self
+                .exact(text)?
+                .captures(part)
+                .map(|c| Match::new(&c, start));
+            captures.ok_or_else(|| Error::unsupported("this regular expression here"))
+        };
+        let found = find(&self.text)?;
+        if let Some(reversed) = &self.reversed
+            && find(reversed)?.0 != found.0
+        {
+            return Err(Error::unsupported(
+                "a regular expression whose groups depend on the choice of an alternative",
+            ));
+        }
+        Ok(found)
+    }
+
+    fn lengthen_by_trial(&self, source: &str, found: Match) -> Result<Match> {
+        let (start, end) = found.whole();
+        let exact = self.exact(&self.text)?;
+        let ends = source[end..].char_indices().skip(1).map(|(at, _)| end + at);
+        let mut ends: Vec<usize> = ends.chain([source.len()]).collect();
+        ends.reverse();
+        for longer in ends.into_iter().filter(|longer| *longer > end) {
+            spend(16 + longer - start)?;
+            if exact.is_match(&source[start..longer]) {
+                return self.within(source, start, longer);
+            }
+        }
+        match self.reversed {
+            Some(_) => self.within(source, start, end),
+            None => Ok(found),
+        }
+    }
+
+    /// Compiles an expression that must match a whole text.
+    fn exact(&self, text: &str) -> Result<Regex> {
+        spend(COMPILE_UNITS + text.len() * COMPILE_UNITS_PER_BYTE)?;
+        build(&format!("\\A(?:{text})\\z"), self.ignore_case)
+    }
+}
+
+/// Compiles an expression. A short text can be a large program, such as
+/// `(\w{50}){50}`, so the work is counted as soon as it is known to be one.
+fn build(text: &str, ignore_case: bool) -> Result<Regex> {
+    let within = |size: usize| {
+        regex::RegexBuilder::new(text)
+            .case_insensitive(ignore_case)
+            .size_limit(size)
+            .build()
+    };
+    match within(SMALL_PROGRAM) {
+        Err(regex::Error::CompiledTooBig(_)) => {
+            spend(LARGE_PROGRAM_UNITS)?;
+            within(MAXIMUM_PROGRAM)
+        }
+        built => built,
+    }
+    .map_err(|_| invalid("it is malformed or too complex"))
+}
+
+/// The byte ranges of a match and its groups.
+struct Match(Vec<Option<(usize, usize)>>);
+
+impl Match {
+    fn new(captures: &Captures<'_>, offset: usize) -> Match {
+        let range = |group: regex::Match<'_>| (group.start() + offset, group.end() + offset);
+        let groups = (1..captures.len()).map(|n| captures.name(&format!("g{n}")).map(range));
+        Match(
+            std::iter::once(captures.get(0).map(range))
+                .chain(groups)
+                .collect(),
+        )
+    }
+
+    fn whole(&self) -> (usize, usize) {
+        self.0.first().copied().flatten().unwrap_or_default()
+    }
+}
+
+/// The work that it takes to find and store one match.
+const MATCH_UNITS: usize = 128;
+
+/// Returns all matches from a byte offset on, but at most `limit`. After an
+/// empty match, the search continues one character further. An empty match
+/// directly after another one is included; functions that split a text must
+/// ignore it, as PostgreSQL does.
+fn find_all(
+    expression: &Expression,
+    source: &str,
+    mut from: usize,
+    limit: usize,
+) -> Result<Vec<Match>> {
+    let mut found = Vec::new();
+    while found.len() < limit {
+        let Some(next) = expression.find(source, from)? else {
+            break;
+        };
+        let (start, end) = next.whole();
+        spend(MATCH_UNITS + end.saturating_sub(from))?;
+        from = match end > start {
+            true => end,
+            false => end + source[end..].chars().next().map_or(1, char::len_utf8),
+        };
+        found.push(next);
+    }
+    Ok(found)
+}

@@ -1,0 +1,587 @@
+//! Resolves function calls and operators by PostgreSQL's rules: an exact match
+//! if there is one, otherwise the candidate that needs the fewest implicit
+//! casts and has the most preferred types. The types of unknown literals are
+//! guessed.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::Type;
+use pyql_types::packed::{Kind, Subtype};
+
+use super::names::type_name;
+use super::{FunctionRef, Parameter, Returns, conversion, registry, unimplemented};
+use crate::coerce;
+use crate::coerce::Strength;
+
+/// A resolved function and the types to which its arguments must be converted.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Resolved {
+    pub function: FunctionRef,
+    /// The type for each argument of the call.
+    pub arguments: Vec<Type>,
+    pub result: Type,
+}
+
+/// A function whose variadic parameter is repeated to match the number of
+/// arguments.
+struct Candidate<F = FunctionRef> {
+    function: F,
+    parameters: Vec<Parameter>,
+}
+
+/// Resolves an operator with one argument (prefix) or two.
+pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
+    let is_defined = arguments.iter().any(|it| it.shape().is_some());
+    operator_among(symbol, arguments, &|it| {
+        is_defined || it.extension.is_none()
+    })
+}
+
+/// Says whether a function can be found by the name that a statement uses.
+type IsVisible<'a> = &'a dyn Fn(&FunctionRef) -> bool;
+
+/// Like [`operator`], among some of them.
+pub fn operator_among(
+    symbol: &str,
+    arguments: &[Type],
+    is_visible: IsVisible<'_>,
+) -> Result<Resolved> {
+    let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
+    // No other type becomes a packed one, so most calls need not look at their operators.
+    let is_plain = arguments
+        .iter()
+        .any(|it| *it != Type::Unknown && it.kind().is_none());
+    let candidates: Vec<Candidate> = registry::operators(symbol)
+        .filter(|function| !is_plain || !function.arguments.iter().all(Parameter::is_packed))
+        .filter(is_visible)
+        .filter(|function| function.arguments.len() == arguments.len())
+        .map(|function| Candidate {
+            function,
+            parameters: function.arguments.clone(),
+        })
+        .collect();
+    // If one side is an unknown literal, it is first assumed to have the type
+    // of the other side.
+    let assumed = match arguments.as_slice() {
+        [Type::Unknown, known] => vec![known.clone(), known.clone()],
+        [known, Type::Unknown] => vec![known.clone(), known.clone()],
+        other => other.to_vec(),
+    };
+    match choose(candidates, &arguments, &assumed) {
+        Choice::One(candidate) => finish(&candidate, &arguments),
+        Choice::None => Err(unknown_operator(
+            "operator does not exist",
+            SqlState::UNDEFINED_FUNCTION,
+            symbol,
+            &arguments,
+        )
+        .hint(
+            "No operator matches the given name and argument types. You might need to add explicit type casts.",
+        )),
+        Choice::Many => Err(unknown_operator(
+            "operator is not unique",
+            SqlState::AMBIGUOUS_FUNCTION,
+            symbol,
+            &arguments,
+        )
+        .hint("Could not choose a best candidate operator. You might need to add explicit type casts.")),
+    }
+}
+
+/// Resolves a function, aggregate, window function or set-returning function by
+/// name.
+pub fn function(name: &str, arguments: &[Type]) -> Result<Resolved> {
+    function_among(name, arguments, &|_| true)
+}
+
+/// Whether a built-in function has this name, even one that is not implemented.
+pub fn is_built_in(name: &str) -> bool {
+    registry::named(name).next().is_some() || unimplemented::is_known(name)
+}
+
+/// Like [`function`], among some of them.
+pub fn function_among(
+    name: &str,
+    arguments: &[Type],
+    is_visible: IsVisible<'_>,
+) -> Result<Resolved> {
+    let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
+    let candidates = registry::named(name)
+        .filter(is_visible)
+        .filter(|function| conversion::is_possible(function, &arguments))
+        .filter_map(|function| candidate(function, arguments.len()))
+        .collect();
+    let signature = || signature(name, &arguments);
+    match choose(candidates, &arguments, &arguments) {
+        Choice::One(candidate) => finish(&candidate, &arguments),
+        Choice::None if unimplemented::is_known(name) => {
+            Err(Error::unsupported(format!("the function {}", signature())))
+        }
+        Choice::None => Err(no_function(&signature())),
+        Choice::Many => Err(many_functions(&signature())),
+    }
+}
+
+/// The routine that a call means.
+pub struct Chosen {
+    /// Its place among the candidates.
+    pub place: usize,
+    /// The type for each argument of the call.
+    pub arguments: Vec<Type>,
+    bound: Bound,
+}
+
+impl Chosen {
+    /// The type for which a parameter or result stands in this call.
+    pub fn type_of(&self, parameter: &Parameter) -> Result<Type> {
+        self.bound.target(parameter, &Type::Unknown)
+    }
+}
+
+/// Chooses among routines, each given by a parameter for each argument, and the built-in
+/// functions with their name. Returns `None` if it is up to the built-in ones.
+pub fn routine(
+    shown: &str,
+    built_in: &[FunctionRef],
+    routines: Vec<(usize, Vec<Parameter>)>,
+    arguments: &[Type],
+) -> Result<Option<Chosen>> {
+    let arguments: Vec<Type> = arguments.iter().map(Type::without_modifier).collect();
+    let own = built_in
+        .iter()
+        .filter(|it| conversion::is_possible(it, &arguments))
+        .filter_map(|it| candidate(*it, arguments.len()));
+    let mut all: Vec<_> = own
+        .map(|it| Candidate {
+            function: None,
+            parameters: it.parameters,
+        })
+        .collect();
+    for (place, parameters) in routines {
+        match all.iter().find(|it| it.parameters == parameters) {
+            None => all.push(Candidate {
+                function: Some(place),
+                parameters,
+            }),
+            Some(same)
+                if same.function.is_some()
+                    && same
+                        .parameters
+                        .iter()
+                        .zip(&arguments)
+                        .all(|(it, ty)| it.is(ty)) =>
+            {
+                return Err(many_functions(&signature(shown, &arguments)));
+            }
+            Some(_) => {}
+        }
+    }
+    match choose(all, &arguments, &arguments) {
+        Choice::One(Candidate {
+            function: Some(place),
+            parameters,
+        }) => {
+            let bound = Bound::new(&parameters, &arguments)
+                .ok_or_else(|| no_function(&signature(shown, &arguments)))?;
+            let types = parameters
+                .iter()
+                .zip(&arguments)
+                .map(|(parameter, ty)| bound.target(parameter, ty));
+            Ok(Some(Chosen {
+                place,
+                arguments: types.collect::<Result<_>>()?,
+                bound,
+            }))
+        }
+        Choice::None if built_in.is_empty() => Err(no_function(&signature(shown, &arguments))),
+        Choice::Many => Err(many_functions(&signature(shown, &arguments))),
+        _ => Ok(None),
+    }
+}
+
+fn signature(name: &str, arguments: &[Type]) -> String {
+    let types: Vec<String> = arguments.iter().map(type_name).collect();
+    format!("{name}({})", types.join(", "))
+}
+
+fn no_function(signature: &str) -> Error {
+    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
+        .hint("No function matches the given name and argument types. You might need to add explicit type casts.")
+}
+
+fn many_functions(signature: &str) -> Error {
+    Error::new(
+        SqlState::AMBIGUOUS_FUNCTION,
+        format!("function {signature} is not unique"),
+    )
+    .hint("Could not choose a best candidate function. You might need to add explicit type casts.")
+}
+
+/// Finds the function for `f(…, VARIADIC array)` if its variadic parameter has any type.
+pub fn variadic_function(name: &str, count: usize) -> Option<FunctionRef> {
+    registry::named(name).find(|function| {
+        function.variadic
+            && function.arguments.len() == count
+            && matches!(function.arguments.last(), Some(Parameter::Any))
+            && !name.starts_with("pyql_")
+    })
+}
+
+fn candidate(function: FunctionRef, count: usize) -> Option<Candidate> {
+    let mut parameters = function.arguments.clone();
+    if function.variadic && count >= parameters.len() {
+        let last = parameters.last()?.clone();
+        parameters.resize(count, last);
+    }
+    (parameters.len() == count).then_some(Candidate {
+        function,
+        parameters,
+    })
+}
+
+fn unknown_operator(what: &str, state: SqlState, symbol: &str, arguments: &[Type]) -> Error {
+    let message = match arguments {
+        [left, right] => {
+            format!("{what}: {} {symbol} {}", type_name(left), type_name(right))
+        }
+        [right] => format!("{what}: {symbol} {}", type_name(right)),
+        _ => format!("{what}: {symbol}"),
+    };
+    Error::new(state, message)
+}
+
+enum Choice<F> {
+    None,
+    One(Candidate<F>),
+    Many,
+}
+
+fn choose<F>(mut candidates: Vec<Candidate<F>>, arguments: &[Type], assumed: &[Type]) -> Choice<F> {
+    let exact = |candidate: &Candidate<F>| {
+        candidate
+            .parameters
+            .iter()
+            .zip(assumed)
+            .all(|(parameter, argument)| parameter.is(argument))
+    };
+    if let Some(place) = candidates.iter().position(exact) {
+        return Choice::One(candidates.swap_remove(place));
+    }
+    candidates.retain(|candidate| accepts(candidate, arguments));
+    select(candidates, arguments)
+}
+
+/// Whether all arguments can be cast implicitly and are consistent with the
+/// polymorphic types.
+fn accepts<F>(candidate: &Candidate<F>, arguments: &[Type]) -> bool {
+    candidate
+        .parameters
+        .iter()
+        .zip(arguments)
+        .all(|(parameter, argument)| match parameter {
+            Parameter::Of(ty) => coerce::can_coerce(argument, ty, Strength::Implicit),
+            Parameter::AnyEnum => is_or_follows(argument, arguments, Type::is_enum),
+            Parameter::Citext => is_or_follows(argument, arguments, Type::is_citext),
+            Parameter::AnyNonArray => !matches!(argument, Type::Array(_)),
+            Parameter::AnyArray | Parameter::CompatibleArray => {
+                element_of(argument).is_some() || *argument == Type::Unknown
+            }
+            _ => true,
+        })
+        && Bound::new(&candidate.parameters, arguments).is_some()
+}
+
+/// Whether an argument is of a kind, or is an unknown literal beside one that is.
+fn is_or_follows(argument: &Type, all: &[Type], is_kind: fn(&Type) -> bool) -> bool {
+    is_kind(argument) || (*argument == Type::Unknown && all.iter().any(is_kind))
+}
+
+/// Chooses among several candidates by PostgreSQL's rules, in its order.
+fn select<F>(mut candidates: Vec<Candidate<F>>, arguments: &[Type]) -> Choice<F> {
+    let unknowns = arguments.iter().filter(|ty| **ty == Type::Unknown).count();
+    keep_best(&mut candidates, |candidate| {
+        matches(candidate, arguments, |parameter, argument| {
+            parameter.is(argument)
+        })
+    });
+    keep_best(&mut candidates, |candidate| {
+        matches(candidate, arguments, |parameter, argument| {
+            parameter.is(argument) || parameter.is_preferred_in(coerce::category(argument))
+        })
+    });
+    if candidates.len() > 1 && unknowns > 0 {
+        guess_unknowns(&mut candidates, arguments);
+    }
+    if candidates.len() > 1 && unknowns > 0 && unknowns < arguments.len() {
+        assume_known(&mut candidates, arguments);
+    }
+    match candidates.len() {
+        0 => Choice::None,
+        1 => candidates.pop().map_or(Choice::None, Choice::One),
+        _ => Choice::Many,
+    }
+}
+
+fn matches<F>(
+    candidate: &Candidate<F>,
+    arguments: &[Type],
+    fits: impl Fn(&Parameter, &Type) -> bool,
+) -> usize {
+    let pairs = candidate.parameters.iter().zip(arguments);
+    pairs
+        .filter(|(parameter, argument)| **argument != Type::Unknown && fits(parameter, argument))
+        .count()
+}
+
+fn keep_best<F>(candidates: &mut Vec<Candidate<F>>, score: impl Fn(&Candidate<F>) -> usize) {
+    if candidates.len() > 1 {
+        let best = candidates.iter().map(&score).max().unwrap_or(0);
+        candidates.retain(|candidate| score(candidate) == best);
+    }
+}
+
+/// Assigns a category to each unknown argument: the one that all candidates
+/// have, otherwise string. Then candidates with the preferred type of the
+/// category are preferred.
+fn guess_unknowns<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
+    let mut guesses = Vec::new();
+    for (place, argument) in arguments.iter().enumerate() {
+        if *argument != Type::Unknown {
+            guesses.push(None);
+            continue;
+        }
+        let mut category = None;
+        let mut preferred = false;
+        let mut conflict = false;
+        for candidate in candidates.iter() {
+            let parameter = &candidate.parameters[place];
+            let (here, is_preferred) = (parameter.category(), parameter.is_preferred());
+            match category {
+                None => (category, preferred) = (Some(here), is_preferred),
+                Some(known) if known == here => preferred |= is_preferred,
+                Some(_) if here == coerce::STRING => {
+                    (category, preferred) = (Some(here), is_preferred);
+                }
+                Some(_) => conflict = true,
+            }
+        }
+        if conflict && category != Some(coerce::STRING) {
+            return;
+        }
+        guesses.push(category.map(|category| (category, preferred)));
+    }
+    let fits = |candidate: &Candidate<F>| {
+        candidate
+            .parameters
+            .iter()
+            .zip(&guesses)
+            .all(|(parameter, guess)| match guess {
+                None => true,
+                Some((category, preferred)) => {
+                    parameter.category() == *category && (!preferred || parameter.is_preferred())
+                }
+            })
+    };
+    if candidates.iter().any(fits) {
+        candidates.retain(fits);
+    }
+}
+
+/// If all known arguments have the same type, the unknown ones are assumed to
+/// have it as well.
+fn assume_known<F>(candidates: &mut Vec<Candidate<F>>, arguments: &[Type]) {
+    let mut known = arguments.iter().filter(|ty| **ty != Type::Unknown);
+    let Some(first) = known.next() else { return };
+    if known.any(|ty| ty != first) {
+        return;
+    }
+    let assumed = vec![first.clone(); arguments.len()];
+    let mut fitting = candidates
+        .iter()
+        .enumerate()
+        .filter(|(_, candidate)| accepts(candidate, &assumed));
+    if let (Some((place, _)), None) = (fitting.next(), fitting.next()) {
+        let only = candidates.swap_remove(place);
+        *candidates = vec![only];
+    }
+}
+
+fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
+    let bound = Bound::new(&candidate.parameters, arguments).ok_or_else(|| {
+        Error::internal(format!("no types for {}", candidate.function.signature()))
+    })?;
+    // A row or literal that is compared with a composite value gets its type.
+    let composite = arguments
+        .iter()
+        .find(|it| candidate.function.operator.is_some() && it.is_composite());
+    let targets = candidate.parameters.iter().zip(arguments);
+    let arguments = targets
+        .map(|(parameter, argument)| match (parameter, composite) {
+            (Parameter::Of(Type::Record), Some(ty)) => Ok(ty.clone()),
+            _ => bound.target(parameter, argument),
+        })
+        .collect::<Result<Vec<Type>>>()?;
+    let result = match &candidate.function.result {
+        Returns::Of(ty) => ty.clone(),
+        Returns::Element => bound.known(&bound.element)?.by_itself().clone(),
+        Returns::Array => array_over(bound.known(&bound.element)?),
+        Returns::Range => bound.range(Kind::Range)?,
+        Returns::Multirange => bound.range(Kind::Multirange)?,
+        Returns::Compatible => bound.known(&bound.compatible)?,
+        Returns::CompatibleArray => array_over(bound.known(&bound.compatible)?),
+        Returns::Columns(columns) => Returns::row_type(columns),
+    };
+    Ok(Resolved {
+        function: candidate.function,
+        arguments,
+        result,
+    })
+}
+
+/// The types for which the polymorphic types of one call stand. A type is
+/// `None` while all its arguments are unknown literals.
+struct Bound {
+    element: Option<Type>,
+    compatible: Option<Type>,
+}
+
+impl Bound {
+    /// Returns `None` if the arguments are inconsistent.
+    fn new(parameters: &[Parameter], arguments: &[Type]) -> Option<Bound> {
+        let mut element: Option<Type> = None;
+        let mut compatible: Vec<Type> = Vec::new();
+        for (parameter, argument) in parameters.iter().zip(arguments) {
+            if *argument == Type::Unknown {
+                continue;
+            }
+            let found = match parameter {
+                Parameter::AnyElement
+                | Parameter::AnyNonArray
+                | Parameter::AnyEnum
+                | Parameter::Citext => argument.clone(),
+                Parameter::AnyArray => element_of(argument)?,
+                Parameter::AnyRange | Parameter::AnyMultirange => {
+                    match (parameter, argument.kind()?) {
+                        (Parameter::AnyRange, Kind::Range(subtype))
+                        | (Parameter::AnyMultirange, Kind::Multirange(subtype)) => subtype.ty(),
+                        _ => return None,
+                    }
+                }
+                Parameter::Compatible => {
+                    compatible.push(argument.clone());
+                    continue;
+                }
+                Parameter::CompatibleArray => {
+                    compatible.push(element_of(argument)?);
+                    continue;
+                }
+                Parameter::Of(_) | Parameter::Any => continue,
+            };
+            match &element {
+                Some(known) if !known.by_itself().same_base(found.by_itself()) => return None,
+                Some(known) if known.is_domain() => {}
+                _ => element = Some(found),
+            }
+        }
+        let fit = |to: &Type| {
+            compatible
+                .iter()
+                .all(|it| coerce::can_coerce(it.by_itself(), to.by_itself(), Strength::Implicit))
+        };
+        let compatible = match compatible.iter().find(|it| it.is_domain()) {
+            Some(domain) => Some(fit(domain).then(|| domain.clone())?),
+            None if compatible.is_empty() => None,
+            None => Some(coerce::common_type(&compatible, "").ok()?),
+        };
+        Some(Bound {
+            element,
+            compatible,
+        })
+    }
+
+    fn known(&self, ty: &Option<Type>) -> Result<Type> {
+        ty.clone().ok_or_else(|| {
+            Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                "could not determine polymorphic type because input has type unknown",
+            )
+        })
+    }
+
+    /// The range or multirange over the element.
+    fn range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
+        let subtype = self.element.as_ref().and_then(Subtype::of);
+        self.known(&subtype.map(|it| Type::packed(kind(it))))
+    }
+
+    fn target(&self, parameter: &Parameter, argument: &Type) -> Result<Type> {
+        Ok(match parameter {
+            Parameter::Of(ty) => ty.clone(),
+            Parameter::AnyElement
+            | Parameter::AnyNonArray
+            | Parameter::AnyEnum
+            | Parameter::Citext => match &self.element {
+                Some(element) => element.by_itself().clone(),
+                None if *parameter == Parameter::AnyNonArray => Type::Text,
+                None => self.known(&None)?,
+            },
+            // An int2vector or oidvector keeps its type, although it is used as
+            // an array.
+            Parameter::AnyArray if *argument != Type::Unknown => argument.clone(),
+            Parameter::AnyArray => array_over(self.known(&self.element)?),
+            Parameter::AnyRange => self.range(Kind::Range)?,
+            Parameter::AnyMultirange => self.range(Kind::Multirange)?,
+            Parameter::Compatible => self
+                .compatible
+                .as_ref()
+                .map_or(Type::Text, |it| it.by_itself().clone()),
+            Parameter::CompatibleArray => array_over(self.compatible.clone().unwrap_or(Type::Text)),
+            Parameter::Any if *argument == Type::Unknown => Type::Text,
+            Parameter::Any => argument.clone(),
+        })
+    }
+}
+
+fn array_over(element: Type) -> Type {
+    Type::Array(Box::new(element))
+}
+
+fn element_of(ty: &Type) -> Option<Type> {
+    match ty {
+        Type::Array(element) => Some((**element).clone()),
+        Type::Int2Vector => Some(Type::Int2),
+        Type::OidVector => Some(Type::Oid),
+        _ => None,
+    }
+}
+
+impl Parameter {
+    fn is(&self, argument: &Type) -> bool {
+        matches!(self, Parameter::Of(ty) if ty == argument)
+            || (*self == Parameter::Citext && argument.is_citext())
+    }
+
+    fn is_packed(&self) -> bool {
+        matches!(
+            self,
+            Parameter::Of(Type::Packed(..)) | Parameter::AnyRange | Parameter::AnyMultirange
+        )
+    }
+
+    fn category(&self) -> char {
+        match self {
+            Parameter::Of(ty) => coerce::category(ty),
+            _ => coerce::PSEUDO,
+        }
+    }
+
+    fn is_preferred(&self) -> bool {
+        matches!(self, Parameter::Of(ty) if coerce::is_preferred(ty))
+    }
+
+    fn is_preferred_in(&self, category: char) -> bool {
+        self.category() == category && self.is_preferred()
+    }
+}
+
+#[cfg(test)]
+mod tests;

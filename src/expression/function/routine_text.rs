@@ -1,0 +1,293 @@
+//! The definitions of routines and triggers as SQL, and their names as values of reg types.
+
+use std::fmt::Write;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::routine::{Mode, Options, Parameter, Routine};
+use pyql_catalog::schema::{Namespace, Table};
+use pyql_catalog::trigger::{Event, Trigger};
+use pyql_types::Value;
+
+use super::arguments::{boolean, int};
+use super::definition::{Definition, scalar};
+use super::string::{quote_identifier, quote_literal};
+use super::{Call, names, oids, shown, type_names};
+use crate::context::Context;
+use crate::procedure::Procedure;
+
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    scalar("pg_get_triggerdef", "oid -> text", trigger_definition).stable(),
+    scalar("pg_get_triggerdef", "oid bool -> text", trigger_definition).stable(),
+    scalar("pg_get_functiondef", "oid -> text", |call, a| {
+        let routine = call.context.schema.routine_with(int(&a[0])?);
+        match routine {
+            Some(it) if it.aggregate.is_some() => Err(is_aggregate(it)),
+            _ => Ok(routine.map_or(Value::Null, |it| Value::text(definition(it, call.context)))),
+        }
+    })
+    .stable(),
+    scalar("pg_function_is_visible", "oid -> bool", |call, a| {
+        let (context, oid) = (call.context, int(&a[0])?);
+        Ok(Value::Bool(match context.schema.routine_with(oid) {
+            Some(routine) => names::is_routine_visible(routine, context),
+            None if Procedure::ALL.iter().any(|it| i64::from(it.oid()) == oid) => {
+                names::search_path(context).contains(&Namespace::Pyql)
+            }
+            None => {
+                let extension = oids::function(oid).and_then(|it| it.extension);
+                names::extension_prefix(extension, context).is_empty()
+            }
+        }))
+    })
+    .stable(),
+    scalar("pg_trigger_depth", "-> int4", |call, _| {
+        Ok(Value::Int(call.context.calling.trigger_depth.into()))
+    })
+    .stable(),
+]];
+
+/// The error for treating an aggregate like a function.
+pub fn is_aggregate(routine: &Routine) -> Error {
+    let message = format!("\"{}\" is an aggregate function", routine.name);
+    Error::new(SqlState::WRONG_OBJECT_TYPE, message)
+}
+
+/// The parameters as in CREATE FUNCTION.
+pub(super) fn parameters(routine: &Routine, with_defaults: bool, context: &Context) -> String {
+    let listed = routine
+        .parameters
+        .iter()
+        .filter(|it| it.mode != Mode::Table);
+    listed
+        .map(|it| match parameter(it, with_defaults, context) {
+            text if routine.is_procedure && it.mode == Mode::In => format!("IN {text}"),
+            text => text,
+        })
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn parameter(parameter: &Parameter, with_default: bool, context: &Context) -> String {
+    let mut text = String::from(match parameter.mode {
+        Mode::In | Mode::Table => "",
+        Mode::Out => "OUT ",
+        Mode::InOut => "INOUT ",
+        Mode::Variadic => "VARIADIC ",
+    });
+    if !parameter.name.is_empty() {
+        text += &(quote_identifier(&parameter.name) + " ");
+    }
+    text += &type_names::of_oid(parameter.ty.into(), context);
+    match default(parameter, context).filter(|_| with_default) {
+        Some(default) => format!("{text} DEFAULT {default}"),
+        None => text,
+    }
+}
+
+pub fn default(parameter: &Parameter, context: &Context) -> Option<String> {
+    Some(shown::expression(parameter.default.as_ref()?, None, context, false).text)
+}
+
+/// What follows RETURNS.
+pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
+    let columns = routine
+        .parameters
+        .iter()
+        .filter(|it| it.mode == Mode::Table);
+    let columns: Vec<_> = columns.map(|it| parameter(it, false, context)).collect();
+    let (set, name) = (
+        if routine.returns_set { "SETOF " } else { "" },
+        type_names::of_oid(routine.result.into(), context),
+    );
+    (!routine.is_procedure).then(|| match columns.is_empty() {
+        true => format!("{set}{name}"),
+        false => format!("TABLE({})", columns.join(", ")),
+    })
+}
+
+fn definition(routine: &Routine, context: &Context) -> String {
+    let mut text = format!(
+        "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n",
+        routine.word().to_uppercase(),
+        names::full_name(routine.namespace, &routine.name),
+        parameters(routine, true, context),
+        result(routine, context).map_or_else(String::new, |it| format!(" RETURNS {it}\n")),
+        routine.language.name()
+    );
+    let (options, usual) = (&routine.options, Options::usual(routine.returns_set));
+    let words = [
+        (options.volatility == 'i', "IMMUTABLE".to_owned()),
+        (options.volatility == 's', "STABLE".to_owned()),
+        (options.parallel == 's', "PARALLEL SAFE".to_owned()),
+        (options.parallel == 'r', "PARALLEL RESTRICTED".to_owned()),
+        (options.is_strict, "STRICT".to_owned()),
+        (options.is_security_definer, "SECURITY DEFINER".to_owned()),
+        (options.is_leakproof, "LEAKPROOF".to_owned()),
+        (options.cost != usual.cost, format!("COST {}", options.cost)),
+        (options.rows != usual.rows, format!("ROWS {}", options.rows)),
+    ];
+    let words: Vec<_> = words
+        .into_iter()
+        .filter_map(|(is_shown, word)| is_shown.then_some(word))
+        .collect();
+    if !words.is_empty() {
+        let _ = writeln!(text, " {}", words.join(" "));
+    }
+    for (name, values) in &options.settings {
+        let values: Vec<_> = values.iter().map(|it| quote_literal(it)).collect();
+        let _ = writeln!(
+            text,
+            " SET {} TO {}",
+            quote_identifier(name),
+            values.join(", ")
+        );
+    }
+    let mut quote = format!("${}", routine.word());
+    while routine.body.contains(&quote) {
+        quote.push('x');
+    }
+    format!("{text}AS {quote}${}{quote}$\n", routine.body)
+}
+
+fn trigger_definition(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (context, oid) = (call.context, int(&arguments[0])?);
+    let is_pretty = arguments.get(1).map(boolean).transpose()?.unwrap_or(false);
+    let Some((table, trigger)) = context
+        .schema
+        .all_triggers()
+        .find(|(_, it)| i64::from(it.id.0) == oid)
+    else {
+        return Ok(Value::Null);
+    };
+    let columns: Vec<_> = trigger
+        .columns
+        .iter()
+        .filter_map(|id| Some(quote_identifier(&table.column(*id)?.name)))
+        .collect();
+    let events = trigger.events.iter().map(|it| match it {
+        Event::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
+        _ => it.name().to_owned(),
+    });
+    Ok(Value::text(format!(
+        "CREATE {}TRIGGER {} {} {} ON {} {}FOR EACH {} {}{}",
+        if trigger.options.is_constraint {
+            "CONSTRAINT "
+        } else {
+            ""
+        },
+        quote_identifier(&trigger.name),
+        trigger.timing(),
+        events.collect::<Vec<_>>().join(" OR "),
+        if is_pretty {
+            names::shown_name(table.namespace, &table.name, context)
+        } else {
+            names::full_name(table.namespace, &table.name)
+        },
+        trigger_options(trigger),
+        trigger.level(),
+        condition(trigger, table, context, is_pretty)
+            .map(|it| format!("WHEN ({it}) "))
+            .unwrap_or_default(),
+        action(trigger, context),
+    )))
+}
+
+/// The clauses before FOR EACH, each with a blank after it.
+fn trigger_options(Trigger { options, .. }: &Trigger) -> String {
+    let mut text = String::from(match (options.deferrable, options.initially_deferred) {
+        _ if options.has_transition_tables() => "REFERENCING ",
+        _ if !options.is_constraint => "",
+        (false, _) => "NOT DEFERRABLE INITIALLY IMMEDIATE ",
+        (true, false) => "DEFERRABLE INITIALLY IMMEDIATE ",
+        (true, true) => "DEFERRABLE INITIALLY DEFERRED ",
+    });
+    for (age, name) in ["OLD", "NEW"].into_iter().zip(options.transition_tables()) {
+        text.extend(name.map(|it| format!("{age} TABLE AS {} ", quote_identifier(it))));
+    }
+    text
+}
+
+pub fn condition(
+    trigger: &Trigger,
+    table: &Table,
+    context: &Context,
+    is_pretty: bool,
+) -> Option<String> {
+    Some(shown::expression(trigger.condition.as_ref()?, Some(table), context, is_pretty).text)
+}
+
+/// EXECUTE FUNCTION with the arguments.
+pub fn action(trigger: &Trigger, context: &Context) -> String {
+    let name = context
+        .schema
+        .routines
+        .get(&trigger.routine)
+        .map(|it| names::routine_name(it, context));
+    let arguments: Vec<_> = trigger
+        .arguments
+        .iter()
+        .map(|it| format!("'{}'", it.replace('\'', "''")))
+        .collect();
+    format!(
+        "EXECUTE FUNCTION {}{}({})",
+        names::extension_prefix(trigger.extension(), context),
+        name.as_deref()
+            .or(trigger.built_in_name())
+            .unwrap_or_default(),
+        arguments.join(", ")
+    )
+}
+
+/// The oid of the routine that a regproc or regprocedure literal names, if it names one.
+pub fn oid(text: &str, context: &Context) -> Result<Option<u32>> {
+    let (name, types) = match text
+        .trim()
+        .strip_suffix(')')
+        .and_then(|it| it.split_once('('))
+    {
+        Some((name, types)) => (
+            name,
+            Some(types.split(',').map(str::trim).filter(|it| !it.is_empty())),
+        ),
+        None => (text, None),
+    };
+    let mut found = match &names::split_name(name).unwrap_or_default()[..] {
+        [name] => context
+            .schema
+            .routines_named(&names::search_path(context), name),
+        [schema, name] => context
+            .schema
+            .routines_named(context.schema.namespace_named(schema).as_slice(), name),
+        _ => Vec::new(),
+    };
+    if let Some(types) = types.filter(|_| !found.is_empty()) {
+        let oid = |name| type_names::oid(name, context);
+        let types = types.map(oid).collect::<Result<Vec<_>>>()?;
+        found.retain(|it| it.signature() == types);
+    }
+    match found[..] {
+        [_, _, ..] => Err(Error::new(
+            SqlState::AMBIGUOUS_FUNCTION,
+            format!("more than one function named \"{text}\""),
+        )),
+        _ => Ok(found.first().map(|it| it.id.0)),
+    }
+}
+
+/// The name of the routine with an oid, as regproc or regprocedure prints it.
+pub fn name(oid: i64, with_types: bool, context: &Context) -> Option<String> {
+    let routine = context.schema.routine_with(oid)?;
+    Some(match with_types {
+        true => names::routine_name(routine, context) + &type_names::signature(routine, context),
+        false
+            if context
+                .schema
+                .routines_named(&[routine.namespace], &routine.name)
+                .len()
+                > 1 =>
+        {
+            names::full_name(routine.namespace, &routine.name)
+        }
+        false => names::routine_name(routine, context),
+    })
+}

@@ -1,0 +1,367 @@
+//! The functions and operators of tsvector and tsquery.
+
+use std::collections::HashSet;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::json::Json;
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::tsquery::{Node, Operator, Query};
+use pyql_types::packed::tsquery_text::Part;
+use pyql_types::packed::tsvector::{Lexeme, Position, Vector, lexemes};
+use pyql_types::packed::{Kind, word};
+use pyql_types::{Row, Type, Value, json};
+
+use super::super::Call;
+use super::super::arguments::{array, int, text};
+use super::super::array::one_dimensional;
+use super::super::definition::{Definition, rows, scalar};
+use super::document::Document;
+use super::headline_options::Options;
+use super::matching::{Lexemes, vector_matches};
+use super::{headline, queries, rank};
+
+/// Defines functions both with a configuration as their first argument, and with that of the
+/// session.
+macro_rules! configured {
+    ($($name:literal, $signature:literal, $body:expr;)*) => {
+        &[$(
+            scalar($name, concat!("regconfig ", $signature), |call, a| with_configuration(call, a, $body)),
+            scalar($name, $signature, |call, a| with_configuration(call, a, $body)).stable(),
+        )*]
+    };
+}
+
+/// Defines a ranking function with and without weights and flags.
+macro_rules! ranking {
+    ($name:literal, $method:path) => {
+        &[
+            scalar($name, "tsvector tsquery -> float4", |_, a| {
+                ranked(a, $method)
+            }),
+            scalar($name, "tsvector tsquery int4 -> float4", |_, a| {
+                ranked(a, $method)
+            }),
+            scalar($name, "float4[] tsvector tsquery -> float4", |_, a| {
+                ranked(a, $method)
+            }),
+            scalar($name, "float4[] tsvector tsquery int4 -> float4", |_, a| {
+                ranked(a, $method)
+            }),
+        ]
+    };
+}
+
+pub(in crate::function) const TABLES: &[&[Definition]] = &[
+    CONFIGURED,
+    ranking!("ts_rank", rank::by_words),
+    ranking!("ts_rank_cd", rank::by_covers),
+    MATCHES,
+    VECTORS,
+    QUERIES,
+];
+
+const CONFIGURED: &[Definition] = configured! {
+    "to_tsvector", "text -> tsvector", of_text;
+    "to_tsvector", "jsonb -> tsvector", of_json;
+    "to_tsquery", "text -> tsquery", |it, a| queries::with_operators(it, text(&a[0])?)?.pack();
+    "plainto_tsquery", "text -> tsquery", |it, a| queries::plain(it, text(&a[0])?)?.pack();
+    "phraseto_tsquery", "text -> tsquery", |it, a| queries::phrase(it, text(&a[0])?)?.pack();
+    "websearch_to_tsquery", "text -> tsquery", |it, a| queries::web(it, text(&a[0])?)?.pack();
+    "ts_headline", "text tsquery -> text", marked;
+    "ts_headline", "text tsquery text -> text", marked;
+};
+
+const MATCHES: &[Definition] = &[
+    scalar("ts_match_vq", "tsvector tsquery -> bool", |_, a| {
+        is_match(&a[0], &a[1])
+    })
+    .operator("@@"),
+    scalar("ts_match_qv", "tsquery tsvector -> bool", |_, a| {
+        is_match(&a[1], &a[0])
+    })
+    .operator("@@"),
+    scalar("ts_match_tq", "text tsquery -> bool", |call, a| {
+        is_match(&with_configuration(call, a, of_text)?, &a[1])
+    })
+    .operator("@@")
+    .stable(),
+    scalar("ts_match_tt", "text text -> bool", |call, a| {
+        let query = queries::plain(call.context.settings.text_search, text(&a[1])?)?;
+        vector_matches(&with_configuration(call, a, of_text)?, &query).map(Value::Bool)
+    })
+    .operator("@@")
+    .stable(),
+    scalar("get_current_ts_config", "-> regconfig", |call, _| {
+        Ok(call.context.settings.text_search.pack())
+    })
+    .stable(),
+];
+
+const VECTORS: &[Definition] = &[
+    scalar("length", "tsvector -> int4", |_, a| {
+        Ok(Value::Int(lexemes(&a[0]).count() as i64))
+    }),
+    scalar(
+        "tsvector_concat",
+        "tsvector tsvector -> tsvector",
+        concatenate,
+    )
+    .operator("||"),
+    scalar("strip", "tsvector -> tsvector", |_, a| {
+        rebuilt(&a[0], |_| Some(Vec::new()))
+    }),
+    scalar("setweight", "tsvector char -> tsvector", set_weight),
+    scalar("setweight", "tsvector char text[] -> tsvector", set_weight),
+    scalar("ts_delete", "tsvector text -> tsvector", |_, a| {
+        without(&a[0], &a[1..])
+    }),
+    scalar("ts_delete", "tsvector text[] -> tsvector", |_, a| {
+        without(&a[0], &array(&a[1])?.values)
+    }),
+    scalar("ts_filter", "tsvector char[] -> tsvector", with_weights),
+    scalar("array_to_tsvector", "text[] -> tsvector", of_array),
+    scalar("tsvector_to_array", "tsvector -> text[]", |_, a| {
+        let texts = Lexemes::of(&a[0])?
+            .0
+            .into_iter()
+            .map(|it| Value::text(it.text()));
+        Ok(one_dimensional(Type::Text, texts.collect()))
+    }),
+    rows(
+        "unnest",
+        "tsvector -> (lexeme text, positions int2[], weights text[])",
+        |_, a| Ok(Lexemes::of(&a[0])?.0.into_iter().map(row_of).collect()),
+    ),
+];
+
+const QUERIES: &[Definition] = &[
+    scalar("tsquery_and", "tsquery tsquery -> tsquery", |_, a| {
+        join(a, Operator::And)
+    })
+    .operator("&&"),
+    scalar("tsquery_or", "tsquery tsquery -> tsquery", |_, a| {
+        join(a, Operator::Or)
+    })
+    .operator("||"),
+    scalar("tsquery_phrase", "tsquery tsquery -> tsquery", |_, a| {
+        join(a, Operator::Phrase(1))
+    })
+    .operator("<->"),
+    scalar(
+        "tsquery_phrase",
+        "tsquery tsquery int4 -> tsquery",
+        |_, a| join(a, Operator::phrase(int(&a[2])?)?),
+    ),
+    scalar("tsquery_not", "tsquery -> tsquery", |_, a| {
+        Part::from(Query::of(&a[0])).negated()?.query().pack()
+    })
+    .operator("!!"),
+    scalar("numnode", "tsquery -> int4", |_, a| {
+        Ok(Value::Int(
+            Query::of(&a[0]).0.map_or(0, |it| it.size() as i64),
+        ))
+    }),
+    scalar("tsq_mcontains", "tsquery tsquery -> bool", |_, a| {
+        Ok(has_words(&a[0], &a[1]))
+    })
+    .operator("@>"),
+    scalar("tsq_mcontained", "tsquery tsquery -> bool", |_, a| {
+        Ok(has_words(&a[1], &a[0]))
+    })
+    .operator("<@"),
+];
+
+fn with_configuration(
+    call: &Call<'_>,
+    arguments: &[Value],
+    body: fn(Configuration, &[Value]) -> Result<Value>,
+) -> Result<Value> {
+    match arguments {
+        [first @ Value::Packed(Kind::Regconfig, _), rest @ ..] => {
+            body(Configuration::of(first), rest)
+        }
+        _ => body(call.context.settings.text_search, arguments),
+    }
+}
+
+fn of_text(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+    let mut document = Document::new(configuration);
+    document.add(text(&arguments[0])?)?;
+    document.pack()
+}
+
+/// The lexemes of all values that are strings.
+fn of_json(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+    let (mut document, whole) = (
+        Document::new(configuration),
+        json::parse(text(&arguments[0])?)?,
+    );
+    let mut due = vec![&whole];
+    while let Some(json) = due.pop() {
+        match json {
+            Json::String(text) => document.add_apart(text)?,
+            Json::Array(values) => due.extend(values.iter().rev()),
+            Json::Object(pairs) => due.extend(pairs.iter().rev().map(|it| &it.1)),
+            _ => {}
+        }
+    }
+    document.pack()
+}
+
+fn marked(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+    let options = Options::parse(arguments.get(2).map(text).transpose()?.map_or("", |it| it))?;
+    let (document, query) = (text(&arguments[0])?, Query::of(&arguments[1]));
+    headline::headline(configuration, document, &query, &options).map(Value::text)
+}
+
+fn ranked(arguments: &[Value], method: rank::Method) -> Result<Value> {
+    let (weights, rest) = match arguments {
+        [Value::Array(weights), rest @ ..] => (rank::weights(weights)?, rest),
+        _ => (rank::DEFAULT_WEIGHTS, arguments),
+    };
+    rank::rank(
+        method,
+        &rest[0],
+        &rest[1],
+        weights,
+        rest.get(2).map_or(Ok(0), int)?,
+    )
+}
+
+fn is_match(vector: &Value, query: &Value) -> Result<Value> {
+    vector_matches(vector, &Query::of(query)).map(Value::Bool)
+}
+
+/// Gives each lexeme new positions, or leaves it out.
+fn rebuilt(vector: &Value, change: impl Fn(Lexeme<'_>) -> Option<Vec<Position>>) -> Result<Value> {
+    let mut new = Vector::default();
+    for lexeme in lexemes(vector) {
+        change(lexeme).map_or(Ok(()), |it| new.add(lexeme.text(), it))?;
+    }
+    new.pack()
+}
+
+/// The positions of the second document follow those of the first.
+fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let last = lexemes(&arguments[0])
+        .flat_map(Lexeme::positions)
+        .map(|it| it.place)
+        .max();
+    let mut both = Vector::default();
+    for (vector, shift) in arguments.iter().zip([0, last.unwrap_or(0)]) {
+        for lexeme in lexemes(vector) {
+            let shifted = |it: Position| Position::new((it.place + shift).into(), it.weight);
+            both.add(lexeme.text(), lexeme.positions().map(shifted))?;
+        }
+    }
+    both.pack()
+}
+
+fn weight(letter: &Value) -> Result<u8> {
+    let letter = text(letter)?;
+    letter.chars().next().and_then(word::weight).ok_or_else(|| {
+        Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("unrecognized weight: \"{letter}\""),
+        )
+    })
+}
+
+/// The texts among values, of which some may be NULL.
+fn texts(values: &[Value]) -> HashSet<&str> {
+    let given = values.iter().filter(|it| !it.is_null());
+    given
+        .filter_map(|it| text(it).ok())
+        .map(|it| &**it)
+        .collect()
+}
+
+fn set_weight(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let weight = weight(&arguments[1])?;
+    let chosen = arguments
+        .get(2)
+        .map(array)
+        .transpose()?
+        .map(|it| texts(&it.values));
+    rebuilt(&arguments[0], |lexeme| {
+        let is_chosen = chosen.as_ref().is_none_or(|it| it.contains(lexeme.text()));
+        let changed = |it| {
+            if is_chosen {
+                Position { weight, ..it }
+            } else {
+                it
+            }
+        };
+        Some(lexeme.positions().map(changed).collect())
+    })
+}
+
+fn without(vector: &Value, unwanted: &[Value]) -> Result<Value> {
+    let unwanted = texts(unwanted);
+    rebuilt(vector, |it| {
+        (!unwanted.contains(it.text())).then(|| it.positions().collect())
+    })
+}
+
+fn with_weights(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let wanted = without_nulls(&arguments[1], "weight")?.iter().map(weight);
+    let wanted: HashSet<u8> = wanted.collect::<Result<_>>()?;
+    rebuilt(&arguments[0], |lexeme| {
+        let kept: Vec<_> = lexeme
+            .positions()
+            .filter(|it| wanted.contains(&it.weight))
+            .collect();
+        Some(kept).filter(|it| !it.is_empty())
+    })
+}
+
+fn of_array(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut vector = Vector::default();
+    for lexeme in without_nulls(&arguments[0], "lexeme")? {
+        vector.add(text(lexeme)?, [])?;
+    }
+    vector.pack()
+}
+
+fn without_nulls<'a>(list: &'a Value, what: &str) -> Result<&'a [Value]> {
+    let values = &array(list)?.values;
+    match values.iter().any(Value::is_null) {
+        true => Err(Error::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            format!("{what} array may not contain nulls"),
+        )),
+        false => Ok(values),
+    }
+}
+
+fn row_of(lexeme: Lexeme<'_>) -> Row {
+    let list = |ty, part: fn(Position) -> Value| match lexeme.has_positions() {
+        true => one_dimensional(ty, lexeme.positions().map(part).collect()),
+        false => Value::Null,
+    };
+    vec![
+        Value::text(lexeme.text()),
+        list(Type::Int2, |it| Value::Int(it.place.into())),
+        list(Type::Text, |it| {
+            Value::text(word::weight_letter(it.weight).to_string())
+        }),
+    ]
+}
+
+fn join(arguments: &[Value], operator: Operator) -> Result<Value> {
+    let [left, right] = [0, 1].map(|at| Part::from(Query::of(&arguments[at])));
+    left.joined(operator, right)?.query().pack()
+}
+
+/// Whether a query has all lexemes of another, whatever their operators are.
+fn has_words(outer: &Value, inner: &Value) -> Value {
+    let words = |query: &Value| -> HashSet<String> {
+        Query::of(query)
+            .0
+            .iter()
+            .flat_map(Node::words)
+            .map(|it| it.text.clone())
+            .collect()
+    };
+    Value::Bool(words(inner).is_subset(&words(outer)))
+}

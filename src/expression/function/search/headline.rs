@@ -1,0 +1,344 @@
+//! `ts_headline`: the pieces of a document that match a query, with the matches marked.
+
+use std::cmp::Reverse;
+
+use pyql_base::error::Result;
+use pyql_base::limits::{append, push, spend};
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::tsquery::{Node, Query, Word};
+use pyql_types::packed::tsvector::PLACE_MAX;
+
+use super::document::{is_counted, lexeme};
+use super::headline_options::Options;
+use super::matching::matches;
+use super::scan::Class;
+use super::tokens;
+
+/// A token. It is listed again for each further word of the query that it stands for.
+#[derive(Clone, Copy)]
+struct Token<'a> {
+    text: &'a str,
+    class: Class,
+    place: u16,
+    word: Option<&'a Word>,
+    is_repeated: bool,
+    is_shown: bool,
+}
+
+/// The tokens from `first` to `last`, with the numbers of words and matches among them.
+#[derive(Clone, Copy, Default)]
+struct Piece {
+    first: usize,
+    last: usize,
+    words: i64,
+    hits: i64,
+}
+
+struct Headline<'a> {
+    tokens: Vec<Token<'a>>,
+    options: &'a Options,
+}
+
+pub(super) fn headline(
+    configuration: Configuration,
+    text: &str,
+    query: &Query,
+    options: &Options,
+) -> Result<String> {
+    let tokens = tokens_of(configuration, text, query)?;
+    let mut headline = Headline { tokens, options };
+    if options.shows_all && options.most_fragments == 0 {
+        headline.tokens.iter_mut().for_each(|it| it.is_shown = true);
+        return headline.text();
+    }
+    let covers = query.0.as_ref().map(|it| headline.covers(it)).transpose()?;
+    match covers.filter(|it| !it.is_empty()) {
+        Some(covers) if options.most_fragments == 0 => headline.show_best(&covers)?,
+        Some(covers) => headline.show_fragments(&covers)?,
+        None => headline.show_start(),
+    }
+    headline.text()
+}
+
+fn tokens_of<'a>(
+    configuration: Configuration,
+    text: &'a str,
+    query: &'a Query,
+) -> Result<Vec<Token<'a>>> {
+    let words: Vec<&Word> = query.0.iter().flat_map(Node::words).collect();
+    let (mut tokens, mut place) = (Vec::new(), 0);
+    tokens::split(text, |class, text| {
+        spend(words.len())?;
+        place = PLACE_MAX.min(place + u16::from(is_counted(class)));
+        let lexeme = is_counted(class)
+            .then(|| lexeme(configuration, class, text))
+            .flatten();
+        let fits = |word: &&Word| {
+            lexeme
+                .as_ref()
+                .is_some_and(|it| word.accepts_text(it.as_bytes()))
+        };
+        let mut fitting = words.iter().rev().copied().filter(fits);
+        let token = Token {
+            text,
+            class,
+            place,
+            word: fitting.next(),
+            is_repeated: false,
+            is_shown: false,
+        };
+        push(&mut tokens, token)?;
+        fitting.try_for_each(|it| {
+            push(
+                &mut tokens,
+                Token {
+                    word: Some(it),
+                    is_repeated: true,
+                    ..token
+                },
+            )
+        })
+    })?;
+    Ok(tokens)
+}
+
+impl Token<'_> {
+    fn is_word(&self) -> bool {
+        !matches!(self.class, Class::Blank | Class::Tag | Class::Whole { .. })
+    }
+
+    fn is_hit(&self) -> bool {
+        self.word.is_some() && !self.is_repeated
+    }
+}
+
+impl Piece {
+    fn at(place: usize) -> Piece {
+        Piece {
+            first: place,
+            last: place,
+            ..Piece::default()
+        }
+    }
+
+    /// Counts a token that is added (1) or removed (-1).
+    fn count(&mut self, token: &Token<'_>, change: i64) {
+        self.words += change * i64::from(token.is_word());
+        self.hits += change * i64::from(token.is_hit());
+    }
+}
+
+impl Headline<'_> {
+    /// For each match, the shortest stretch from there on that satisfies the query.
+    fn covers(&self, node: &Node) -> Result<Vec<(usize, usize)>> {
+        let longest = (10 * self.options.most_words)
+            .max(100)
+            .saturating_mul(self.options.most_fragments.max(1));
+        let found: Vec<_> = self
+            .tokens
+            .iter()
+            .enumerate()
+            .filter(|it| it.1.word.is_some())
+            .collect();
+        let mut covers = Vec::new();
+        for (start, (first, _)) in found.iter().enumerate() {
+            let near = found[start..]
+                .iter()
+                .take_while(|it| ((it.0 - first) as i64) < longest);
+            for (more, (last, _)) in near.enumerate() {
+                let places = |word: &Word| {
+                    // The matching fails if the statement must end.
+                    let _ = spend(more);
+                    let own = found[start..=start + more]
+                        .iter()
+                        .filter(|it| it.1.word.is_some_and(|it| std::ptr::eq(it, word)));
+                    Some(own.map(|it| it.1.place.into()).collect())
+                };
+                if matches(node, &places)? {
+                    push(&mut covers, (*first, *last))?;
+                    break;
+                }
+            }
+        }
+        Ok(covers)
+    }
+
+    fn is_good_end(&self, at: usize) -> bool {
+        let token = &self.tokens[at];
+        let is_long = token.text.len() as i64 > self.options.short_word;
+        token.is_hit() || (is_long && matches!(token.class, Class::Word | Class::Name))
+    }
+
+    /// The start of a stretch, with at most the allowed number of words.
+    fn limited(&self, first: usize, last: usize) -> Piece {
+        let mut piece = Piece::at(first);
+        for at in first..=last {
+            piece.count(&self.tokens[at], 1);
+            piece.last = at;
+            if piece.words >= self.options.most_words {
+                break;
+            }
+        }
+        piece
+    }
+
+    fn show(&mut self, piece: Piece) {
+        self.tokens[piece.first..=piece.last]
+            .iter_mut()
+            .for_each(|it| it.is_shown = true);
+    }
+
+    fn show_start(&mut self) {
+        let mut words = 0;
+        for token in &mut self.tokens {
+            token.is_shown = words < self.options.least_words;
+            words += i64::from(token.is_word());
+        }
+    }
+
+    /// Prefers a piece that has all of its cover, then more matches, then a good end.
+    fn show_best(&mut self, covers: &[(usize, usize)]) -> Result<()> {
+        let mut best = None;
+        for (first, last) in covers {
+            let piece = self.around(*first, *last);
+            spend(piece.last.max(*last) - piece.first)?;
+            let merit = (
+                piece.last >= *last,
+                piece.hits,
+                self.is_good_end(piece.last),
+            );
+            if best.is_none_or(|(known, _)| merit > known) {
+                best = Some((merit, piece));
+            }
+        }
+        best.into_iter().for_each(|(_, piece)| self.show(piece));
+        Ok(())
+    }
+
+    /// Lengthens or shortens a cover until it has enough words and good ends.
+    fn around(&self, first: usize, last: usize) -> Piece {
+        let Options {
+            most_words,
+            least_words,
+            ..
+        } = *self.options;
+        let mut piece = self.limited(first, last);
+        if piece.words >= most_words {
+            let mut at = last.min(piece.last + 1);
+            while piece.words > least_words && !self.is_good_end(at) {
+                piece.count(&self.tokens[at], -1);
+                at -= 1;
+                piece.last = at;
+            }
+            return piece;
+        }
+        let is_done = |piece: &Piece, end| {
+            piece.words >= most_words || (piece.words >= least_words && self.is_good_end(end))
+        };
+        while piece.last + 1 < self.tokens.len() && !is_done(&piece, piece.last) {
+            piece.last += 1;
+            piece.count(&self.tokens[piece.last], 1);
+        }
+        let is_short = piece.words < least_words;
+        while is_short && piece.first > 0 && !is_done(&piece, piece.first) {
+            piece.first -= 1;
+            piece.count(&self.tokens[piece.first], 1);
+        }
+        piece
+    }
+
+    /// Shows the pieces with the most matches and the fewest words that do not overlap.
+    fn show_fragments(&mut self, covers: &[(usize, usize)]) -> Result<()> {
+        let mut pieces = Vec::new();
+        for (mut first, last) in covers.iter().copied() {
+            spend(last - first)?;
+            while first <= last {
+                let piece = self.fragment(first, last);
+                push(&mut pieces, piece)?;
+                first = piece.last + 1;
+            }
+        }
+        for _ in 0..self.options.most_fragments {
+            spend(pieces.len())?;
+            let Some(best) = pieces.iter().min_by_key(|it| (Reverse(it.hits), it.words)) else {
+                break;
+            };
+            let piece = self.widened(*best);
+            self.show(piece);
+            pieces.retain(|it| it.last < piece.first || it.first > piece.last);
+        }
+        Ok(())
+    }
+
+    /// The next piece of a cover, which begins and ends with a match.
+    fn fragment(&self, first: usize, last: usize) -> Piece {
+        let first = (first..last)
+            .find(|it| self.tokens[*it].is_hit())
+            .unwrap_or(last);
+        let mut piece = self.limited(first, last);
+        if piece.last + 1 >= last {
+            return Piece { last, ..piece };
+        }
+        piece.last += 1;
+        while piece.last > first && !self.tokens[piece.last].is_hit() {
+            piece.count(&self.tokens[piece.last], -1);
+            piece.last -= 1;
+        }
+        piece
+    }
+
+    /// Adds words on both sides, as far as they are not shown yet.
+    fn widened(&self, mut piece: Piece) -> Piece {
+        let most = self.options.most_words;
+        let half = piece.words + (most - piece.words) / 2;
+        piece.first = self.extend(piece.first, (0..piece.first).rev(), half, &mut piece.words);
+        piece.last = self.extend(
+            piece.last,
+            piece.last + 1..self.tokens.len(),
+            most,
+            &mut piece.words,
+        );
+        piece
+    }
+
+    /// Moves an end over further tokens to the last good one that keeps `words` within `most`.
+    fn extend(
+        &self,
+        mut end: usize,
+        further: impl Iterator<Item = usize>,
+        most: i64,
+        words: &mut i64,
+    ) -> usize {
+        let mut count = *words;
+        for at in further {
+            if count >= most || self.tokens[at].is_shown {
+                break;
+            }
+            count += i64::from(self.tokens[at].is_word());
+            if self.is_good_end(at) {
+                (end, *words) = (at, count);
+            }
+        }
+        end
+    }
+
+    fn text(&self) -> Result<String> {
+        let (options, mut out) = (self.options, String::new());
+        let (mut has_begun, mut has_gap) = (false, false);
+        for token in self.tokens.iter().filter(|it| !it.is_repeated) {
+            if token.is_shown && has_begun && has_gap {
+                append(&mut out, &options.between_fragments)?;
+            }
+            (has_begun, has_gap) = (has_begun || token.is_shown, !token.is_shown);
+            let parts: &[&str] = match token.class {
+                _ if !token.is_shown => &[],
+                Class::Whole { .. } => &[],
+                Class::Tag if !options.shows_all => &[" "],
+                _ if token.is_hit() => &[&options.before_match, token.text, &options.after_match],
+                _ => &[token.text],
+            };
+            parts.iter().try_for_each(|it| append(&mut out, it))?;
+        }
+        Ok(out)
+    }
+}

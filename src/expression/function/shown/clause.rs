@@ -1,0 +1,295 @@
+//! Prints calls with their clauses, windows, sort keys and subqueries.
+
+use pyql_catalog::routine::stored_id;
+use pyql_parser::keywords::Exclusion;
+use pyql_parser::syntax::{
+    Call, Expr, Name, Node, Over, Quantified, Query, SortItem, Step, TypeName, WindowBound,
+    WindowSpec,
+};
+
+use super::{Around, Form, Printer, type_named};
+use crate::function::string::quote_identifier;
+use crate::function::{names, registry};
+
+impl Printer<'_> {
+    pub(super) fn separated<T>(
+        &mut self,
+        items: &[T],
+        mark: &str,
+        mut each: impl FnMut(&mut Self, &T),
+    ) {
+        for (at, item) in items.iter().enumerate() {
+            self.push(if at > 0 { mark } else { "" });
+            each(self, item);
+        }
+    }
+
+    /// Prints each expression after the same text.
+    pub(super) fn prefixed<'e>(&mut self, text: &str, items: impl IntoIterator<Item = &'e Expr>) {
+        for item in items {
+            self.push(text);
+            self.expression(item);
+        }
+    }
+
+    pub(super) fn name(&mut self, name: &Name) {
+        self.push(&quote_identifier(&name.text));
+    }
+
+    pub(super) fn enclosed(&mut self, is_enclosed: bool, inner: impl FnOnce(&mut Self)) {
+        self.push(if is_enclosed { "(" } else { "" });
+        inner(self);
+        self.push(if is_enclosed { ")" } else { "" });
+    }
+
+    pub(super) fn stored_cast(&mut self, operand: &Expr, ty: &TypeName) {
+        let is_literal = matches!(operand.node, Node::String(_) | Node::Null);
+        self.enclosed(!is_literal, |it| it.expression(operand));
+        self.push("::");
+        self.stored_type(ty);
+    }
+
+    pub(super) fn stored_type(&mut self, ty: &TypeName) {
+        if let ([_], Some(built_in)) = (ty.path.as_slice(), type_named(ty)) {
+            return self.push(&built_in.to_string());
+        }
+        self.separated(&ty.path, ".", |it, name| it.push(&quote_identifier(name)));
+        self.enclosed(!ty.modifiers.is_empty(), |it| {
+            it.separated(&ty.modifiers, ",", |it, number| {
+                it.push(&number.to_string())
+            });
+        });
+        self.push(if ty.dimensions > 0 { "[]" } else { "" });
+    }
+
+    pub(super) fn part_or_subquery(&mut self, expr: &Expr) {
+        match &expr.node {
+            Node::Subscript { operand, index } => {
+                self.subscripted(operand);
+                self.expression(index);
+                self.push("]");
+            }
+            Node::Slice {
+                operand,
+                lower,
+                upper,
+            } => {
+                self.subscripted(operand);
+                self.prefixed("", lower.as_deref());
+                self.push(":");
+                self.prefixed("", upper.as_deref());
+                self.push("]");
+            }
+            Node::Slices { operand, steps } => {
+                let is_bare = matches!(operand.node, Node::Column(_) | Node::Field { .. });
+                self.enclosed(!is_bare, |it| it.expression(operand));
+                self.push("[");
+                let is_slice = steps.iter().any(|it| matches!(it, Step::Slice(..)));
+                self.separated(steps, "][", |it, step| match step {
+                    Step::Slice(lower, upper) => {
+                        it.prefixed("", lower.as_deref());
+                        it.push(":");
+                        it.prefixed("", upper.as_deref());
+                    }
+                    Step::Index(index) if !is_slice => it.expression(index),
+                    Step::Index(upper) => it.prefixed("1:", Some(&**upper)),
+                    Step::Field(_) => it.failed = true,
+                });
+                self.push("]");
+            }
+            Node::Field { operand, field } => {
+                self.enclosed(true, |it| it.expression(operand));
+                self.push(".");
+                match field {
+                    Some(field) => self.name(field),
+                    None => self.push("*"),
+                }
+            }
+            Node::Star(path) => {
+                self.separated(path, ".", Self::name);
+                self.push(".*");
+            }
+            Node::Collate { operand, collation } => self.enclosed(!self.pretty, |it| {
+                it.operand(operand, Around::Other);
+                it.push(" COLLATE ");
+                if let Some(name) = collation.last() {
+                    it.name(name);
+                }
+            }),
+            Node::InList {
+                operand,
+                list,
+                negated,
+            } => self.enclosed(!self.pretty, |it| {
+                it.operand(operand, Around::Other);
+                it.list(if *negated { " NOT IN (" } else { " IN (" }, list, ")");
+            }),
+            Node::Grouping(keys) => self.list("GROUPING(", keys, ")"),
+            _ => self.subquery(expr),
+        }
+    }
+
+    fn subscripted(&mut self, operand: &Expr) {
+        let is_bare = matches!(
+            operand.node,
+            Node::Column(_) | Node::Subscript { .. } | Node::Field { .. }
+        );
+        self.enclosed(!is_bare, |it| it.expression(operand));
+        self.push("[");
+    }
+
+    fn subquery(&mut self, expr: &Expr) {
+        match &expr.node {
+            Node::Scalar(query) => self.query_after("", query),
+            Node::ArrayQuery(query) => self.query_after("ARRAY", query),
+            Node::Exists(query) => self.enclosed(true, |it| it.query_after("EXISTS ", query)),
+            Node::InQuery {
+                operand,
+                query,
+                negated,
+            } => match negated {
+                true => self.not(|it| it.compared(operand, " IN ", query)),
+                false => self.compared(operand, " IN ", query),
+            },
+            Node::Quantified {
+                left,
+                symbol,
+                all,
+                right: Quantified::Query(query),
+            } => match (
+                self.operator_name(symbol, [self.operand_type(left)])
+                    .as_str(),
+                all,
+            ) {
+                ("=", false) => self.compared(left, " IN ", query),
+                (symbol, false) => self.compared(left, &format!(" {symbol} ANY "), query),
+                (symbol, true) => self.compared(left, &format!(" {symbol} ALL "), query),
+            },
+            _ => self.failed = true,
+        }
+    }
+
+    fn compared(&mut self, operand: &Expr, test: &str, query: &Query) {
+        self.push("(");
+        match &operand.node {
+            Node::Row(items) => self.list("(", items, ")"),
+            _ => self.expression(operand),
+        }
+        self.query_after(test, query);
+        self.push(")");
+    }
+
+    /// Prints a call that has no syntax of its own.
+    pub(super) fn plain_call(&mut self, call: &Call) {
+        let mut name = call.registered_name();
+        let routine = stored_id(name).and_then(|id| self.context.schema.routines.get(&id));
+        if let Some(routine) = routine.filter(|_| self.form != Form::Stored) {
+            self.push(&names::routine_prefix(routine, self.context));
+            name = &routine.name;
+        } else if self.form != Form::Stored && name == "pyql_random_uuid" {
+            name = "gen_random_uuid";
+            if let Some(namespace) = self.context.schema.namespace_of(Some("pgcrypto")) {
+                self.push(&format!("{}.", quote_identifier(namespace.name())));
+            }
+        } else if self.form != Form::Stored {
+            let extension = registry::named(name).next().and_then(|it| it.extension);
+            self.push(&names::extension_prefix(extension, self.context));
+        }
+        self.push(&quote_identifier(name));
+        self.push(if call.star { "(*" } else { "(" });
+        self.push(if call.distinct { "DISTINCT " } else { "" });
+        let named_from = call.arguments.len().saturating_sub(call.names.len());
+        for (at, argument) in call.arguments.iter().enumerate() {
+            self.push(if at > 0 { ", " } else { "" });
+            if call.variadic && at + 1 == call.arguments.len() {
+                self.push("VARIADIC ");
+            }
+            if let Some(name) = at.checked_sub(named_from).and_then(|at| call.names.get(at)) {
+                self.name(name);
+                self.push(" => ");
+            }
+            self.argument(name, at, argument);
+        }
+        self.sorted(" ORDER BY ", &call.order_by);
+        self.sorted(") WITHIN GROUP (ORDER BY ", &call.within);
+        self.prefixed(") FILTER (WHERE ", &call.filter);
+        self.push(if call.over.is_some() { ") OVER " } else { ")" });
+        match &call.over {
+            Some(Over::Named(name)) => self.name(name),
+            Some(Over::Inline(window)) => self.window(window),
+            None => {}
+        }
+    }
+
+    /// Prints what is sorted or grouped by.
+    pub(super) fn key(&mut self, key: &Expr) {
+        let is_enclosed = match &key.node {
+            Node::Column(_) | Node::Integer(_) | Node::Star(_) => false,
+            Node::Cast { operand, .. } if matches!(operand.node, Node::String(_) | Node::Null) => {
+                false
+            }
+            Node::Cast { ty, .. } => self.pretty || ty.path != ["text"],
+            Node::Call(_) => true,
+            _ => self.pretty,
+        };
+        self.enclosed(is_enclosed, |it| it.expression(key));
+    }
+
+    pub(super) fn sorted(&mut self, opening: &str, items: &[SortItem]) {
+        self.push(if items.is_empty() { "" } else { opening });
+        self.separated(items, ", ", |it, item| {
+            it.key(&item.by);
+            if let Some(symbol) = &item.using {
+                let is_first = item.nulls_first.unwrap_or(item.descending);
+                let nulls = if is_first { "FIRST" } else { "LAST" };
+                it.push(&format!(" USING {symbol} NULLS {nulls}"));
+                return;
+            }
+            it.push(match (item.descending, item.nulls_first) {
+                (false, Some(true)) => " NULLS FIRST",
+                (false, _) => "",
+                (true, Some(false)) => " DESC NULLS LAST",
+                (true, _) => " DESC",
+            });
+        });
+    }
+
+    pub(super) fn window(&mut self, window: &WindowSpec) {
+        self.push("(");
+        let start = self.out.len();
+        window.base.iter().for_each(|name| self.name(name));
+        if !window.partition_by.is_empty() {
+            self.push(" PARTITION BY ");
+            self.separated(&window.partition_by, ", ", Self::key);
+        }
+        self.sorted(" ORDER BY ", &window.order_by);
+        if let Some(frame) = &window.frame {
+            self.push(frame.units.opening());
+            self.bound(&frame.start);
+            self.push(" AND ");
+            self.bound(&frame.end);
+            self.push(match frame.exclusion {
+                Exclusion::NoOthers => "",
+                Exclusion::CurrentRow => " EXCLUDE CURRENT ROW",
+                Exclusion::Group => " EXCLUDE GROUP",
+                Exclusion::Ties => " EXCLUDE TIES",
+            });
+        }
+        if self.out[start..].starts_with(' ') {
+            self.out.remove(start);
+        }
+        self.push(")");
+    }
+
+    fn bound(&mut self, bound: &WindowBound) {
+        let (offset, words) = match bound {
+            WindowBound::UnboundedPreceding => (None, "UNBOUNDED PRECEDING"),
+            WindowBound::Preceding(offset) => (Some(offset), " PRECEDING"),
+            WindowBound::CurrentRow => (None, "CURRENT ROW"),
+            WindowBound::Following(offset) => (Some(offset), " FOLLOWING"),
+            WindowBound::UnboundedFollowing => (None, "UNBOUNDED FOLLOWING"),
+        };
+        self.prefixed("", offset);
+        self.push(words);
+    }
+}

@@ -1,0 +1,82 @@
+//! Formatting with templates: to_char, to_date, to_timestamp, to_number,
+//! format.
+//!
+//! Not handled: locales (TM gives English), SP, and time zone fields other than
+//! TZH and TZM in to_timestamp.
+
+mod date_fields;
+mod date_read;
+mod date_write;
+mod number;
+mod number_read;
+mod printf;
+
+use pyql_base::error::Result;
+use pyql_base::limits::spend;
+
+use super::definition::Definition;
+
+pub(super) const TABLES: &[&[Definition]] = &[
+    date_write::FUNCTIONS,
+    date_read::FUNCTIONS,
+    number::FUNCTIONS,
+    number_read::FUNCTIONS,
+    printf::FUNCTIONS,
+];
+
+/// A piece of a template. `F` is the type of its fields.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Piece<F> {
+    Field(F),
+    /// A literal character, and whether it was in quotes.
+    Literal(char, bool),
+}
+
+/// The work that reading or applying one piece of a template counts as.
+const PIECE_UNITS: usize = 128;
+
+/// Splits a template into pieces. Text in quotes and characters after
+/// backslashes are literals. For the rest, `field` returns the field at the
+/// start of a text and its length.
+pub(super) fn split<F>(
+    template: &str,
+    mut field: impl FnMut(&str) -> Option<(F, usize)>,
+) -> Result<Vec<Piece<F>>> {
+    let mut pieces = Vec::new();
+    let mut rest = template;
+    let mut quoted = false;
+    while let Some(c) = rest.chars().next() {
+        spend(PIECE_UNITS)?;
+        if !quoted && let Some((found, length)) = field(rest) {
+            pieces.push(Piece::Field(found));
+            rest = &rest[length..];
+            continue;
+        }
+        rest = &rest[c.len_utf8()..];
+        match c {
+            '"' => quoted = !quoted,
+            '\\' if quoted || rest.starts_with('"') => {
+                if let Some(escaped) = rest.chars().next() {
+                    pieces.push(Piece::Literal(escaped, true));
+                    rest = &rest[escaped.len_utf8()..];
+                }
+            }
+            c => pieces.push(Piece::Literal(c, quoted)),
+        }
+    }
+    Ok(pieces)
+}
+
+/// Returns the English ordinal suffix for a number.
+pub(super) fn ordinal(digits: &str, upper: bool) -> &'static str {
+    let mut last = digits.bytes().rev();
+    let (ones, tens) = (last.next(), last.next());
+    let ending = match (tens, ones) {
+        (Some(b'1'), _) => ["th", "TH"],
+        (_, Some(b'1')) => ["st", "ST"],
+        (_, Some(b'2')) => ["nd", "ND"],
+        (_, Some(b'3')) => ["rd", "RD"],
+        _ => ["th", "TH"],
+    };
+    ending[usize::from(upper)]
+}

@@ -1,0 +1,81 @@
+//! Names of types, built-in or defined, as a session with its search path reads and prints them.
+
+use pyql_base::error::Result;
+use pyql_catalog::routine::Routine;
+use pyql_types::Type;
+use pyql_types::id::TableId;
+
+use super::names;
+use super::string::quote_identifier;
+use crate::context::Context;
+
+pub(super) fn with_oid(oid: i64, context: &Context) -> Option<Type> {
+    context.schema.type_with(u32::try_from(oid).ok()?)
+}
+
+/// Whether a type is found without a qualifier.
+pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
+    let Type::Defined(defined) = ty.element() else {
+        return true;
+    };
+    if let Some(table) = context.schema.table_of_type(defined.oid) {
+        return names::is_visible(table.namespace, &table.name, context);
+    }
+    let found = context
+        .schema
+        .find_type(&names::searched(context), &defined.name);
+    found.is_some_and(|it| it.oid() == defined.oid)
+}
+
+/// Returns the name of a type with its modifier, and with its schema if it is not visible.
+pub fn shown(ty: &Type, context: &Context) -> String {
+    match (ty, context.schema.user_type(ty)) {
+        (Type::Array(element), _) => format!("{}[]", shown(element, context)),
+        (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
+        (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),
+        (_, None) => match context.schema.table_of_type(ty.oid()) {
+            Some(table) => names::shown_name(table.namespace, &table.name, context),
+            None => ty.to_string(),
+        },
+    }
+}
+
+/// Returns the name of a type as regtype prints it.
+pub fn of_oid(oid: i64, context: &Context) -> String {
+    match with_oid(oid, context) {
+        Some(ty) if ty.element().shape().is_some() => shown(&ty, context),
+        _ => names::type_name_of(oid),
+    }
+}
+
+/// Returns the oid of the type that a regtype literal names.
+pub fn oid(text: &str, context: &Context) -> Result<u32> {
+    let defined = || {
+        let element = text.trim().trim_end_matches("[]");
+        let ty = match names::split_name(element).ok()?.as_slice() {
+            [name] => context.schema.find_type(&names::searched(context), name)?,
+            path => context.schema.stored_type(path)?,
+        };
+        Some(if element == text.trim() {
+            ty.oid()
+        } else {
+            ty.element().array_oid()
+        })
+    };
+    let of_table = || {
+        let id = TableId(names::relation_oid(text, context).ok()??);
+        context.schema.heading(id)?.row_type_oid()
+    };
+    defined()
+        .map_or_else(|| names::type_oid(text), Ok)
+        .or_else(|error| of_table().ok_or(error))
+}
+
+/// The types of a routine's inputs in parentheses, as regprocedure prints them.
+pub fn signature(routine: &Routine, context: &Context) -> String {
+    let names: Vec<_> = routine
+        .inputs()
+        .map(|it| of_oid(it.ty.into(), context))
+        .collect();
+    format!("({})", names.join(","))
+}

@@ -1,0 +1,59 @@
+//! Calls a function with the elements of an array as its last arguments.
+
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::spend;
+use pyql_types::{Type, Value};
+
+use super::arguments::text;
+use super::definition::{Definition, scalar};
+use super::{ArgumentTypes, Call, FunctionBody, json_build, string, system, template};
+
+pub(super) const TABLES: &[&[Definition]] =
+    &[&[scalar("pyql_spread", "text variadic any -> text", spread)
+        .lenient()
+        .stable()]];
+
+/// The topics that have functions of any number of any values.
+const TOPICS: [&[&[Definition]]; 4] = [
+    json_build::TABLES,
+    string::TABLES,
+    system::TABLES,
+    template::TABLES,
+];
+
+/// The arguments are the name of the function, those before the array, and the array.
+fn spread(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let unknown = || Error::internal("no function with variadic arguments");
+    let [name, before @ .., array] = arguments else {
+        return Err(unknown());
+    };
+    let (name, mut all) = (
+        &**text(name)?,
+        TOPICS.into_iter().flatten().copied().flatten(),
+    );
+    let signature = if before.is_empty() {
+        "variadic any"
+    } else {
+        "text variadic any"
+    };
+    let found = all.find(|it| it.name == name && it.signature.starts_with(signature));
+    let Some(FunctionBody::Scalar(body)) = found.map(|it| it.body) else {
+        return Err(unknown());
+    };
+    let elements: &[Value] = match array {
+        Value::Array(array) => &array.values,
+        _ if name == "format" => &[],
+        _ => return Ok(Value::Null),
+    };
+    spend(elements.len())?;
+    let values = [before, elements].concat();
+    let mut types: Vec<Type> = (1..=before.len())
+        .map(|at| call.argument_type(at).clone())
+        .collect();
+    types.resize(
+        values.len(),
+        call.argument_type(before.len() + 1).element().clone(),
+    );
+    let arguments = ArgumentTypes::Types(&types);
+    body(&Call { arguments, ..*call }, &values)
+}

@@ -1,0 +1,68 @@
+//! One call of a routine, with everything that its body can see of the call.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::actor::Roles;
+use pyql_catalog::authors::Authors;
+use pyql_catalog::routine::Routine;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::trigger::{Event, Trigger};
+use pyql_types::{Type, Value};
+
+pub struct Invocation {
+    pub routine: Arc<Routine>,
+    /// For each input its value and type.
+    pub arguments: Vec<(Value, Type)>,
+    /// The type of the result, or of each of its values if it is a set.
+    pub result: Type,
+    pub firing: Option<Firing>,
+}
+
+/// Why a trigger calls its routine. The result has the row type of the table.
+pub struct Firing {
+    pub trigger: Arc<Trigger>,
+    pub table: Arc<Table>,
+    pub event: Event,
+    /// Records, or NULL.
+    pub old: Value,
+    pub new: Value,
+    /// The transition tables of the trigger, each as an array of records.
+    pub tables: Vec<(String, Value)>,
+    /// Whether it runs as the owner of the table, as it does BEFORE the action of a foreign key.
+    pub is_as_owner: bool,
+}
+
+impl Invocation {
+    /// Those who have written the routine, and the trigger that calls it.
+    pub fn authors(&self, schema: &Schema, roles: &Roles) -> Authors {
+        let mut authors = schema.authors_of(self.routine.id.0, roles);
+        // Another transaction may have replaced or dropped the routine since the call was planned.
+        let current = schema.routines.get(&self.routine.id);
+        if !current.is_some_and(|now| Arc::ptr_eq(now, &self.routine) || *now == self.routine) {
+            authors.extend([Authors::UNKNOWN]);
+        }
+        if let Some(firing) = &self.firing {
+            authors.extend(schema.authors_of(firing.table.id.0, roles).iter());
+        }
+        authors
+    }
+
+    /// The oid of the object whose owner it runs as. `None` if it has the rights of its caller.
+    pub fn definer(&self) -> Option<u32> {
+        match &self.firing {
+            _ if self.routine.options.is_security_definer => Some(self.routine.id.0),
+            Some(firing) if firing.is_as_owner => Some(firing.table.id.0),
+            _ => None,
+        }
+    }
+}
+
+/// The error for routines that call each other too deeply.
+pub fn too_deep() -> Error {
+    Error::new(
+        SqlState::STATEMENT_TOO_COMPLEX,
+        "stack depth limit exceeded",
+    )
+    .hint("Functions or triggers call each other too deeply.")
+}

@@ -1,0 +1,22 @@
+//! Typed [`expression`]s and [`query`] trees, the built-in functions and operators ([`function`]),
+//! and the evaluator ([`evaluate`]).
+//!
+//! A result depends only on its arguments and on a [`context`], which the caller fills with the
+//! time, the settings and the schema. This crate never resolves the names of a statement, and knows
+//! no engine.
+
+pub mod coerce;
+pub mod context;
+pub mod deparse;
+pub mod draws;
+pub mod effects;
+pub mod evaluate;
+pub mod expression;
+pub mod function;
+pub mod invocation;
+pub mod monitor;
+pub mod pin;
+pub mod procedure;
+pub mod query;
+pub mod replay;
+pub mod visit;

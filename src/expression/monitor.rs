@@ -1,0 +1,58 @@
+//! What functions can find out about other sessions, locks and storage.
+
+use pyql_base::error::Result;
+use pyql_catalog::authors::Authors;
+use pyql_types::id::{ObjectId, TableId};
+
+/// The node, as the user of a session may see it.
+pub trait Monitor: Send + Sync {
+    /// The process ids of the sessions for which one waits; 0 stands for a prepared transaction or a
+    /// REST request.
+    fn blockers(&self, process: i32) -> Vec<i32>;
+    /// When this node began to lead, in microseconds since 2000-01-01 UTC.
+    fn started_at(&self) -> i64;
+    /// The size in bytes on a replica of this node; `None` if it has none. Fails with 42501 for a data
+    /// cluster that the user may not see.
+    fn size(&self, of: Stored, authors: &Authors) -> Result<Option<u64>>;
+    /// Fails with 42501 unless the user administers the data cluster.
+    fn reset(&self, counters: Counters, authors: &Authors) -> Result<()>;
+}
+
+/// What takes space on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Stored {
+    /// The rows of a table, which are also the index of its primary key.
+    Table(TableId),
+    Index(ObjectId),
+    /// The data cluster with this oid.
+    Database(u32),
+    /// The part of a replica's file that new rows fill before it grows.
+    FreePages,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Counters {
+    /// Those of the data cluster and its tables.
+    Database,
+    Statements,
+}
+
+/// What one session can do to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Interrupt {
+    Cancel,
+    Terminate,
+}
+
+/// Whether the system relation or function with this name shows or resets what followers know of
+/// their reads.
+pub fn concerns_followers(name: &str) -> bool {
+    matches!(
+        name,
+        "pg_stat_activity"
+            | "pg_stat_database"
+            | "pg_stat_reset"
+            | "pg_stat_statements"
+            | "pg_stat_statements_reset"
+    )
+}

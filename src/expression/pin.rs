@@ -1,0 +1,167 @@
+//! Pinning: replaces values that may differ between replicas by constants.
+//!
+//! The parts of an expression that refer to no column are evaluated here, once,
+//! with the clock, random numbers and sequences of the context. The remaining
+//! expression gives the same result on every replica.
+
+use pyql_base::error::Result;
+use pyql_types::{Type, Value};
+
+use super::context::Context;
+use super::evaluate::{Total, evaluate, is_immutable, volatility, walk};
+use super::expression::{Expression, ExpressionKind};
+use super::function::Volatility;
+
+/// An expression over a row, in which parameters replace the parts without
+/// columns.
+#[derive(Clone, Debug)]
+pub struct Pinned {
+    pub expression: Expression,
+    pub parameters: Vec<Value>,
+}
+
+/// Pins an evaluable expression.
+///
+/// Returns `None` if a volatile function takes a column as an argument, if the
+/// row determines whether a volatile function is called, or if the remaining
+/// expression may take long. Replicas evaluate it while all writes wait.
+pub fn pin(
+    expression: &Expression,
+    parameters: &[Value],
+    context: &Context,
+) -> Result<Option<Pinned>> {
+    let mut pinned = Pinned {
+        expression: expression.clone(),
+        parameters: Vec::new(),
+    };
+    let Pinned {
+        expression,
+        parameters: found,
+    } = &mut pinned;
+    if !walk::names_outside(expression) {
+        found.push(evaluate(expression, parameters, context)?);
+        expression.kind = ExpressionKind::Parameter(0);
+        return Ok(Some(pinned));
+    }
+    let complete = replace(
+        expression,
+        (found, &mut Total::default()),
+        parameters,
+        context,
+    )?;
+    let kept = complete && is_immutable(expression) && is_quick(expression);
+    Ok(kept.then_some(pinned))
+}
+
+/// The maximum number of calls with values of variable length in an expression
+/// that counts as quick.
+const LENGTHY_CALLS_MAX: usize = 16;
+
+/// Whether the time and memory to evaluate an expression are roughly
+/// proportional to the size of its row.
+pub fn is_quick(expression: &Expression) -> bool {
+    let mut lengthy = 0;
+    walk::all(expression, &mut |part| {
+        let (linear, types): (bool, Vec<&Type>) = match &part.kind {
+            ExpressionKind::Call {
+                function,
+                arguments,
+            } => {
+                let linear = function.operator.is_some_and(|it| LINEAR.contains(&it));
+                (linear, arguments.iter().map(|it| &it.ty).collect())
+            }
+            ExpressionKind::Cast { operand, .. } => {
+                (keeps_size(&operand.ty, &part.ty), vec![&operand.ty])
+            }
+            ExpressionKind::Checked { .. } => return false,
+            _ => return true,
+        };
+        if part.ty.has_fixed_size() && types.into_iter().all(Type::has_fixed_size) {
+            return true;
+        }
+        lengthy += 1;
+        linear && lengthy <= LENGTHY_CALLS_MAX
+    })
+}
+
+/// Whether a cast cannot multiply the size of its operand. Printing an array or a record doubles
+/// each quote, so nested casts of these grow exponentially.
+fn keeps_size(from: &Type, to: &Type) -> bool {
+    let are_both = |is: fn(&Type) -> bool| is(from) && is(to);
+    from.same_base(to)
+        || from.has_fixed_size()
+        || to.has_fixed_size()
+        || to.is_number()
+        || are_both(Type::is_string)
+}
+
+/// Whether assigning a pinned expression to the column at `position` makes a row larger by no more
+/// than its parameters: it has no column of variable length but that one, and that at most once.
+pub fn adds_only_parameters(expression: &Expression, position: usize) -> bool {
+    let mut has_own = false;
+    walk::all(expression, &mut |part| match part.kind {
+        ExpressionKind::Column { column, .. } if !part.ty.has_fixed_size() => {
+            column == position && !std::mem::replace(&mut has_own, true)
+        }
+        _ => true,
+    })
+}
+
+/// Operators whose running time and result size are at most proportional to the
+/// size of their operands.
+const LINEAR: [&str; 12] = [
+    "+", "-", "*", "/", "%", "||", "=", "<>", "<", "<=", ">", ">=",
+];
+
+/// Replaces the parts that do not depend on the row. Returns false if the row
+/// determines whether a volatile function is called.
+fn replace(
+    expression: &mut Expression,
+    (found, total): (&mut Vec<Value>, &mut Total),
+    parameters: &[Value],
+    context: &Context,
+) -> Result<bool> {
+    if !walk::names_outside(expression) {
+        found.push(total.evaluate(expression, parameters, context)?);
+        let parameter = ExpressionKind::Parameter(found.len() - 1);
+        expression.kind = match expression.ty == Type::Unknown || expression.ty.is_record() {
+            true => parameter,
+            // The SQL sent to replicas must state the type: in `date - $1`, an
+            // untyped parameter would be taken for a date.
+            false => ExpressionKind::Cast {
+                operand: Box::new(Expression {
+                    kind: parameter,
+                    ty: expression.ty.clone(),
+                }),
+                explicit: true,
+            },
+        };
+        return Ok(true);
+    }
+    if may_pass_over_volatile(expression) {
+        return Ok(false);
+    }
+    let mut outcome = Ok(true);
+    walk::each_child(expression, &mut |child| {
+        if let Ok(true) = outcome {
+            outcome = replace(child, (found, total), parameters, context);
+        }
+    });
+    outcome
+}
+
+/// Whether the first part of the expression determines if the others are
+/// evaluated, and one of these is volatile.
+fn may_pass_over_volatile(expression: &Expression) -> bool {
+    use ExpressionKind as Kind;
+    let decides = matches!(
+        expression.kind,
+        Kind::Case { .. } | Kind::Coalesce(_) | Kind::And(_) | Kind::Or(_)
+    );
+    let is_volatile = |part: &Expression| volatility(part) == Volatility::Volatile;
+    decides
+        && walk::children(expression)
+            .into_iter()
+            .skip(1)
+            .any(is_volatile)
+}

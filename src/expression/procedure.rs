@@ -1,0 +1,112 @@
+//! The procedures of the schema `pyql`, which CALL runs: they change where a data
+//! cluster has replicas.
+
+use pyql_types::{Type, Value};
+
+use super::function::names::type_name;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Procedure {
+    /// Makes a database a replica.
+    Join,
+    /// Removes the replica in a database.
+    Remove,
+    /// Sets whether nodes keep replicas.
+    SetEmbedded,
+    /// Removes a node from the group.
+    RemoveNode,
+    /// Sets a limit on what users can make the nodes keep.
+    SetLimit,
+    /// Sets the users who may join databases.
+    SetJoinUsers,
+    /// Sets the networks in which nodes may call endpoints.
+    SetJoinNetworks,
+    RevokeJoinToken,
+}
+
+/// A parameter of a procedure.
+pub struct Parameter {
+    pub name: &'static str,
+    pub ty: Type,
+    /// The value of a missing argument. `None` if it must not be missing.
+    pub default: Option<Value>,
+}
+
+/// The oid of the first procedure. PostgreSQL does not use those after it.
+const FIRST_OID: u32 = 14_001;
+
+impl Procedure {
+    pub const ALL: [Procedure; 8] = [
+        Procedure::Join,
+        Procedure::Remove,
+        Procedure::SetEmbedded,
+        Procedure::RemoveNode,
+        Procedure::SetLimit,
+        Procedure::SetJoinUsers,
+        Procedure::SetJoinNetworks,
+        Procedure::RevokeJoinToken,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Procedure::Join => "join",
+            Procedure::Remove => "remove",
+            Procedure::SetEmbedded => "set_embedded",
+            Procedure::RemoveNode => "remove_node",
+            Procedure::SetLimit => "set_limit",
+            Procedure::SetJoinUsers => "set_join_users",
+            Procedure::SetJoinNetworks => "set_join_networks",
+            Procedure::RevokeJoinToken => "revoke_join_token",
+        }
+    }
+
+    pub fn named(name: &str) -> Option<Procedure> {
+        let mut all = Procedure::ALL.into_iter();
+        all.find(|procedure| procedure.name() == name)
+    }
+
+    pub fn oid(self) -> u32 {
+        FIRST_OID + self as u32
+    }
+
+    pub fn parameters(self) -> Vec<Parameter> {
+        let parameter = |name, ty, default| Parameter { name, ty, default };
+        let texts = Type::Array(Box::new(Type::Text));
+        match self {
+            Procedure::SetJoinUsers => vec![parameter("users", texts, None)],
+            Procedure::SetJoinNetworks => vec![parameter("networks", texts, None)],
+            Procedure::RevokeJoinToken => vec![parameter("id", Type::Uuid, None)],
+            Procedure::Join => {
+                vec![
+                    parameter("address", Type::Text, None),
+                    parameter("token", Type::Text, None),
+                    parameter("tables", texts, Some(Value::Null)),
+                    parameter("replace", Type::Bool, Some(Value::Bool(false))),
+                    parameter("embedded", Type::Bool, Some(Value::Null)),
+                ]
+            }
+            Procedure::SetLimit => vec![
+                parameter("name", Type::Text, None),
+                parameter("value", Type::Int8, None),
+                parameter("owner", Type::Text, Some(Value::Null)),
+            ],
+            Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
+            Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
+            Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],
+        }
+    }
+
+    /// Returns the parameters as text, as in the output of psql's `\df`.
+    pub fn shown_parameters(self, with_defaults: bool) -> String {
+        let parameters = self.parameters().into_iter().map(|parameter| {
+            let Parameter { name, ty, default } = parameter;
+            let ty = type_name(&ty);
+            match default.filter(|_| with_defaults) {
+                None => format!("IN {name} {ty}"),
+                Some(Value::Bool(value)) => format!("IN {name} {ty} DEFAULT {value}"),
+                Some(_) => format!("IN {name} {ty} DEFAULT NULL::{ty}"),
+            }
+        });
+        parameters.collect::<Vec<_>>().join(", ")
+    }
+}

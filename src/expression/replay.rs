@@ -1,0 +1,380 @@
+//! Lets an expression call a routine that runs statements.
+//!
+//! Expressions are computed without waiting, often inside an engine, but statements wait for
+//! claims and replicas. So the work is done in rounds. A call whose result is not known ends
+//! the round; the routine then runs, and the next round finds its result here. Volatile
+//! built-in functions give the same values in each round, so that the rounds repeat each other.
+//!
+//! One round for each call would take quadratic time. A round therefore goes on with NULL for
+//! the missing result and collects further calls, if that cannot make a routine change
+//! something that it should not.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result};
+use pyql_types::encode::encode_row;
+use pyql_types::{Value, row_bytes};
+
+use super::invocation::Invocation;
+
+/// How many times more calls a round may collect than the one before it. With LIMIT, few of
+/// them may turn out to be needed.
+const GROWTH: usize = 4;
+
+/// The steps that [`Replay::step`] allows for each call that a round may collect.
+const GUESSED_STEPS_MAX: usize = 256;
+
+/// How a routine behaves if it is called again.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Repetition {
+    /// The same arguments give the same result.
+    Same,
+    /// The result may differ, but the call changes nothing.
+    Harmless,
+    Changing,
+    /// The same for a STABLE routine, which may open a cursor but must not see what its caller writes.
+    StableChanging,
+}
+
+/// Which calls a round may collect after the first.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Collecting {
+    Nothing,
+    /// Those of the same routine, if it changes nothing.
+    Harmless,
+    /// No result determines which calls are made.
+    All,
+}
+
+/// The results of calls in one piece of work.
+pub struct Replay(Mutex<State>);
+
+/// A call that a round has found without a result.
+pub struct Wanted {
+    pub invocation: Invocation,
+    /// Whether it comes after a missing result, and so may not be needed.
+    pub is_guess: bool,
+    pub is_stable: bool,
+    place: usize,
+}
+
+struct State {
+    collecting: Collecting,
+    /// The maximum length of `wanted`.
+    room: usize,
+    /// The places in `calls`, by the function and its arguments.
+    places: HashMap<Vec<u8>, usize>,
+    calls: Vec<Calls>,
+    /// The places of the counted calls of this round.
+    trail: Vec<usize>,
+    wanted: Vec<Wanted>,
+    /// The steps that other routines have made since a result is missing.
+    guessed_steps: usize,
+    bytes: usize,
+}
+
+/// The calls of one function with the same arguments.
+#[derive(Default)]
+struct Calls {
+    results: Vec<Arc<[Value]>>,
+    /// How many this round has made.
+    made: usize,
+    changes: bool,
+    /// Whether a result depends on what other calls have written before.
+    sees_changes: bool,
+}
+
+impl Replay {
+    pub fn new(collecting: Collecting) -> Replay {
+        Replay(Mutex::new(State {
+            collecting,
+            room: if collecting == Collecting::Nothing {
+                1
+            } else {
+                GROWTH
+            },
+            places: HashMap::new(),
+            calls: Vec::new(),
+            trail: Vec::new(),
+            wanted: Vec::new(),
+            guessed_steps: 0,
+            bytes: 0,
+        }))
+    }
+
+    /// Returns the result of a call. `None` lets the round go on without it, and an error ends it.
+    pub fn result(
+        &self,
+        invocation: Invocation,
+        repetition: Repetition,
+    ) -> Result<Option<Arc<[Value]>>> {
+        let mut key = Vec::from(invocation.routine.id.0.to_le_bytes());
+        for (value, ty) in &invocation.arguments {
+            key.extend(ty.oid().to_le_bytes());
+            encode_row(std::slice::from_ref(value), &mut key);
+        }
+        key.extend(invocation.result.to_string().bytes());
+        let state = &mut *self.0.lock();
+        let (place, number) = state.count(key);
+        let calls = &mut state.calls[place];
+        calls.changes = matches!(
+            repetition,
+            Repetition::Changing | Repetition::StableChanging
+        );
+        calls.sees_changes = repetition == Repetition::Harmless;
+        let is_same = repetition == Repetition::Same;
+        if let Some(result) = calls.results.get(if is_same { 0 } else { number }) {
+            return Ok(Some(result.clone()));
+        }
+        let is_exact = state.collecting == Collecting::All;
+        let is_taken = match state.wanted.first() {
+            _ if is_same && number > 0 || state.wanted.len() >= state.room => false,
+            Some(first) if !is_exact => !calls.changes && is_like(&invocation, &first.invocation),
+            _ => true,
+        };
+        let ends = calls.changes && !is_exact;
+        if is_taken {
+            let is_guess = !is_exact && !state.wanted.is_empty();
+            state.wanted.push(Wanted {
+                invocation,
+                is_guess,
+                is_stable: is_same || repetition == Repetition::StableChanging,
+                place,
+            });
+        }
+        match ends || state.wanted.len() >= state.room {
+            true => Err(round_ends()),
+            false => Ok(None),
+        }
+    }
+
+    /// Calls a volatile built-in function, unless an earlier round has made this call.
+    pub fn repeated(
+        &self,
+        name: &str,
+        arguments: &[Value],
+        changes: bool,
+        call: impl FnOnce() -> Result<Value>,
+    ) -> Result<Value> {
+        let mut key = [&[0; 4], name.as_bytes()].concat();
+        encode_row(arguments, &mut key);
+        let mut state = self.0.lock();
+        let (place, number) = state.count(key);
+        if let Some(result) = state.calls[place].results.get(number) {
+            return Ok(result[0].clone());
+        }
+        if changes && !state.wanted.is_empty() {
+            return Err(round_ends());
+        }
+        drop(state);
+        let value = call()?;
+        self.0.lock().keep(place, vec![value.clone()]);
+        Ok(value)
+    }
+
+    /// Whether values may be wrong because a result is missing.
+    pub fn is_guessing(&self) -> bool {
+        self.0.lock().is_guessing()
+    }
+
+    /// Counts a step of a routine that needs no session. With wrong arguments it might never
+    /// end, so too many end the round.
+    pub fn step(&self) -> Result<()> {
+        let mut state = self.0.lock();
+        state.guessed_steps += usize::from(state.is_guessing());
+        match state.guessed_steps > GUESSED_STEPS_MAX * state.room {
+            true => Err(round_ends()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the place to which [`Replay::rewind`] can return.
+    pub fn mark(&self) -> (usize, usize) {
+        let state = self.0.lock();
+        (state.trail.len(), state.wanted.len())
+    }
+
+    /// Announces that the work since a mark is done again.
+    pub fn rewind(&self, (calls, wanted): (usize, usize)) {
+        let state = &mut *self.0.lock();
+        for place in state.trail.drain(calls.min(state.trail.len())..) {
+            state.calls[place].made -= 1;
+        }
+        state.wanted.truncate(wanted);
+    }
+
+    /// Ends a round. Its outcome counts only if no calls are returned.
+    pub fn take_wanted(&self) -> Vec<Wanted> {
+        let mut state = self.0.lock();
+        if state.collecting != Collecting::Nothing && state.wanted.len() >= state.room {
+            state.room *= GROWTH;
+        }
+        state.guessed_steps = 0;
+        std::mem::take(&mut state.wanted)
+    }
+
+    /// Keeps the result of a call. Returns the size of all that is kept, in bytes.
+    pub fn answer(&self, wanted: &Wanted, result: Vec<Value>) -> usize {
+        let mut state = self.0.lock();
+        if state.calls[wanted.place].changes && state.collecting == Collecting::Harmless {
+            state.forget_guesses();
+        }
+        state.keep(wanted.place, result);
+        state.bytes
+    }
+
+    /// Fails if the last round has left out a call that has changed something.
+    pub fn check_complete(&self) -> Result<()> {
+        let state = self.0.lock();
+        match state
+            .calls
+            .iter()
+            .any(|it| it.changes && it.made < it.results.len())
+        {
+            true => Err(Error::unsupported(
+                "a function that writes, in a query whose calls cannot be repeated,",
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+impl State {
+    fn is_guessing(&self) -> bool {
+        self.collecting != Collecting::All && !self.wanted.is_empty()
+    }
+
+    /// Counts a call. Returns its place, and how many equal ones this round has made before.
+    fn count(&mut self, key: Vec<u8>) -> (usize, usize) {
+        let bytes = key.len() + 2 * size_of::<Calls>();
+        let place = *self.places.entry(key).or_insert(self.calls.len());
+        if place == self.calls.len() {
+            self.calls.push(Calls::default());
+            self.bytes += bytes;
+        }
+        self.trail.push(place);
+        self.calls[place].made += 1;
+        (place, self.calls[place].made - 1)
+    }
+
+    /// Forgets the results that were computed ahead, since a call before them has written.
+    fn forget_guesses(&mut self) {
+        for calls in self.calls.iter_mut().filter(|it| it.sees_changes) {
+            for result in calls.results.drain(calls.made.min(calls.results.len())..) {
+                self.bytes -= row_bytes(&result);
+                self.room = GROWTH;
+            }
+        }
+    }
+
+    fn keep(&mut self, place: usize, result: Vec<Value>) {
+        self.bytes += row_bytes(&result);
+        self.calls[place].results.push(result.into());
+    }
+}
+
+/// Whether a call is of the same routine as the first, and has no NULL that may stand for a
+/// missing result.
+fn is_like(call: &Invocation, first: &Invocation) -> bool {
+    let mut pairs = call.arguments.iter().zip(&first.arguments);
+    call.routine.id == first.routine.id
+        && pairs.all(|(own, other)| !own.0.is_null() || other.0.is_null())
+}
+
+/// No client sees this error, because the round has a wanted call.
+fn round_ends() -> Error {
+    Error::internal("the result of a function is not known yet")
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_catalog::routine::{Language, Options, Routine};
+    use pyql_catalog::schema::Namespace;
+    use pyql_types::Type;
+    use pyql_types::id::ObjectId;
+
+    use super::*;
+
+    fn call(argument: Value) -> Invocation {
+        let routine = Routine {
+            id: ObjectId(1),
+            namespace: Namespace::Public,
+            name: String::new(),
+            parameters: Vec::new(),
+            result: 0,
+            returns_set: false,
+            language: Language::Sql,
+            body: String::new(),
+            options: Options::usual(false),
+            comment: None,
+            aggregate: None,
+            is_procedure: false,
+        };
+        Invocation {
+            routine: Arc::new(routine),
+            arguments: vec![(argument, Type::Int8)],
+            result: Type::Int8,
+            firing: None,
+        }
+    }
+
+    /// Calls a routine with 100 numbers, of which 50 differ. Returns the numbers of rounds and runs.
+    fn work(collecting: Collecting, repetition: Repetition) -> (usize, usize) {
+        let (replay, mut runs) = (Replay::new(collecting), 0);
+        for round in 1.. {
+            replay.rewind((0, 0));
+            let _ = (0..100).try_for_each(|it| {
+                replay
+                    .result(call(Value::Int(it / 2)), repetition)
+                    .map(drop)
+            });
+            let all = replay.take_wanted();
+            if all.is_empty() {
+                assert!(replay.check_complete().is_ok());
+                return (round, runs);
+            }
+            for wanted in all {
+                assert!(!wanted.is_guess || repetition != Repetition::Changing);
+                runs += 1;
+                replay.answer(&wanted, vec![Value::Null]);
+            }
+        }
+        unreachable!("the rounds are not counted")
+    }
+
+    #[test]
+    fn each_call_runs_once_in_few_rounds() {
+        assert_eq!(work(Collecting::Harmless, Repetition::Same), (4, 50));
+        assert_eq!(work(Collecting::Harmless, Repetition::Harmless), (5, 100));
+        assert_eq!(work(Collecting::All, Repetition::Changing), (5, 100));
+        assert_eq!(work(Collecting::Harmless, Repetition::Changing), (101, 100));
+    }
+
+    #[test]
+    fn a_missing_result_is_no_argument() {
+        let replay = Replay::new(Collecting::Harmless);
+        for argument in [Value::Int(1), Value::Null] {
+            assert!(matches!(
+                replay.result(call(argument), Repetition::Harmless),
+                Ok(None)
+            ));
+        }
+        assert_eq!(replay.take_wanted().len(), 1);
+    }
+
+    #[test]
+    fn volatile_values_are_repeated() {
+        let replay = Replay::new(Collecting::Nothing);
+        let draw = |next| {
+            replay
+                .repeated("random", &[], false, || Ok(Value::Int(next)))
+                .ok()
+        };
+        let first = [draw(1), draw(2)];
+        replay.rewind((0, 0));
+        assert_eq!([draw(3), draw(4)], first);
+        assert_eq!(draw(5), Some(Value::Int(5)));
+    }
+}

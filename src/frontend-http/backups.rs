@@ -1,0 +1,111 @@
+//! The routes that `pyql backup` and `pyql restore` use. Each can be repeated.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use pyql_backup::format::DAMAGED;
+use pyql_backup::job::Call;
+use pyql_backup::message::{NO_JOB, Request};
+use pyql_base::error::Error;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::Http;
+use super::body::Body;
+use super::error::{Failure, ok};
+use super::request::Caller;
+use super::unread::NoBody;
+
+type Answer = Result<Response, Failure>;
+
+/// The maximum length of a [`Request`].
+const REQUEST_BYTES_MAX: usize = 4096;
+
+pub(super) fn routes() -> Router<Arc<Http>> {
+    Router::new()
+        .route("/pyql/backups/{job}", get(progress).put(begin).delete(end))
+        .route("/pyql/backups/{job}/parts/{number}", get(read_part))
+        .route("/pyql/backups/{job}/parts", post(write_part))
+        .route("/pyql/backups/{job}/finish", post(finish))
+}
+
+async fn begin(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path(id): Path<Uuid>,
+    body: Body,
+) -> Answer {
+    if body.0.len() > REQUEST_BYTES_MAX {
+        let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes");
+        return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+    }
+    let request: Request = serde_json::from_slice(&body.0)
+        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let job = http
+        .backups
+        .begin(&caller.user, caller.client.address, id, request);
+    Ok(ok(&json!(job.map_err(failure)?.progress())))
+}
+
+async fn progress(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>) -> Answer {
+    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    Ok(ok(&json!(job.progress())))
+}
+
+async fn end(State(http): State<Arc<Http>>, caller: Caller, Path(id): Path<Uuid>) -> Answer {
+    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    job.cancel.cancel();
+    Ok(ok(&json!({"message": "ended"})))
+}
+
+async fn read_part(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((id, number)): Path<(Uuid, u32)>,
+) -> Answer {
+    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    let part = job.call(Call::Read(number)).await.map_err(failure)?;
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], part).into_response())
+}
+
+async fn write_part(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path(id): Path<Uuid>,
+    body: Body,
+) -> Answer {
+    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    job.call(Call::Write(body.0)).await.map_err(failure)?;
+    Ok(ok(&json!(job.progress())))
+}
+
+async fn finish(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path(id): Path<Uuid>,
+    _: NoBody,
+) -> Answer {
+    let job = http.backups.find(&caller.user, id).map_err(failure)?;
+    if job.progress().is_waiting() {
+        job.call(Call::Finish).await.map_err(failure)?;
+    }
+    Ok(ok(&json!(job.progress())))
+}
+
+fn failure(error: Error) -> Failure {
+    let mut failure = match error.state() {
+        NO_JOB => Failure::error(StatusCode::NOT_FOUND, error.message()),
+        DAMAGED => Failure::error(StatusCode::BAD_REQUEST, error.message()),
+        _ => Failure::request(&error),
+    };
+    failure.body["code"] = json!(error.state().as_str());
+    if let Some(hint) = &error.report().hint {
+        failure.body["hint"] = json!(hint);
+    }
+    failure
+}

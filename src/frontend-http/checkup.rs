@@ -1,0 +1,211 @@
+//! The routes with which `pyql doctor` learns about the machines of all nodes. They need no leader.
+//!
+//! The node that is asked asks the others over the connections between nodes. So the admin's
+//! password is not sent to further addresses, and one reachable node is enough.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use axum::routing::get;
+use futures::future::{join, join_all};
+use http_body_util::{BodyExt, Limited};
+use pyql_base::error::Error;
+use pyql_catalog::group::Version;
+use pyql_catalog::{Node, Place, Program};
+use pyql_endpoint::message::Machine;
+use pyql_peer as peer;
+use pyql_types::id::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::Http;
+use super::error::{Failure, ok};
+use super::request::Operator;
+
+/// The path of a [`Checkup`], and that of the [`Vitals`] of the node that is asked.
+pub const GROUP: &str = "/pyql/checkup";
+pub(super) const NODE: &str = "/pyql/checkup/node";
+
+/// The time limit for another node to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// The maximum length of its answer.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// The headers that the other nodes need to know the user.
+const CREDENTIALS: [&str; 2] = ["authorization", "authentication"];
+
+/// What one node has found out about all.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Checkup {
+    /// The time of the node that was asked, in microseconds since 1970.
+    pub time: i64,
+    pub nodes: Vec<Examined>,
+    /// The programs beside databases.
+    #[serde(default)]
+    pub programs: Vec<ExaminedProgram>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ExaminedProgram {
+    pub address: String,
+    /// Why it has not described its database.
+    pub failure: Option<String>,
+    /// `None` also if its version is too old to tell.
+    pub machine: Option<Machine>,
+    /// See [`Examined::clock`].
+    pub clock: Option<[i64; 2]>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Examined {
+    pub id: u64,
+    pub address: String,
+    pub is_voter: bool,
+    /// The version with which it has last registered.
+    pub version: Option<Version>,
+    pub answers: bool,
+    /// `None` also if it answers but does not tell, as nodes of earlier versions do.
+    pub vitals: Option<Vitals>,
+    /// By how many microseconds its clock is ahead of that of the node that was asked, at least and
+    /// at most.
+    pub clock: Option<[i64; 2]>,
+}
+
+/// What a node tells about itself. Times are in microseconds since 1970.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Vitals {
+    pub time: i64,
+    pub in_quorum: bool,
+    pub ready: bool,
+    /// The free and the total bytes of the log's disk.
+    pub disk: Option<[u64; 2]>,
+    pub refuses_writes: bool,
+    /// Whether it was started from an older copy of its directory, and has no vote.
+    #[serde(default)]
+    pub is_rolled_back: bool,
+    /// When the certificate for clients ends; `None` if it was generated.
+    pub certificate_ends: Option<i64>,
+}
+
+pub(super) fn routes() -> Router<Arc<Http>> {
+    Router::new()
+        .route(GROUP, get(group))
+        .route(NODE, get(node))
+}
+
+async fn node(State(http): State<Arc<Http>>, _: Operator) -> Response {
+    ok(&json!(vitals(&http).await))
+}
+
+async fn vitals(http: &Http) -> Vitals {
+    let (quorum, dispatch) = (http.check_quorum().await, &http.dispatch);
+    Vitals {
+        in_quorum: quorum.in_quorum,
+        ready: quorum.ready,
+        disk: dispatch.log.disk_bytes(),
+        is_rolled_back: dispatch.log.is_rolled_back(),
+        refuses_writes: dispatch.log.check_disk_space().is_err(),
+        certificate_ends: *dispatch.metrics().certificate_ends.lock(),
+        time: dispatch.runtime().unix_micros(),
+    }
+}
+
+/// Fails on a node that was removed, which no longer hears of the group.
+async fn group(
+    State(http): State<Arc<Http>>,
+    _: Operator,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let dispatch = &http.dispatch;
+    if dispatch.log.removed().is_cancelled() {
+        let message = format!("node {} was removed from its group", dispatch.node());
+        return Err(Failure::read(&Error::unavailable(message)));
+    }
+    let catalog = dispatch.catalog();
+    let nodes = catalog.nodes.values();
+    let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
+    let mut programs = Vec::new();
+    for cluster in catalog.clusters.values() {
+        for replica in cluster.replicas.values() {
+            if let Place::Remote(program) = &replica.place {
+                programs.push(examine_program(&http, cluster.id, program));
+            }
+        }
+    }
+    let (nodes, programs) = join(nodes, join_all(programs)).await;
+    Ok(ok(&json!(Checkup {
+        time: dispatch.runtime().unix_micros(),
+        nodes,
+        programs,
+    })))
+}
+
+async fn examine_program(http: &Http, cluster: ClusterId, program: &Program) -> ExaminedProgram {
+    let runtime = http.dispatch.runtime();
+    let (sent, asked) = (
+        runtime.unix_micros(),
+        http.dispatch.ask_program(cluster, program.clone()),
+    );
+    let (machine, failure) = match runtime.timeout(ANSWER_MAX, asked).await {
+        Ok(Ok(description)) => (description.machine, None),
+        Ok(Err(fault)) => (None, Some(fault.to_string())),
+        Err(_) => (None, Some("no answer in time".to_owned())),
+    };
+    let own = [runtime.unix_micros(), sent];
+    ExaminedProgram {
+        failure,
+        address: program.address.clone(),
+        clock: machine
+            .as_ref()
+            .map(|it| own.map(|own| it.time.saturating_sub(own))),
+        machine,
+    }
+}
+
+async fn examine(http: &Http, node: &Node, headers: &HeaderMap) -> Examined {
+    let runtime = http.dispatch.runtime();
+    let (is_own, sent) = (node.id == http.dispatch.node(), runtime.unix_micros());
+    let answer = match is_own {
+        true => Some(Some(vitals(http).await)),
+        false => {
+            let asked = runtime.timeout(ANSWER_MAX, ask(http, node.id, headers));
+            asked.await.unwrap_or(None)
+        }
+    };
+    let (answers, vitals) = (answer.is_some(), answer.flatten());
+    let clock = vitals.as_ref().map(|it| match is_own {
+        true => [0, 0],
+        false => [runtime.unix_micros(), sent].map(|own| it.time.saturating_sub(own)),
+    });
+    Examined {
+        id: node.id.0,
+        address: node.address.clone(),
+        is_voter: http.dispatch.log.voters().contains_key(&node.id),
+        version: node.version.clone(),
+        answers,
+        vitals,
+        clock,
+    }
+}
+
+/// Returns `None` without an answer, and `Some(None)` for another one than expected.
+async fn ask(http: &Http, node: NodeId, headers: &HeaderMap) -> Option<Option<Vitals>> {
+    let mut request = hyper::Request::get(NODE);
+    for name in CREDENTIALS {
+        if let Some(value) = headers.get(name) {
+            request = request.header(name, value);
+        }
+    }
+    let request = request.body(peer::body(Vec::new())).ok()?;
+    let answer = http.dispatch.peers()?.forward(node, request).await.ok()?;
+    if answer.status() != StatusCode::OK {
+        return Some(None);
+    }
+    let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX);
+    Some(serde_json::from_slice(&body.collect().await.ok()?.to_bytes()).ok())
+}

@@ -1,0 +1,271 @@
+//! Runs the SQL or the PYQL JSON of a page as the user who is signed in.
+//!
+//! Each request has a session of its own. Its statements share an implicit transaction, as those
+//! of a simple query do, and a transaction that is left open is rolled back. So no lock outlives
+//! a request, however long a tab stays open.
+//!
+//! Not handled: COPY from and to the client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::Dispatch;
+use pyql_expression::evaluate::cast;
+use pyql_planner::pyql::{Change, Json, Translation};
+use pyql_planner::{Plan, pyql};
+use pyql_session::{Canceller, Session, TransactionStatus};
+use pyql_types::{Type, Value, text};
+use serde::Deserialize;
+
+use super::results::Results;
+use crate::body::{Body, with_io};
+use crate::error::Failure;
+use crate::request::Caller;
+use crate::{Http, request_id};
+
+/// The maximum length of a request. Longer scripts are for psql.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of statements in a request.
+const STATEMENTS_MAX: usize = 1000;
+/// After this time a request is cancelled, whatever `statement_timeout` says.
+const REQUEST_MAX: Duration = Duration::from_secs(30 * 60);
+/// The process ids of the sessions. Those of PostgreSQL clients are counted from below 2^30.
+const FIRST_PROCESS: i32 = 3 << 29;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {
+    database: String,
+    /// SQL, or with `pyql` the body of a REST request.
+    text: String,
+    pyql: Option<Target>,
+    /// The values of `$1` and so on, for all statements.
+    #[serde(default)]
+    parameters: Vec<Option<String>>,
+    /// Whether the statements are to be explained instead of run.
+    #[serde(default)]
+    explain: bool,
+    /// Replaces the user's default.
+    search_path: Option<String>,
+    /// How many rows of each result are wanted.
+    rows: usize,
+}
+
+/// What the path of a REST request would say.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Target {
+    table: String,
+    action: String,
+}
+
+/// Cancels the statement when the browser has gone, since the handler is then dropped.
+struct CancelOnDrop(Canceller);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// Returns the results. If a statement fails, its error follows them, and the status is still 200.
+pub(super) async fn answer(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    body: Body,
+) -> Result<Response, Failure> {
+    if body.0.len() > REQUEST_BYTES_MAX {
+        let text = format!("the request is longer than {REQUEST_BYTES_MAX} bytes; use psql");
+        return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
+    }
+    let request: Request = serde_json::from_slice(&body.0)
+        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let dispatch = &http.dispatch;
+    let results = match open(dispatch, &caller, &request) {
+        Ok(session) => {
+            let guard = CancelOnDrop(session.canceller());
+            // A long calculation blocks its task, so another one must notice the disconnect.
+            let mut task = dispatch.runtime().spawn(
+                "console request",
+                run(session, request, request_id::current()),
+            );
+            let ended = match dispatch.runtime().timeout(REQUEST_MAX, &mut task).await {
+                Ok(ended) => ended,
+                Err(_) => {
+                    guard.0.cancel();
+                    task.await
+                }
+            };
+            ended.map_err(|_| Failure::request(&Error::internal("the statement has panicked")))?
+        }
+        Err(error) => Results::new(0).failed(error),
+    };
+    if let Some(error) = results.error() {
+        dispatch.metrics().sql_error(error.kind().label());
+    }
+    Ok(results.into_response())
+}
+
+/// Opens a session like that of a PostgreSQL client, which admins can see and end.
+fn open(dispatch: &Arc<Dispatch>, caller: &Caller, request: &Request) -> Result<Session> {
+    let mut startup = vec![("application_name".to_owned(), "console".to_owned())];
+    if let Some(path) = &request.search_path {
+        refuse_zero(path)?;
+        startup.push(("search_path".to_owned(), path.clone()));
+    }
+    let user = caller.user.clone();
+    let mut session =
+        Session::open_with(dispatch.clone(), user, &request.database, &startup, true)?;
+    let process = loop {
+        let process = FIRST_PROCESS | (dispatch.runtime().random_u64() >> 35) as i32;
+        if dispatch.presences().get(process).is_none() {
+            break process;
+        }
+    };
+    let canceller = session.canceller();
+    session.register_activity(process, (caller.client, None), move |_| canceller.cancel());
+    Ok(session)
+}
+
+async fn run(mut session: Session, request: Request, id: Option<String>) -> Results {
+    let mut results = Results::new(request.rows);
+    let ran = match &request.pyql {
+        Some(target) => run_pyql(&mut session, &request, target, &mut results).await,
+        None => run_sql(&mut session, &request, &mut results).await,
+    };
+    results.notices(session.take_notices());
+    let results = match ran {
+        Ok(()) if session.status() == TransactionStatus::Idle => results,
+        Ok(()) => results.rolled_back(),
+        Err(error) => {
+            session.log_failure(&error, id.as_deref());
+            results.failed(error)
+        }
+    };
+    session.close().await;
+    results
+}
+
+async fn run_sql(session: &mut Session, request: &Request, results: &mut Results) -> Result<()> {
+    let (text, mut from) = (&request.text, 0);
+    refuse_zero(text)?;
+    let statements = session.split(text)?;
+    if statements.len() > STATEMENTS_MAX {
+        let message = format!("the console runs at most {STATEMENTS_MAX} statements at once");
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    for sql in &statements {
+        let start = from + text[from..].find(sql.as_str()).unwrap_or(0);
+        from = text.floor_char_boundary(start + sql.len());
+        if statements.len() > 1 {
+            session.begin_implicit();
+        }
+        session.log_statement(sql, None);
+        let ran = async {
+            let plan = plan(session, sql, &[], request.explain)?;
+            let values = parameters(session, &plan.parameters, &request.parameters)?;
+            execute(session, (sql, &plan, values), results).await
+        };
+        ran.await
+            .map_err(|error| error.shift_position(&text[..start]))?;
+    }
+    Box::pin(session.sync()).await
+}
+
+async fn run_pyql(
+    session: &mut Session,
+    request: &Request,
+    target: &Target,
+    results: &mut Results,
+) -> Result<()> {
+    let statement = translate(session, &request.text, target)?;
+    session.log_statement(&statement.sql, None);
+    let plan = plan(session, &statement.sql, &statement.types, request.explain)
+        .map_err(Error::without_position)?;
+    execute(
+        session,
+        (&statement.sql, &plan, statement.parameters),
+        results,
+    )
+    .await?;
+    results.translated(
+        statement.sql,
+        statement.keys.into_iter().filter(|_| !request.explain),
+    );
+    Ok(())
+}
+
+fn translate(session: &Session, text: &str, target: &Target) -> Result<Translation> {
+    let wrong = |message| Error::new(SqlState::SYNTAX_ERROR, message);
+    let body =
+        Json::parse(text.as_bytes()).map_err(|error| wrong(format!("invalid JSON: {error}")))?;
+    let schema = session.schema()?;
+    let table = pyql::table(&schema, &target.table)?;
+    with_io(
+        |io| match (target.action.as_str(), Change::named(&target.action)) {
+            ("select", _) => pyql::select(&schema, table, &body, io),
+            (_, Some(change)) => change.statement(table, &body, io),
+            (other, None) => Err(wrong(format!("unknown action {other}"))),
+        },
+    )
+}
+
+fn plan(
+    session: &mut Session,
+    sql: &str,
+    types: &[Option<Type>],
+    explain: bool,
+) -> Result<Arc<Plan>> {
+    // This comes first in any case, so that the positions of errors are those in the user's text.
+    let plan = session.plan(sql, types)?;
+    match explain {
+        true => session
+            .plan(&format!("EXPLAIN {sql}"), types)
+            .map_err(Error::without_position),
+        false => Ok(plan),
+    }
+}
+
+/// Reads as many of the given values as a statement has parameters.
+fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Result<Vec<Value>> {
+    if given.len() < types.len() {
+        let message = format!("there is no parameter ${}", given.len() + 1);
+        return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
+    }
+    given.iter().flatten().try_for_each(|it| refuse_zero(it))?;
+    let (names, io) = (session.naming(&mut types.iter())?, session.io_for(types));
+    let read = |(given, ty): (&Option<String>, &Type)| match (given, &names) {
+        (None, _) => Ok(Value::Null),
+        (Some(name), Some(names)) if cast::is_reg(ty) => {
+            cast::read_reg(name, ty, names).map(Value::Int)
+        }
+        (Some(given), _) => text::input(given, ty, io),
+    };
+    session.read_values(types, || given.iter().zip(types).map(read).collect())
+}
+
+/// JSON can carry a zero byte, which no text of PostgreSQL has.
+fn refuse_zero(text: &str) -> Result<()> {
+    let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
+    match text.contains('\0') {
+        true => Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)),
+        false => Ok(()),
+    }
+}
+
+async fn execute(
+    session: &mut Session,
+    (sql, plan, values): (&str, &Arc<Plan>, Vec<Value>),
+    results: &mut Results,
+) -> Result<()> {
+    session.show_statement(sql, plan);
+    let described = session.described(plan)?;
+    let reply = Box::pin(session.execute(plan, values)).await?;
+    let rows = results.add(session, &described.columns, reply).await?;
+    session.count_statement(|| rows);
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! Signing in and out; see [`pyql_auth::ticket`].
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{ORIGIN, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use pyql_auth::rights;
+use pyql_auth::ticket::Ticket;
+use pyql_catalog::Cluster;
+use pyql_session::Client;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::body::Body;
+use crate::error::{Failure, ok};
+use crate::request::{Observer, check_password, ticket, token_key};
+use crate::{Http, audit, now};
+
+/// The maximum length of a session in seconds: a long day's work.
+const SESSION_SECONDS_MAX: u64 = 12 * 3600;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SignIn {
+    user: String,
+    password: String,
+    /// How long the session is to last.
+    seconds: u64,
+}
+
+/// Checks a password. Returns a ticket, and sets the cookie with its signature.
+pub(super) async fn begin(
+    State(http): State<Arc<Http>>,
+    parts: Parts,
+    body: Body,
+) -> Result<Response, Failure> {
+    // The parser's message may quote the password.
+    let asked: SignIn = serde_json::from_slice(&body.0).map_err(|_| {
+        Failure::error(
+            StatusCode::BAD_REQUEST,
+            "expected user, password and seconds",
+        )
+    })?;
+    let user = check_password(&http, &parts, &asked.user, asked.password).await?;
+    audit::note_user(&user.name);
+    let key = token_key(&http.dispatch.catalog(), &user).ok_or_else(|| {
+        Failure::error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the cluster has no signing key yet",
+        )
+    })?;
+    let (seconds, mut nonce) = (asked.seconds.min(SESSION_SECONDS_MAX), [0; 16]);
+    http.dispatch.runtime().random_bytes(&mut nonce);
+    let ticket = Ticket::new(user.id, now() as u64 + seconds, u128::from_be_bytes(nonce));
+    let cookie = cookie(&parts, &ticket, &ticket.signature(&key), seconds);
+    Ok(([(SET_COOKIE, cookie)], ok(&json!({"ticket": ticket.0}))).into_response())
+}
+
+/// Makes the browser forget the signature.
+pub(super) async fn end(parts: Parts) -> Response {
+    let removal = ticket(&parts.headers).map(|it| [(SET_COOKIE, cookie(&parts, &it, "", 0))]);
+    (removal, ok(&json!({}))).into_response()
+}
+
+fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
+    // Only the browser knows whether a proxy serves the page over TLS.
+    let origin = parts.headers.get(ORIGIN).map(|it| it.as_bytes());
+    let client = parts.extensions.get::<Client>();
+    let is_secure = client.is_some_and(|client| client.is_encrypted)
+        || origin.is_some_and(|it| it.starts_with(b"https:"));
+    let secure = if is_secure { "; Secure" } else { "" };
+    let name = ticket.cookie_name();
+    format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
+}
+
+/// Tells who is signed in, and what this user can do with each data cluster.
+pub(super) async fn describe(State(http): State<Arc<Http>>, Observer(user): Observer) -> Response {
+    let catalog = http.dispatch.catalog();
+    let described = |cluster: &Arc<Cluster>| {
+        json!({
+            "id": cluster.id.to_string(),
+            "name": catalog.name_for(cluster, &user),
+            "may_connect": cluster.admits(user.id),
+            "may_manage": cluster.is_administered_by(&user),
+            "replicas": cluster.replicas.keys().map(|it| it.0).collect::<Vec<_>>(),
+        })
+    };
+    let visible = catalog
+        .clusters
+        .values()
+        .filter(|it| it.is_visible_to(&user));
+    ok(&json!({
+        "user": user.name,
+        "is_admin": rights::is_admin(&user),
+        "node": http.dispatch.node().0,
+        "clusters": visible.map(described).collect::<Vec<_>>(),
+    }))
+}

@@ -1,0 +1,189 @@
+//! Decides which node answers a request: the leader, except for questions about
+//! the state of this node.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use hyper::Request;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result};
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::detour::DETOUR;
+use pyql_dispatch::serving::{Role, Serving};
+use pyql_frontend::logins::Logins;
+use pyql_host as host;
+use pyql_peer as peer;
+use pyql_peer::keys::Key;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::error::Failure;
+use super::quorum::quorum_json;
+use super::relay::{self, ATTEMPT, Attempt};
+use super::server::{Answer, route};
+use super::{Http, request_id, router, system};
+
+/// The REST API of a node, whoever leads.
+pub struct Front {
+    serving: Arc<Serving>,
+    /// Signs this process's own service token. No other process has this key.
+    local_key: [u8; 32],
+    logins: Arc<Logins>,
+    /// The routes of the leader, if that is this node, and its term.
+    leading: Mutex<Option<(Arc<Dispatch>, Router)>>,
+    /// The routes about the state of this node while it does not lead.
+    following: Router,
+    /// Limits the bodies that are kept while the leader answers their requests.
+    room: Semaphore,
+}
+
+impl Front {
+    pub fn new(serving: Arc<Serving>, logins: Arc<Logins>) -> Arc<Front> {
+        let local_key = rand::random();
+        let following = router(Http::new(
+            serving.following().clone(),
+            local_key,
+            logins.clone(),
+        ));
+        Arc::new(Front {
+            serving,
+            local_key,
+            logins,
+            leading: Mutex::default(),
+            following,
+            room: Semaphore::new(relay::SHARED_BYTES),
+        })
+    }
+
+    pub(super) fn shutdown(&self) -> &CancellationToken {
+        &self.serving.parts().shutdown
+    }
+
+    /// Whether a path is for calls between nodes.
+    pub fn is_call(path: &str) -> bool {
+        [
+            peer::LOG,
+            peer::NODE,
+            peer::ROSTER,
+            peer::LEAVE,
+            peer::OUTCOME,
+            peer::READS,
+            host::PATH,
+            DETOUR,
+        ]
+        .contains(&path)
+    }
+
+    /// The services of this node if it leads.
+    pub fn dispatch(&self) -> Option<Arc<Dispatch>> {
+        self.serving.dispatch()
+    }
+
+    /// The services that this node has whoever leads.
+    pub fn following(&self) -> &Arc<Dispatch> {
+        self.serving.following()
+    }
+
+    /// Answers a request that another node has passed on.
+    pub async fn answer_node(&self, mut request: Request<Incoming>) -> Response {
+        relay::learn_client(&mut request);
+        let attempt = Attempt::of(request.headers());
+        let dispatch = match (self.serving.dispatch(), attempt) {
+            (Some(dispatch), _)
+                if attempt.is_none_or(|it| Some(it.opening) == dispatch.opening()) =>
+            {
+                dispatch
+            }
+            (dispatch, Some(_)) => return relay::refusal(dispatch.and_then(|it| it.opening())),
+            _ if system::is_about_node(request.uri().path()) => {
+                return route(self.following.clone(), request).await;
+            }
+            _ => {
+                return Failure::read(&Error::unavailable("the leader has changed"))
+                    .into_response();
+            }
+        };
+        let answer = route(self.routes(dispatch.clone()), request).await;
+        match attempt.is_some() && !answer.status().is_success() && dispatch.check_term().is_err() {
+            true => StatusCode::MISDIRECTED_REQUEST.into_response(),
+            false => answer,
+        }
+    }
+
+    fn routes(&self, dispatch: Arc<Dispatch>) -> Router {
+        let mut leading = self.leading.lock();
+        match &*leading {
+            Some((term, routes)) if Arc::ptr_eq(term, &dispatch) => routes.clone(),
+            _ => {
+                let routes = router(Http::new(
+                    dispatch.clone(),
+                    self.local_key,
+                    self.logins.clone(),
+                ));
+                *leading = Some((dispatch, routes.clone()));
+                routes
+            }
+        }
+    }
+
+    async fn answer_client(&self, request: Request<Incoming>) -> Result<Response> {
+        let role = match self.serving.role() {
+            role @ Role::Leads(_) => role,
+            _ if system::is_about_node(request.uri().path()) => {
+                return Ok(route(self.following.clone(), request).await);
+            }
+            _ => self.serving.known_role().await?,
+        };
+        match role {
+            Role::Leads(dispatch) => Ok(route(self.routes(dispatch), request).await),
+            _ => Box::pin(relay::pass_on(&self.serving, &self.room, request)).await,
+        }
+    }
+}
+
+impl Answer for Front {
+    async fn answer(&self, mut request: Request<Incoming>) -> Response {
+        // If it were passed on, the leader would take it for a call of this node.
+        if Front::is_call(request.uri().path()) {
+            return StatusCode::NOT_FOUND.into_response();
+        }
+        request.headers_mut().remove(ATTEMPT);
+        // The leader gets the same id.
+        let id = request_id::ensure(request.headers_mut());
+        let (is_probe, metrics) = (
+            system::is_probe(request.uri().path()),
+            &self.serving.parts().metrics,
+        );
+        let mut failure = match self.answer_client(request).await {
+            Ok(answer) if is_probe => return answer,
+            Ok(answer) => {
+                metrics.http_answer(answer.status().as_u16());
+                return answer;
+            }
+            Err(error) => request_id::CURRENT.sync_scope(id.clone(), || Failure::read(&error)),
+        };
+        metrics.http_answer(failure.status.as_u16());
+        if failure.status == StatusCode::SERVICE_UNAVAILABLE {
+            failure.body["quorum"] = quorum_json(&self.serving.following().quorum().await);
+        }
+        ([(request_id::HEADER, id)], failure).into_response()
+    }
+
+    fn is_probe(&self, path: &str) -> bool {
+        system::is_probe(path)
+    }
+
+    fn is_open(&self, path: &str) -> bool {
+        system::is_probe(path) || path == system::NODE
+    }
+
+    fn key_acceptor(&self) -> Option<TlsAcceptor> {
+        let state = self.serving.parts().log.state();
+        let key = Key::of_server(&state.catalog.token_key.as_ref()?.0);
+        key.ok()?.acceptor(None).ok()
+    }
+}

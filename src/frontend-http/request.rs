@@ -1,0 +1,357 @@
+//! Extracts the user and the data cluster from requests.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, Path};
+use axum::http::header::COOKIE;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use pyql_auth::header::Credentials;
+use pyql_auth::ticket::Ticket;
+use pyql_auth::token::{Purpose, TokenError};
+use pyql_auth::{rights, token};
+use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User};
+use pyql_session::Client;
+use pyql_types::id::{ClusterId, UserId};
+use pyql_types::receipt::Relayed;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::credentials::{credentials, wrong_password};
+use super::error::Failure;
+use super::quorum::quorum_json;
+use super::relay::{Attempt, lost};
+use super::{Http, audit, now};
+
+/// The headers in which a client may name a write, so that a repetition is applied once.
+const REQUEST_ID: [&str; 2] = ["idempotency-key", "pyql-request-id"];
+
+/// The header with the ticket of a session of the console.
+const TICKET: &str = "pyql-ticket";
+
+/// Authentication level `cluster`: any user, on a node that is in quorum.
+pub(super) struct Caller {
+    /// The user. If a service account has authenticated, this is the user that
+    /// it represents.
+    pub(super) user: Arc<User>,
+    /// The id in the credentials.
+    pub(super) id: UserId,
+    pub(super) request_id: Option<String>,
+    /// `None` unless another node has passed the request on.
+    pub(super) attempt: Option<Attempt>,
+    pub(super) client: Client,
+}
+
+/// Authentication level `pyql`: administrators, on a node that is in quorum.
+pub(super) struct Admin;
+
+/// Like level `cluster`, but also accepts join tokens.
+pub(super) struct Joiner(pub(super) Caller);
+
+/// Authentication level `local`: requires this process's own service token.
+pub(super) struct Local;
+
+/// Like level `pyql`, but does not require a quorum.
+pub(super) struct Operator;
+
+/// Any user that this node knows, even if it is not in quorum.
+pub(super) struct Observer(pub(super) Arc<User>);
+
+/// A request that creates a user or a data cluster, and that another node may send again.
+pub(super) enum Creation {
+    /// An earlier leader has done it.
+    Done,
+    Due(Option<Relayed>),
+}
+
+/// The data cluster in a path, as the user sees it.
+pub(super) enum NamedCluster {
+    /// The system cluster.
+    System,
+    Data(Arc<Cluster>),
+}
+
+impl FromRequestParts<Arc<Http>> for Caller {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Caller, Failure> {
+        let mut quorum = http.recent_quorum().await;
+        // The users and all else in the catalog may be outdated on a deposed leader.
+        if quorum.in_quorum && http.dispatch.confirm_lead().await.is_err() {
+            quorum.in_quorum = false;
+            quorum.ready = false;
+        }
+        if !quorum.in_quorum {
+            let body = json!({
+                "message": format!("node {} is not in quorum", quorum.node),
+                "quorum": quorum_json(&quorum),
+            });
+            return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, body));
+        }
+        let (caller, purpose) = authenticate(http, parts).await?;
+        refuse_join(purpose)?;
+        Ok(caller)
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Admin {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Admin, Failure> {
+        let caller = Caller::from_request_parts(parts, http).await?;
+        if !rights::is_admin(&caller.user) {
+            return Err(Failure::unauthorized());
+        }
+        Ok(Admin)
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Operator {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Operator, Failure> {
+        let (caller, purpose) = authenticate(http, parts).await?;
+        refuse_join(purpose)?;
+        if !rights::is_admin(&caller.user) {
+            return Err(Failure::unauthorized());
+        }
+        Ok(Operator)
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Observer {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Observer, Failure> {
+        let (caller, purpose) = authenticate(http, parts).await?;
+        refuse_join(purpose).map(|()| Observer(caller.user))
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Joiner {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Joiner, Failure> {
+        let confirmed = http.dispatch.confirm_lead().await;
+        confirmed.map_err(|error| Failure::read(&error))?;
+        let (caller, purpose) = authenticate(http, parts).await?;
+        if purpose == Purpose::Join
+            && let Ok(Credentials::Token(text)) = credentials(&parts.headers)
+            && let Some(id) = token::listed_id(&text)
+        {
+            let path = Path::<String>::from_request_parts(parts, http).await;
+            let Path(cluster) = path.map_err(|_| Failure::unauthorized())?;
+            check_listed(&http.dispatch.catalog(), id, &cluster)?;
+        }
+        Ok(Joiner(caller))
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Local {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Local, Failure> {
+        if let Ok(Credentials::Token(text)) = credentials(&parts.headers)
+            && let Ok(checked) = token::check(&http.local_key, &text, now())
+            && checked.purpose == Purpose::Use
+        {
+            return Ok(Local);
+        }
+        authenticate(http, parts).await?;
+        Err(Failure::unauthorized())
+    }
+}
+
+impl FromRequestParts<Arc<Http>> for Creation {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, http: &Arc<Http>) -> Result<Creation, Failure> {
+        let Some(attempt) = Attempt::of(&parts.headers) else {
+            return Ok(Creation::Due(None));
+        };
+        if attempt.lost.is_some() {
+            let log = &http.dispatch.log;
+            let found = log.session_receipt(attempt.key, attempt.since);
+            if found.map_err(|error| Failure::read(&error))?.is_some() {
+                return Ok(Creation::Done);
+            }
+            if !log.has_catalog_receipts_after(attempt.since) {
+                return Err(Failure::read(&lost()));
+            }
+        }
+        Ok(Creation::Due(Some(Relayed {
+            session: attempt.key,
+            request: 0,
+            is_first: true,
+        })))
+    }
+}
+
+/// Fails unless the catalog lists a join token, and it is valid now for this data cluster.
+fn check_listed(catalog: &Catalog, id: Uuid, cluster: &str) -> Result<(), Failure> {
+    let refused = |text: &str| Err(Failure::error(StatusCode::UNAUTHORIZED, text));
+    match catalog.joins.tokens.get(&id) {
+        None => refused("token is revoked or expired"),
+        Some(token) if token.expires as f64 <= now() * 1e6 => refused("token is expired"),
+        Some(token) if token.cluster.as_ref().is_some_and(|own| own != cluster) => {
+            refused("the token is for another cluster")
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+fn refuse_join(purpose: Purpose) -> Result<(), Failure> {
+    match purpose {
+        Purpose::Use => Ok(()),
+        Purpose::Join => Err(Failure::error(
+            StatusCode::UNAUTHORIZED,
+            "a join token can only be used to join a cluster",
+        )),
+    }
+}
+
+async fn authenticate(http: &Http, parts: &Parts) -> Result<(Caller, Purpose), Failure> {
+    let headers = &parts.headers;
+    let itself = |user: Arc<User>| (user.clone(), user.id, Purpose::Use);
+    // The console accepts only its sessions, and other routes do not accept them.
+    let (user, id, purpose) = if parts.uri.path().starts_with("/console/") {
+        let checked = check_ticket(&http.dispatch.catalog(), headers);
+        itself(audit::end_login(&http.logins, parts, None, checked).await?)
+    } else {
+        match credentials(headers)? {
+            Credentials::Password { user, password } => {
+                itself(check_password(http, parts, &user, password).await?)
+            }
+            Credentials::Token(text) => {
+                let checked = check_token(&http.dispatch.catalog(), &text);
+                audit::end_login(&http.logins, parts, None, checked).await?
+            }
+        }
+    };
+    audit::note_user(&user.name);
+    let request_id = REQUEST_ID
+        .iter()
+        .find_map(|name| headers.get(*name))
+        .map(|it| it.as_bytes().escape_ascii().to_string());
+    Ok((
+        Caller {
+            user,
+            id,
+            request_id,
+            attempt: Attempt::of(headers),
+            client: parts.extensions.get().copied().unwrap_or_default(),
+        },
+        purpose,
+    ))
+}
+
+pub(super) async fn check_password(
+    http: &Http,
+    parts: &Parts,
+    name: &str,
+    text: String,
+) -> Result<Arc<User>, Failure> {
+    let catalog = http.dispatch.catalog();
+    if catalog.users.is_empty() {
+        let text = "the first administrator is being created";
+        return Err(Failure::error(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
+    let user = catalog.user_named(name).cloned();
+    let known = user
+        .as_ref()
+        .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
+    let checked = http.passwords.check(known, text).await.and_then(|()| {
+        user.filter(|it| !it.options.no_login)
+            .ok_or_else(wrong_password)
+    });
+    audit::end_login(&http.logins, parts, Some(name), checked).await
+}
+
+fn check_token(catalog: &Catalog, text: &str) -> Result<(Arc<User>, UserId, Purpose), Failure> {
+    let refused = |error: TokenError| Failure::error(StatusCode::UNAUTHORIZED, error.to_string());
+    let user = token::claimed_id(text).and_then(|id| catalog.principal(id));
+    let key = user.and_then(|user| token_key(catalog, user));
+    let (Some(user), Some(key)) = (user.cloned(), key) else {
+        return Err(refused(TokenError::Invalid));
+    };
+    let checked = token::check(&key, text, now()).map_err(refused)?;
+    Ok((user, checked.id, checked.purpose))
+}
+
+/// Returns the ticket with which the console names its session.
+pub(super) fn ticket(headers: &HeaderMap) -> Option<Ticket> {
+    Some(Ticket(headers.get(TICKET)?.to_str().ok()?.to_owned()))
+}
+
+fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc<User>, Failure> {
+    let checked = || {
+        let ticket = ticket(headers).ok_or(TokenError::Invalid)?;
+        let user = ticket.claimed_id().and_then(|id| catalog.users.get(&id));
+        let user = user.ok_or(TokenError::Invalid)?;
+        let key = token_key(catalog, user).ok_or(TokenError::Invalid)?;
+        let cookies = headers.get_all(COOKIE).into_iter();
+        ticket.check(&key, cookies.filter_map(|it| it.to_str().ok()), now())?;
+        Ok(user.clone())
+    };
+    checked().map_err(|error: TokenError| {
+        let text = match error {
+            TokenError::Expired => "the session has expired",
+            TokenError::Invalid => "the session is not valid",
+        };
+        Failure::error(StatusCode::UNAUTHORIZED, text)
+    })
+}
+
+/// Returns the key that signs a user's tokens, or `None` for a user without a
+/// password or with NOLOGIN.
+pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KEY_BYTES]> {
+    let key = catalog
+        .token_key
+        .as_ref()
+        .filter(|_| !user.options.no_login)?;
+    Some(token::key_of(&key.0, user.verifier.as_ref()?))
+}
+
+impl Caller {
+    /// Finds a data cluster by the name under which the user sees it. The error
+    /// does not reveal whether a data cluster of another user exists.
+    pub(super) fn home(&self, http: &Http, name: &str) -> Result<NamedCluster, Failure> {
+        let catalog = http.dispatch.catalog();
+        if name == SYSTEM_CLUSTER && rights::is_admin(&self.user) {
+            return Ok(NamedCluster::System);
+        }
+        match catalog.clusters_named(name, &self.user).as_slice() {
+            [found] if found.admits(self.user.id) => Ok(NamedCluster::Data((*found).clone())),
+            [first, _, ..] if first.admits(self.user.id) => Err(Failure::warning(
+                StatusCode::CONFLICT,
+                format!("several users share a cluster {name}; use owner%2F{name}"),
+            )),
+            _ => Err(self.no_cluster(name)),
+        }
+    }
+
+    fn no_cluster(&self, name: &str) -> Failure {
+        Failure::warning(
+            StatusCode::NOT_FOUND,
+            format!(
+                "user {} access to cluster with name {name}, no cluster was found which user has access rights or none exists",
+                self.id
+            ),
+        )
+    }
+}
+
+/// Finds a data cluster by its id, for routes of level `pyql`.
+pub(super) fn cluster_of(catalog: &Catalog, text: &str) -> Result<NamedCluster, Failure> {
+    let id = Uuid::parse_str(text)
+        .map(ClusterId)
+        .map_err(|_| Failure::error(StatusCode::BAD_REQUEST, "expected the uuid of a cluster"))?;
+    if catalog.system_cluster == Some(id) {
+        return Ok(NamedCluster::System);
+    }
+    catalog
+        .cluster(id)
+        .cloned()
+        .map(NamedCluster::Data)
+        .ok_or_else(|| Failure::warning(StatusCode::NOT_FOUND, format!("no cluster with id {id}")))
+}

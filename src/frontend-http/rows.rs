@@ -1,0 +1,240 @@
+//! The routes for rows, under `/cluster/{cluster}/table/{table}`.
+//!
+//! The path segment after the table is either a fixed word or the key of a row,
+//! depending on the method. One handler per method therefore distinguishes
+//! them.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::get;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::Cluster;
+use pyql_catalog::schema::Table;
+use pyql_planner::pyql;
+use pyql_planner::pyql::{Change, Json, Wanted};
+use pyql_session::Reply;
+use serde_json::json;
+
+use super::body::{Body, with_io};
+use super::encode::RowEncoder;
+use super::error::{Failure, ok};
+use super::request::{Caller, NamedCluster};
+use super::write::{Running, Write, start};
+use super::{Http, clusters, stream, system, views};
+
+pub(super) fn routes() -> Router<Arc<Http>> {
+    Router::new()
+        .route(
+            "/cluster/{cluster}/table/{table}",
+            get(get_table).post(post_table).put(put_table),
+        )
+        .route(
+            "/cluster/{cluster}/table/{table}/{word}",
+            get(get_word).post(post_word).delete(delete_word),
+        )
+}
+
+type Names = Path<(String, String)>;
+type NamesAndWord = Path<(String, String, String)>;
+
+async fn get_table(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table)): Names,
+) -> Result<Response, Failure> {
+    read(&http, &caller, &cluster, &table, Wanted::All).await
+}
+
+async fn post_table(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table)): Names,
+    body: Body,
+) -> Result<Response, Failure> {
+    if table == "create" {
+        return clusters::create_table(&http, &caller, &cluster, &body).await;
+    }
+    let insert = (Change::Insert, Route::Table);
+    write(&http, &caller, &cluster, &table, insert, &body).await
+}
+
+async fn put_table(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table)): Names,
+    body: Body,
+) -> Result<Response, Failure> {
+    let insert = (Change::Insert, Route::Table);
+    write(&http, &caller, &cluster, &table, insert, &body).await
+}
+
+async fn get_word(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table, word)): NamesAndWord,
+) -> Result<Response, Failure> {
+    match word.as_str() {
+        "select" => read(&http, &caller, &cluster, &table, Wanted::All).await,
+        "config" => config(&http, &caller, &cluster, &table),
+        "path" => system::paths(&http, &caller, &cluster, &table),
+        "endpoints" => system::endpoints(&http, &caller, &cluster, &table),
+        key => read(&http, &caller, &cluster, &table, Wanted::Key(key)).await,
+    }
+}
+
+async fn post_word(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table, word)): NamesAndWord,
+    body: Body,
+) -> Result<Response, Failure> {
+    let change = match word.as_str() {
+        "select" => {
+            let wanted = body.json().map_err(|_| {
+                Failure::error(StatusCode::BAD_REQUEST, "error in cluster table select")
+            })?;
+            return read(&http, &caller, &cluster, &table, Wanted::Some(&wanted)).await;
+        }
+        "sync" | "recovery" => return Err(system::automatic(&caller)),
+        word => Change::named(word).unwrap_or(Change::UpdateKey(word)),
+    };
+    let change = (change, Route::Word);
+    write(&http, &caller, &cluster, &table, change, &body).await
+}
+
+async fn delete_word(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+    Path((cluster, table, word)): NamesAndWord,
+) -> Result<Response, Failure> {
+    let (change, body) = ((Change::DeleteKey(&word), Route::Word), Body(Vec::new()));
+    write(&http, &caller, &cluster, &table, change, &body).await
+}
+
+/// How a write was addressed. The responses to an invalid body differ.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    /// An insert through the path of the table.
+    Table,
+    /// A path that ends with the kind of the write or the key of a row.
+    Word,
+}
+
+async fn read(
+    http: &Arc<Http>,
+    caller: &Caller,
+    name: &str,
+    table: &str,
+    wanted: Wanted<'_>,
+) -> Result<Response, Failure> {
+    let cluster = match caller.home(http, name)? {
+        NamedCluster::System => return Box::pin(views::read(http, table, &wanted)).await,
+        NamedCluster::Data(cluster) => cluster,
+    };
+    let definition = find(&cluster, name, table)?;
+    if wanted.is_without_selection() {
+        return Err(Failure::missing_selection(table));
+    }
+    let statement = with_io(|io| wanted.statement(&cluster.schema, definition, io));
+    let rows = async {
+        let statement = statement?;
+        let keys = statement.keys.clone();
+        let running = start(http, caller, name, statement).await?;
+        send_rows(running, &keys).await
+    };
+    rows.await.map_err(|error| Failure::read(&error))
+}
+
+async fn write(
+    http: &Arc<Http>,
+    caller: &Caller,
+    name: &str,
+    table: &str,
+    (change, route): (Change<'_>, Route),
+    body: &Body,
+) -> Result<Response, Failure> {
+    let cluster = match caller.home(http, name)? {
+        NamedCluster::System => return views::write(http, table, &change, body).await,
+        NamedCluster::Data(cluster) => cluster,
+    };
+    let definition = find(&cluster, name, table)?;
+    let input = match change {
+        Change::DeleteKey(_) => Json::Null,
+        _ => body
+            .json()
+            .map_err(|error| bad_input(change, route, &cluster, table, &error))?,
+    };
+    let statement = with_io(|io| change.statement(definition, &input, io));
+    let write = Write {
+        http,
+        caller,
+        name,
+        cluster: &cluster,
+        table,
+        body,
+    };
+    write.run(statement, change.done()).await
+}
+
+/// Handles `GET …/config`.
+fn config(http: &Http, caller: &Caller, name: &str, table: &str) -> Result<Response, Failure> {
+    let description = match caller.home(http, name)? {
+        NamedCluster::System => views::describe(&views::View::named(table)?.table()),
+        NamedCluster::Data(cluster) => {
+            let definition = find(&cluster, name, table)?;
+            pyql::describe(&cluster.schema, definition)
+        }
+    };
+    Ok(ok(&json!({ table: description })))
+}
+
+pub(super) fn find<'a>(
+    cluster: &'a Cluster,
+    name: &str,
+    table: &str,
+) -> Result<&'a Arc<Table>, Failure> {
+    pyql::table(&cluster.schema, table).map_err(|_| {
+        Failure::message(
+            StatusCode::NOT_FOUND,
+            format!("table {table} was not found in cluster {name}"),
+        )
+    })
+}
+
+/// Returns the route's error for a body that is not valid JSON.
+fn bad_input(
+    change: Change<'_>,
+    route: Route,
+    cluster: &Cluster,
+    table: &str,
+    why: &str,
+) -> Failure {
+    let status = StatusCode::BAD_REQUEST;
+    match (change, route) {
+        (_, Route::Table) => Failure::message(
+            status,
+            format!("missing input for {} {table} insert", cluster.id),
+        ),
+        (Change::UpdateKey(_), _) => Failure::error(status, "expected json input for request"),
+        _ => Failure::error(status, format!("expected json input for request: {why}")),
+    }
+}
+
+/// Sends the result of a select, and then ends its session.
+async fn send_rows(running: Running, keys: &[String]) -> Result<Response> {
+    let types = running.plan.columns.iter().map(|column| column.ty.clone());
+    let encoder = RowEncoder::new(keys.iter().map(String::as_str), types);
+    let rows = match running.reply {
+        Reply::Rows { rows, .. } => rows,
+        _ => return Err(Error::internal("a select gave no rows")),
+    };
+    let end = async {
+        running.session.close().await;
+        Ok(())
+    };
+    stream::data(encoder, rows, end).await
+}

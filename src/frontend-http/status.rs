@@ -1,0 +1,149 @@
+//! The route for the state of the nodes, data clusters and replicas, which `pyql
+//! status` shows.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use pyql_base::error::{Error, Result};
+use pyql_catalog::SYSTEM_CLUSTER;
+use pyql_endpoint::RowStream;
+use pyql_planner::pyql::Translation;
+use pyql_session::Reply;
+use serde_json::json;
+
+use super::Http;
+use super::encode::RowEncoder;
+use super::error::{Failure, ok};
+use super::request::{Caller, Observer};
+use super::write::{Running, start};
+
+/// The relations of schema `pyql` that are returned.
+const SHOWN: [(&str, &str); 6] = [
+    ("quorum", "term"),
+    ("nodes", "id"),
+    ("clusters", "name, id"),
+    ("replicas", "cluster, id"),
+    ("transactions", "cluster, session"),
+    ("jobs", "cluster, kind, replica"),
+];
+
+pub(super) fn routes() -> Router<Arc<Http>> {
+    Router::new()
+        .route("/pyql/status", get(status))
+        .route("/pyql/status/node", get(own_status))
+}
+
+/// Returns what this node knows without the leader, in the same form. It may be out of date.
+/// Fails on a node that was removed, which no longer hears of the group.
+pub(super) async fn own_status(
+    State(http): State<Arc<Http>>,
+    Observer(user): Observer,
+) -> Response {
+    if http.dispatch.log.removed().is_cancelled() {
+        let message = format!("node {} was removed from its group", http.dispatch.node());
+        return Failure::read(&Error::unavailable(message)).into_response();
+    }
+    let (dispatch, in_quorum) = (&http.dispatch, http.check_quorum().await.in_quorum);
+    let (catalog, view, missing) = (
+        dispatch.catalog(),
+        dispatch.quorum_view(),
+        dispatch.log.missing(),
+    );
+    let (mut nodes, mut clusters, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+    let rolled_back = dispatch.log.rolled_back();
+    for (id, node) in &catalog.nodes {
+        let is_asked = *id == dispatch.node();
+        let state = if rolled_back.contains(id) || is_asked && dispatch.log.is_rolled_back() {
+            "rolled_back"
+        } else if missing.contains_key(id) {
+            "missing"
+        } else if is_asked {
+            "asked"
+        } else {
+            "reached"
+        };
+        nodes.push(json!({"id": id.0, "name": node.name, "address": node.address, "state": state}));
+    }
+    for cluster in catalog
+        .clusters
+        .values()
+        .filter(|it| it.is_visible_to(&user))
+    {
+        clusters.push(json!({
+            "id": cluster.id.to_string(),
+            "name": cluster.name,
+            "owner": catalog.users.get(&cluster.owner).map(|it| &it.name),
+            "replicas": cluster.replicas.len(),
+            "in_sync": cluster.in_sync().count(),
+        }));
+        for replica in cluster.replicas.values() {
+            replicas.push(json!({
+                "id": replica.id.0,
+                "cluster": cluster.name,
+                "engine": replica.engine.name(),
+                "address": catalog.address_of(replica),
+                "state": replica.state.name(),
+                "reason": replica.reason,
+            }));
+        }
+    }
+    ok(&json!({
+        "node": dispatch.node().0,
+        "in_quorum": in_quorum,
+        "quorum": [{
+            "leader": view.leader.filter(|_| in_quorum).map(|it| it.0),
+            "term": view.term,
+            "voters": view.voters,
+            "reached": view.reached,
+            "needed": view.needed(),
+            "applied": view.applied,
+        }],
+        "nodes": nodes,
+        "clusters": clusters,
+        "replicas": replicas,
+    }))
+}
+
+/// Returns the rows of each relation as the user sees them in the database `pyql`.
+pub(super) async fn status(
+    State(http): State<Arc<Http>>,
+    caller: Caller,
+) -> Result<Response, Failure> {
+    let mut text = String::new();
+    for (relation, order) in SHOWN {
+        text.push_str(if text.is_empty() { "{" } else { "," });
+        text.push_str(&format!("\"{relation}\":["));
+        let sql = format!("SELECT * FROM pyql.{relation} ORDER BY {order}");
+        let running = start(&http, &caller, SYSTEM_CLUSTER, Translation::of(sql)).await;
+        let appended = async { append_rows(running?, &mut text).await };
+        appended.await.map_err(|error| Failure::read(&error))?;
+        text.push(']');
+    }
+    text.push_str("}\n");
+    Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
+}
+
+async fn append_rows(running: Running, text: &mut String) -> Result<()> {
+    let columns = &running.plan.columns;
+    let names = columns.iter().map(|column| column.name.as_str());
+    let encoder = RowEncoder::new(names, columns.iter().map(|column| column.ty.clone()));
+    let Reply::Rows {
+        rows: RowStream::Ready(rows),
+        ..
+    } = running.reply
+    else {
+        return Err(Error::internal("a system relation gave no rows"));
+    };
+    for (number, row) in rows.iter().enumerate() {
+        if number > 0 {
+            text.push(',');
+        }
+        encoder.row(row, text);
+    }
+    running.session.close().await;
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! Sharing of data clusters by updating `access` in the table `clusters`. This
+//! is the only write that the data cluster `pyql` accepts.
+
+use axum::response::Response;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Catalog;
+use pyql_catalog::group::FORMAT_BUDGETS;
+use pyql_log::command::Command;
+use pyql_planner::pyql;
+use pyql_planner::pyql::{Change, Json, Scope};
+use pyql_types::id::{ClusterId, UserId};
+
+use super::rows::cluster_row;
+use super::{View, read_only};
+use crate::body::{Body, with_io};
+use crate::error::{Failure, ok};
+use crate::write::acknowledged;
+use crate::{Http, audit};
+
+/// Handles a write. Only `access` can be updated.
+pub(crate) async fn write(
+    http: &Http,
+    table: &str,
+    change: &Change<'_>,
+    body: &Body,
+) -> Result<Response, Failure> {
+    let view = View::named(table)?;
+    if view != View::Clusters {
+        return Err(read_only(table));
+    }
+    let input = match change {
+        Change::Update | Change::UpdateKey(_) => body.json_or_error()?,
+        _ => return Err(read_only(table)),
+    };
+    let catalog = http.dispatch.catalog();
+    let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
+    for (cluster, access) in shared {
+        audit::note(|| format!("shared={cluster} "));
+        http.dispatch
+            .set_access(cluster, access, None)
+            .await
+            .map_err(|error| Failure::request(&error))?;
+        let offered = offer_name(http, cluster).await;
+        offered.map_err(|error| Failure::request(&error))?;
+    }
+    let nodes: Vec<String> = catalog.nodes.values().map(|it| it.name.clone()).collect();
+    Ok(ok(&acknowledged(&nodes, "OK")))
+}
+
+/// Gives a data cluster its name for those who share it and cannot connect by that name, as an
+/// admin's GRANT does. Only admins can write here.
+async fn offer_name(http: &Http, cluster: ClusterId) -> Result<()> {
+    let catalog = http.dispatch.catalog();
+    let Some(shared) = catalog.cluster(cluster) else {
+        return Ok(());
+    };
+    let sharers = shared.access.iter().filter_map(|id| catalog.users.get(id));
+    let without = sharers.filter(|user| !catalog.connects_by(&shared.name, user));
+    let users: Vec<UserId> = without.map(|user| user.id).collect();
+    if users.is_empty() || !catalog.all_nodes_know(FORMAT_BUDGETS) {
+        return Ok(());
+    }
+    let command = Command::BindName { cluster, users };
+    http.dispatch.agree_everywhere(command, None).await
+}
+
+/// Returns the data clusters that an update of `access` selects, and the users
+/// with access to each after it.
+pub(super) fn sharing(
+    catalog: &Catalog,
+    change: &Change<'_>,
+    input: &Json,
+) -> Result<Vec<(ClusterId, Vec<UserId>)>> {
+    let wrong = |text: &str| Error::new(SqlState::SYNTAX_ERROR, text);
+    change.check_members(input)?;
+    let table = View::Clusters.table();
+    let scope = Scope::of(&table);
+    let (set, condition) = match change {
+        Change::UpdateKey(key) => {
+            let key = Json::Text((*key).to_owned());
+            (
+                Some(input),
+                Some(Json::Object(vec![("id".to_owned(), key)])),
+            )
+        }
+        _ => (input.get("set"), input.get("where").cloned()),
+    };
+    let (Some(Json::Object(set)), Some(condition)) = (set, condition) else {
+        return Err(wrong("expected {\"set\": {\"access\": …}, \"where\": …}"));
+    };
+    let [(column, access)] = set.as_slice() else {
+        return Err(wrong("only access of clusters can be set"));
+    };
+    if column != "access" {
+        return Err(wrong("only access of clusters can be set"));
+    }
+    let allowed = allowed_users(catalog, access)?;
+    let conditions = with_io(|io| pyql::conditions(&condition, &scope, io))?;
+    if conditions.is_empty() {
+        return Err(wrong("where must not be empty: it would mean every row"));
+    }
+    let mut found = Vec::new();
+    for cluster in catalog.clusters.values() {
+        let row = cluster_row(cluster);
+        if conditions.iter().all(|condition| condition.holds(&row)) {
+            let others = allowed.iter().filter(|user| **user != cluster.owner);
+            found.push((cluster.id, others.copied().collect()));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the users in `{"allow": [ids]}`. Service accounts are replaced by
+/// the users that they represent.
+fn allowed_users(catalog: &Catalog, access: &Json) -> Result<Vec<UserId>> {
+    let wrong = || {
+        Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            "access must be {\"allow\": [user ids]}",
+        )
+    };
+    let parsed;
+    let access = match access {
+        Json::Text(text) => {
+            parsed = Json::parse(text.as_bytes()).map_err(|_| wrong())?;
+            &parsed
+        }
+        other => other,
+    };
+    access.check_members(&["allow"])?;
+    let Some(Json::List(ids)) = access.get("allow") else {
+        return Err(wrong());
+    };
+    let mut users = Vec::new();
+    for id in ids {
+        let id = id.as_text().and_then(|id| uuid::Uuid::parse_str(id).ok());
+        let id = id.ok_or_else(wrong)?;
+        let user = catalog.principal(UserId(id)).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("user {id} does not exist"),
+            )
+        })?;
+        if !users.contains(&user.id) {
+            users.push(user.id);
+        }
+    }
+    Ok(users)
+}

@@ -1,0 +1,185 @@
+//! Runs statements and creates the responses to writes.
+
+use std::sync::Arc;
+
+use axum::response::Response;
+use pyql_base::error::Result;
+use pyql_catalog::Cluster;
+use pyql_planner::Plan;
+use pyql_planner::pyql::Translation;
+use pyql_planner::statement::Statement;
+use pyql_session::{Reply, Session};
+use pyql_types::id::ClusterId;
+use serde_json::{Map, Value as Json, json};
+
+use super::body::Body;
+use super::error::{Failure, ok};
+use super::plans::PlanCache;
+use super::request::Caller;
+use super::{Http, request_id};
+
+/// The time limit of a statement in milliseconds.
+const STATEMENT_LIMIT_MILLISECONDS: &str = "60000";
+
+/// A running statement with the session of its request.
+pub(super) struct Running {
+    pub(super) session: Session,
+    pub(super) plan: Arc<Plan>,
+    pub(super) reply: Reply,
+}
+
+/// Plans and starts a statement on the data cluster with this name.
+pub(super) async fn start(
+    http: &Http,
+    caller: &Caller,
+    cluster: &str,
+    statement: Translation,
+) -> Result<Running> {
+    let mut startup = vec![
+        ("application_name".to_owned(), "rest".to_owned()),
+        (
+            "statement_timeout".to_owned(),
+            STATEMENT_LIMIT_MILLISECONDS.to_owned(),
+        ),
+    ];
+    startup.extend(
+        caller
+            .request_id
+            .clone()
+            .map(|id| ("pyql.request_id".to_owned(), id)),
+    );
+    let user = caller.user.clone();
+    let mut session = Session::open(http.dispatch.clone(), user, cluster, &startup)?;
+    if let Some(attempt) = caller.attempt {
+        session.begin_relayed(attempt.key, 0, attempt.lost.is_some());
+        if attempt.lost.is_some() {
+            Box::pin(session.recall(attempt.since)).await?;
+        }
+    }
+    let id = request_id::current();
+    session.log_statement(&statement.sql, id.as_deref());
+    let running = async {
+        let plan = plan(http, &mut session, &statement)
+            .map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
+        session.begin_trace(&plan, id.as_deref());
+        let reply = match session.read_now(&plan, &statement.parameters) {
+            Some(reply) => reply,
+            None => session.execute(&plan, statement.parameters).await?,
+        };
+        Ok((plan, reply))
+    };
+    match running.await {
+        Ok((plan, reply)) => Ok(Running {
+            session,
+            plan,
+            reply,
+        }),
+        Err(error) => {
+            session.log_failure(&error, id.as_deref());
+            Err(error)
+        }
+    }
+}
+
+/// Returns the cached plan of a statement if it is still valid, and otherwise
+/// plans it.
+fn plan(http: &Http, session: &mut Session, statement: &Translation) -> Result<Arc<Plan>> {
+    let Some(key) = PlanCache::key(session.definition()?.id, session.user().id, statement) else {
+        return session.plan(&statement.sql, &statement.types);
+    };
+    if let Some(plan) = http.plans.get(&key)
+        && session.is_current(&plan)
+    {
+        return Ok(plan);
+    }
+    let plan = session.plan(&statement.sql, &statement.types)?;
+    if !matches!(plan.statement, Statement::Schema(_)) {
+        http.plans.keep(key, plan.clone());
+    }
+    Ok(plan)
+}
+
+/// Runs a statement that returns no rows.
+pub(super) async fn run(
+    http: &Http,
+    caller: &Caller,
+    cluster: &str,
+    statement: Translation,
+) -> Result<()> {
+    let running = start(http, caller, cluster, statement).await?;
+    running.session.close().await;
+    Ok(())
+}
+
+/// A write to a table, with the names from its path.
+pub(super) struct Write<'a> {
+    pub(super) http: &'a Http,
+    pub(super) caller: &'a Caller,
+    /// The data cluster's name in the path.
+    pub(super) name: &'a str,
+    pub(super) cluster: &'a Cluster,
+    pub(super) table: &'a str,
+    pub(super) body: &'a Body,
+}
+
+impl Write<'_> {
+    /// Runs the statement. The response reports success for each in-sync
+    /// endpoint, because a write is acknowledged once all of them have applied
+    /// it.
+    pub(super) async fn run(
+        &self,
+        statement: Result<Translation>,
+        done: &str,
+    ) -> Result<Response, Failure> {
+        let result = match statement {
+            Ok(statement) => run(self.http, self.caller, self.name, statement).await,
+            Err(error) => Err(error),
+        };
+        let endpoints = endpoints(self.http, self.cluster.id);
+        match result {
+            Ok(()) => Ok(ok(&acknowledged(&endpoints, done))),
+            Err(error) => {
+                let body = self.body.echo();
+                Err(Failure::write(&error, &endpoints, self.table, &body))
+            }
+        }
+    }
+}
+
+/// Returns the body `{"consistency": true, "message": {"<endpoint>": …}}`.
+/// `consistency` is always true, because all replicas apply writes in the same
+/// order.
+pub(super) fn acknowledged(endpoints: &[String], done: &str) -> Json {
+    let content = json!({"message": {"message": done, "status": 200}, "status": 200});
+    let message: Map<String, Json> = endpoints
+        .iter()
+        .map(|endpoint| {
+            let entry = json!({"content": content, "status": 200});
+            (endpoint.clone(), entry)
+        })
+        .collect();
+    json!({"consistency": true, "message": message})
+}
+
+/// Returns the endpoints of a data cluster that are currently in sync.
+fn endpoints(http: &Http, cluster: ClusterId) -> Vec<String> {
+    let catalog = http.dispatch.catalog();
+    catalog.cluster(cluster).map_or_else(Vec::new, |cluster| {
+        let replicas = cluster.in_sync();
+        replicas.map(|it| it.endpoint.to_string()).collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_entry_for_each_endpoint() {
+        assert_eq!(
+            acknowledged(&["a".to_owned()], "items added").to_string(),
+            "{\"consistency\":true,\"message\":{\"a\":{\"content\":{\"message\":\
+             {\"message\":\"items added\",\"status\":200},\"status\":200},\"status\":200}}}"
+        );
+    }
+}

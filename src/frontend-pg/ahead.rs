@@ -1,0 +1,109 @@
+//! Sends an answer to the client's node before the transaction is committed.
+//!
+//! The log keeps only small results of writes. For any other request, the leader commits only when
+//! the client's node has the answer. If the leader is lost then, that node asks the next one whether
+//! the transaction was committed, and if so passes the answer on; see [`super::relay`].
+
+use pyql_parser::command::TransactionStatement;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+
+use super::connection::Connection;
+use super::encode::put_complete;
+use super::error::Stop;
+use super::introduction::{Ahead, News};
+
+/// If more responses are collected, they are sent as they are, and not twice.
+const AHEAD_BYTES_MAX: usize = 256 << 10;
+
+const SYNC: &[u8] = b"S\0\0\0\x04";
+
+impl Connection {
+    /// Ensures that the client's node has all that it needs if a statement commits.
+    pub(super) async fn before_statement(&mut self, plan: &Plan) -> Result<(), Stop> {
+        // The next leader knows only the last transaction of a session, so the answers to earlier
+        // ones must have arrived.
+        match &plan.statement {
+            Statement::Transaction(TransactionStatement::Begin(_)) => {}
+            _ if plan.is_stable_query() => {}
+            _ => {
+                if self.session.has_answered_transaction() {
+                    self.send_settled().await?;
+                }
+                self.wire.deliver().await?;
+            }
+        }
+        self.session.note_statement(plan);
+        let (tag, and_chain) = match plan.statement {
+            Statement::Transaction(TransactionStatement::Commit { and_chain }) => {
+                ("COMMIT", and_chain)
+            }
+            Statement::Transaction(TransactionStatement::Prepare(_)) => {
+                ("PREPARE TRANSACTION", false)
+            }
+            _ => return Ok(()),
+        };
+        if !self.session.needs_answer_ahead() {
+            return Ok(());
+        }
+        let unread = match self.is_last_of_query {
+            Some(is_last) => is_last.then_some(0),
+            None => {
+                let is_last = self.wire.sync_follows().await?;
+                (is_last && self.wire.received().starts_with(SYNC)).then_some(SYNC.len())
+            }
+        };
+        let tag = |out: &mut Vec<u8>| put_complete(out, tag);
+        self.send_ahead(tag, unread.filter(|_| !and_chain)).await
+    }
+
+    /// Sends the answers to the transactions that have ended, and tells that nothing committed so far
+    /// lacks one.
+    async fn send_settled(&mut self) -> Result<(), Stop> {
+        let nothing_more = Ahead {
+            after: self.session.applied(),
+            responses: Vec::new(),
+            end: Vec::new(),
+        };
+        nothing_more.put(&mut self.wire.out)?;
+        self.wire.flush().await
+    }
+
+    /// Sends the collected responses ahead, with those that `rest` appends after the commit.
+    /// If ReadyForQuery follows them, `unread` has the bytes of the request that are not processed yet.
+    pub(super) async fn send_ahead(
+        &mut self,
+        rest: impl FnOnce(&mut Vec<u8>),
+        unread: Option<usize>,
+    ) -> Result<(), Stop> {
+        self.put_notices();
+        if self.wire.out.len() > AHEAD_BYTES_MAX {
+            self.wire.flush().await?;
+        }
+        let mut ahead = Ahead {
+            after: self.session.applied(),
+            responses: self.wire.out.clone(),
+            end: Vec::new(),
+        };
+        rest(&mut ahead.responses);
+        if let Some(unread) = unread {
+            let mut progress = self.progress_with(self.statements.changed());
+            progress.answered += unread as u64;
+            progress.modes = None;
+            let news = News {
+                state: Some(self.session.state()),
+                stable: self.session.stable(),
+                progress: Some(progress),
+                heard: self.session.heard(),
+            };
+            news.put(&mut ahead.end);
+            ahead.end.extend_from_slice(b"Z\0\0\0\x05I");
+        }
+        let mut message = Vec::new();
+        ahead.put(&mut message)?;
+        let collected = std::mem::replace(&mut self.wire.out, message);
+        self.wire.flush().await?;
+        self.wire.out = collected;
+        self.wire.deliver().await
+    }
+}

@@ -1,0 +1,90 @@
+//! Ensures that a session of another node's client has only one connection at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashMap;
+use pyql_log::Log;
+use pyql_session::Canceller;
+use pyql_types::id::NodeId;
+use tokio_util::sync::CancellationToken;
+
+/// A session that may hold locks ends when the node of its client is silent for this time.
+pub(super) const NODE_SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The relayed sessions at this node, by the numbers that their nodes gave them.
+#[derive(Default)]
+pub(super) struct Attachments(DashMap<u64, Holder>);
+
+/// The connection that has a session.
+#[derive(Clone)]
+pub(super) struct Holder {
+    pub(super) node: Option<NodeId>,
+    /// These end it.
+    pub(super) stops: [CancellationToken; 2],
+    pub(super) canceller: Canceller,
+    /// Cancelled when it has ended.
+    pub(super) gone: CancellationToken,
+}
+
+/// Frees the session when it is dropped.
+pub(super) struct Attachment {
+    all: Arc<Attachments>,
+    pub(super) session: u64,
+}
+
+impl Holder {
+    fn stop(&self) {
+        self.stops.iter().for_each(CancellationToken::cancel);
+        self.canceller.cancel();
+    }
+}
+
+impl Attachments {
+    /// Ends the busy sessions of silent nodes; idle ones look for themselves. Never returns.
+    pub(super) async fn watch_nodes(&self, log: &Log) {
+        loop {
+            tokio::time::sleep(NODE_SILENCE_MAX / 2).await;
+            for (node, _) in log
+                .missing()
+                .into_iter()
+                .filter(|(_, silence)| *silence >= NODE_SILENCE_MAX)
+            {
+                self.0
+                    .iter()
+                    .filter(|it| it.node == Some(node) && !it.canceller.is_idle())
+                    .for_each(|it| it.stop());
+            }
+        }
+    }
+
+    /// Ends the connection that has a session. Afterwards, what it has committed is in the log.
+    pub(super) async fn detach(&self, session: u64) {
+        let Some(holder) = self.0.get(&session).map(|it| it.clone()) else {
+            return;
+        };
+        holder.stop();
+        holder.gone.cancelled().await;
+    }
+
+    pub(super) async fn attach(self: &Arc<Self>, session: u64, holder: Holder) -> Attachment {
+        loop {
+            if let dashmap::Entry::Vacant(place) = self.0.entry(session) {
+                place.insert(holder);
+                return Attachment {
+                    all: self.clone(),
+                    session,
+                };
+            }
+            self.detach(session).await;
+        }
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        if let Some((_, holder)) = self.all.0.remove(&self.session) {
+            holder.gone.cancel();
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Cancel requests, which arrive on a connection of their own and identify a
+//! session by a secret key. The sessions are on the node that leads; the others
+//! pass these requests on.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::time::Duration;
+
+use dashmap::DashMap;
+use parking_lot::Mutex;
+use pyql_auth::same_secret;
+use pyql_session::Canceller;
+use pyql_types::id::NodeId;
+use rand::RngCore;
+
+use super::message::Reader;
+
+/// The length of the secret in protocol 3.0.
+const SHORT_SECRET: usize = 4;
+
+/// The length of the secret since protocol 3.2.
+const LONG_SECRET: usize = 32;
+
+/// How often, and at which interval, a cancel request checks whether an idle
+/// session has begun a statement.
+const LOOKS: u32 = 10;
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The number of requests that are remembered for sessions that have lost their leader.
+const RECENT_MAX: usize = 1024;
+
+/// The last cancel requests that this node has received, with their numbers.
+#[derive(Default)]
+pub(super) struct RecentCancels {
+    count: AtomicU64,
+    bodies: Mutex<VecDeque<(u64, Vec<u8>)>>,
+}
+
+impl RecentCancels {
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note(&self, body: &[u8]) {
+        if body.len() <= size_of::<i32>() + LONG_SECRET {
+            let mut bodies = self.bodies.lock();
+            bodies.truncate(RECENT_MAX - 1);
+            bodies.push_front((self.count.fetch_add(1, Ordering::AcqRel), body.to_vec()));
+        }
+    }
+
+    /// Whether one for a session has come after the first `count`.
+    pub(super) fn has_after(&self, count: u64, (process, secret): &(i32, Vec<u8>)) -> bool {
+        let key = [&process.to_be_bytes()[..], secret].concat();
+        self.bodies
+            .lock()
+            .iter()
+            .any(|(number, body)| *number >= count && same_secret(body, &key))
+    }
+}
+
+/// The sessions that can be cancelled, by process id.
+pub(super) struct Cancels {
+    sessions: DashMap<i32, Entry>,
+    last: AtomicI32,
+}
+
+struct Entry {
+    secret: Vec<u8>,
+    canceller: Canceller,
+    /// The client's node, if it answers reads itself.
+    reader: Option<NodeId>,
+}
+
+/// The entry of a session, which is removed when this is dropped.
+pub(super) struct Registration {
+    cancels: Arc<Cancels>,
+    pub(super) process: i32,
+    pub(super) secret: Vec<u8>,
+}
+
+impl Default for Cancels {
+    fn default() -> Cancels {
+        // Sessions keep their ids when they move to another leader.
+        let last = AtomicI32::new(rand::random_range(0..1 << 30));
+        Cancels {
+            sessions: DashMap::new(),
+            last,
+        }
+    }
+}
+
+impl Cancels {
+    pub(super) fn register(self: &Arc<Self>, canceller: Canceller, long: bool) -> Registration {
+        let length = if long { LONG_SECRET } else { SHORT_SECRET };
+        let mut secret = vec![0; length];
+        rand::rng().fill_bytes(&mut secret);
+        let mut entry = Entry {
+            secret: secret.clone(),
+            canceller,
+            reader: None,
+        };
+        loop {
+            let process = self.last.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+            match self.sessions.entry(process) {
+                dashmap::Entry::Vacant(place) if process != 0 => {
+                    place.insert(entry);
+                    return Registration {
+                        cancels: self.clone(),
+                        process,
+                        secret,
+                    };
+                }
+                // The process id is in use, because the counter has wrapped
+                // around.
+                _ => entry = Entry { ..entry },
+            }
+        }
+    }
+
+    /// Registers a session under the key that its client has got from another node.
+    /// Returns `None` if that is in use.
+    pub(super) fn register_as(
+        self: &Arc<Self>,
+        process: i32,
+        secret: &[u8],
+        canceller: Canceller,
+    ) -> Option<Registration> {
+        let dashmap::Entry::Vacant(place) = self.sessions.entry(process) else {
+            return None;
+        };
+        place.insert(Entry {
+            secret: secret.to_vec(),
+            canceller,
+            reader: None,
+        });
+        Some(Registration {
+            cancels: self.clone(),
+            process,
+            secret: secret.to_vec(),
+        })
+    }
+
+    /// Notes at which node the reads of a session are answered.
+    pub(super) fn set_reader(&self, process: i32, reader: Option<NodeId>) {
+        if let Some(mut entry) = self.sessions.get_mut(&process) {
+            entry.reader = reader;
+        }
+    }
+
+    /// Cancels the statement of the session that the request identifies. A
+    /// wrong secret is ignored without an error. If the session is idle, returns the
+    /// node that may be answering a read of it.
+    ///
+    /// The statement may have been sent before the request but not read yet, so
+    /// this waits a little if the session is idle. The client waits until this
+    /// connection is closed, so statements that it sends later are not
+    /// cancelled.
+    pub(super) async fn request(&self, body: &[u8]) -> Option<NodeId> {
+        let (canceller, reader) = self.named(body)?;
+        for _ in 0..LOOKS {
+            if !canceller.is_idle() {
+                canceller.cancel();
+                return None;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        reader
+    }
+
+    fn named(&self, body: &[u8]) -> Option<(Canceller, Option<NodeId>)> {
+        let mut reader = Reader::new(body);
+        let process = reader.i32().ok()?;
+        let entry = self.sessions.get(&process)?;
+        let is_known = same_secret(&entry.secret, reader.rest());
+        is_known.then(|| (entry.canceller.clone(), entry.reader))
+    }
+
+    /// Cancels the statements of this node's own clients.
+    pub(super) fn all(&self) {
+        for entry in self.sessions.iter().filter(|it| it.reader.is_none()) {
+            entry.canceller.cancel();
+        }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.cancels.sessions.remove(&self.process);
+    }
+}

@@ -1,0 +1,637 @@
+//! The message loop of a client's connection.
+//!
+//! After an error in the extended protocol, all messages up to Sync are
+//! skipped. The loop ends when the client disconnects, after a protocol error
+//! from which it cannot recover, or between two requests when the server shuts down or no
+//! longer leads. The session then continues at the next leader if it can; otherwise the
+//! client gets 57P01.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::ops::{ControlFlow, Range};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use pyql_base::error::{Error, SqlState};
+use pyql_dispatch::Dispatch;
+use pyql_expression::monitor::Interrupt;
+use pyql_session::{Canceller, Client, Session, TransactionStatus};
+use pyql_types::encoding::Encoding;
+use pyql_types::id::{Index, NodeId};
+use pyql_types::signal::Turn;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+use super::Server;
+use super::attachment::{Attachment, Holder, NODE_SILENCE_MAX};
+use super::cancel::Registration;
+use super::client_socket::ClientSocket;
+use super::error::{Stop, put_encoded_error, put_notice};
+use super::frame::{put_message, put_rough_string};
+use super::introduction::{Introduction, News, Progress};
+use super::named::Named;
+use super::portal::Portal;
+use super::prepared::Prepared;
+use super::wire::{Frame, Wire, protocol_fatal};
+
+/// How often an idle client with an open transaction is checked for lost access
+/// rights.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Connection {
+    pub(super) wire: Wire,
+    pub(super) session: Session,
+    pub(super) registration: Registration,
+    pub(super) statements: Named<Arc<Prepared>>,
+    pub(super) portals: Named<Portal>,
+    /// A reused buffer for encoding values.
+    pub(super) scratch: String,
+    /// Whether the connection has opened an implicit transaction, which Sync
+    /// ends.
+    pub(super) implicit: bool,
+    /// Whether the remaining messages up to Sync are skipped after an error.
+    skipping: bool,
+    /// Whether the client has sent nothing since ReadyForQuery.
+    pub(super) is_ready: bool,
+    /// Whether the client's session is at another node and only its reads are
+    /// answered here.
+    pub(super) only_reads: bool,
+    /// Whether the last statement was such a read.
+    pub(super) is_plain_read: bool,
+    /// The node of the client, if the session is relayed.
+    reader: Option<NodeId>,
+    /// The last turn of notifications that this node was told.
+    told_heard: Option<Turn>,
+    /// The last stable index that the client's node was told.
+    told_stable: Index,
+    /// Whether the unnamed statement was bound since it was prepared.
+    pub(super) is_unnamed_used: bool,
+    /// During a simple query: whether its last statement is running.
+    pub(super) is_last_of_query: Option<bool>,
+    dispatch: Arc<Dispatch>,
+    /// Asks the session to leave after its transaction.
+    leaving: CancellationToken,
+    /// Completes when that is cancelled. It is stored because polling the same future
+    /// again is cheap.
+    asked_to_leave: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// After that, each of these also ends an open transaction.
+    closing: [CancellationToken; 2],
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+    /// The last field, so that the next connection of the session finds all else released.
+    resumable: Option<Resumable>,
+}
+
+/// What is needed for a session that the client's node can resume elsewhere.
+struct Resumable {
+    attachment: Attachment,
+    /// The bytes of the session's requests that an earlier connection has received as well.
+    resent: Range<u64>,
+    /// The bytes that this connection has received before them.
+    before: usize,
+    /// Whether the node was told that it cannot resume the session at present.
+    is_bound: bool,
+}
+
+impl Connection {
+    pub(super) fn new(
+        dispatch: &Arc<Dispatch>,
+        mut wire: Wire,
+        session: Session,
+        permit: Option<OwnedSemaphorePermit>,
+        registration: Registration,
+    ) -> Connection {
+        wire.open(dispatch.limits().clone());
+        Connection {
+            permit,
+            ..Connection::over(wire, session, registration, dispatch)
+        }
+    }
+
+    /// Makes this the connection of another node's client, whose requests begin with `resent`.
+    pub(super) async fn attach(
+        &mut self,
+        server: &Server,
+        introduction: &Introduction,
+        resent: Range<u64>,
+    ) {
+        self.reader = introduction.reader;
+        server
+            .cancels
+            .set_reader(self.registration.process, introduction.reader);
+        self.leaving = self.dispatch.leaving(false).child_token();
+        self.asked_to_leave
+            .set(self.leaving.clone().cancelled_owned());
+        let Some(session) = introduction.session else {
+            return;
+        };
+        let holder = Holder {
+            node: introduction.reader,
+            stops: [self.leaving.clone(), self.closing[1].clone()],
+            canceller: self.session.canceller(),
+            gone: CancellationToken::new(),
+        };
+        let attachment = server.attachments.attach(session, holder).await;
+        self.session
+            .begin_relayed(session, resent.start, !resent.is_empty());
+        if self.wire.delivery.is_some() {
+            self.session.send_answers_ahead();
+        }
+        self.resumable = Some(Resumable {
+            attachment,
+            resent,
+            before: self.wire.taken(),
+            is_bound: false,
+        });
+    }
+
+    /// Lists the session for others, which can then interrupt it.
+    pub(super) fn register(&mut self, client: Client) {
+        let canceller = self.session.canceller();
+        let stops = [self.wire.terminated.clone(), self.leaving.clone()];
+        let interrupt = move |how| {
+            if how == Interrupt::Terminate {
+                stops.iter().for_each(CancellationToken::cancel);
+            }
+            canceller.cancel();
+        };
+        self.session
+            .register_activity(self.registration.process, (client, self.reader), interrupt);
+        self.session.show_idle();
+    }
+
+    /// Whether another session has terminated this one.
+    fn is_terminated(&self) -> bool {
+        self.leaving.is_cancelled() && self.wire.terminated.is_cancelled()
+    }
+
+    /// Lets a resumed session answer one committed request, and then ends it.
+    pub(super) fn end_after_answer(&mut self) {
+        self.session.only_answer();
+        self.leaving.cancel();
+    }
+
+    /// Creates a connection for the reads of a client whose session is at another node.
+    /// It has no stream of its own.
+    pub(super) fn for_reads(
+        dispatch: &Arc<Dispatch>,
+        session: Session,
+        registration: Registration,
+    ) -> Connection {
+        let wire = Wire::new(Box::new(tokio::io::empty()));
+        Connection {
+            only_reads: true,
+            ..Connection::over(wire, session, registration, dispatch)
+        }
+    }
+
+    fn over(
+        wire: Wire,
+        session: Session,
+        registration: Registration,
+        dispatch: &Arc<Dispatch>,
+    ) -> Connection {
+        // Every message checks the token. A token of its own saves the lock
+        // that all connections would share.
+        let leaving = dispatch.leaving(true).child_token();
+        Connection {
+            registration,
+            wire,
+            session,
+            statements: Named::default(),
+            portals: Named::default(),
+            scratch: String::new(),
+            implicit: false,
+            skipping: false,
+            is_ready: false,
+            only_reads: false,
+            is_plain_read: false,
+            reader: None,
+            told_heard: None,
+            told_stable: Index(0),
+            is_unnamed_used: false,
+            is_last_of_query: None,
+            dispatch: dispatch.clone(),
+            asked_to_leave: Box::pin(leaving.clone().cancelled_owned()),
+            leaving,
+            closing: [dispatch.ended().clone(), CancellationToken::new()],
+            permit: None,
+            resumable: None,
+        }
+    }
+
+    /// Serves the client until the connection ends. Returns the connection of a client of this
+    /// node whose session is to continue at another leader.
+    pub(super) async fn run(
+        mut self: Box<Self>,
+        server: &Server,
+        client: ClientSocket,
+    ) -> Option<Box<Self>> {
+        if self.reader.is_none() {
+            self.closing[1] = server.closing.clone();
+        }
+        let watched = client.clone();
+        self.session.watch_client(move || watched.is_gone());
+        self.wire.watch(client);
+        let may_send_more = match self.messages().await {
+            Ok(()) => true,
+            Err(Stop::Gone(error)) => {
+                tracing::debug!(%error, "client left");
+                false
+            }
+            Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                tracing::debug!(%error, "connection ended");
+                let must_leave = error.state() == SqlState::ADMIN_SHUTDOWN;
+                if must_leave && self.is_resumable() {
+                    self.session.keep_locks();
+                    return None;
+                }
+                let may_stay = self.reader.is_none()
+                    && !server.shutdown.is_cancelled()
+                    && !self.is_terminated();
+                if must_leave && may_stay && self.is_ready && !self.session.is_bound() {
+                    return Some(self);
+                }
+                let encoding = self.encoding();
+                put_encoded_error(&mut self.wire.out, "FATAL", &error, None, encoding);
+                !must_leave
+            }
+        };
+        // If the client has already disconnected, this error can be ignored.
+        let closed = self.wire.close().await;
+        Box::pin(self.session.close()).await;
+        if may_send_more && closed.is_ok() {
+            self.wire.linger().await;
+        }
+        None
+    }
+
+    fn is_resumable(&self) -> bool {
+        self.resumable.as_ref().is_some_and(|it| !it.is_bound) && !self.is_terminated()
+    }
+
+    /// Whether a session that was asked to leave may finish its transaction or request first.
+    fn may_finish(&self) -> bool {
+        let is_busy = !self.is_ready || self.session.status() != TransactionStatus::Idle;
+        is_busy
+            && !self.is_terminated()
+            && !self.closing.iter().any(CancellationToken::is_cancelled)
+    }
+
+    async fn messages(&mut self) -> Result<(), Stop> {
+        loop {
+            let frame = self.awaited_frame().await?;
+            // An idle connection is not to hold this large future.
+            if Box::pin(self.messages_from(frame)).await?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Handles a message, and those after it that were received. Breaks after Terminate.
+    async fn messages_from(&mut self, first: Frame) -> Result<ControlFlow<()>, Stop> {
+        let mut next = Some(first);
+        while let Some(frame) = next {
+            if frame.tag == b'X' {
+                return Ok(ControlFlow::Break(()));
+            }
+            self.message(frame).await?;
+            next = self.wire.buffered()?;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns the next message after everything before it was processed.
+    async fn awaited_frame(&mut self) -> Result<Frame, Stop> {
+        self.session.set_idle(true);
+        let frame = match self.session.idle_limit() {
+            None => self.next_frame().await?,
+            Some(limit) => match tokio::time::timeout(limit, self.next_frame()).await {
+                Ok(frame) => frame?,
+                Err(_) => return Err(Stop::Fatal(self.session.idle_error())),
+            },
+        };
+        self.session.set_idle(false);
+        Ok(frame)
+    }
+
+    /// Returns the next message, or 57P01 if the server shuts down first.
+    pub(super) async fn next_frame(&mut self) -> Result<Frame, Stop> {
+        let mut is_leaving = false;
+        loop {
+            if let Some(frame) = self.wire.buffered()? {
+                return Ok(frame);
+            }
+            let inbox = self.session.inbox().filter(|_| self.is_ready);
+            let arrived = OptionFuture::from(inbox.as_ref().map(|it| it.arrived()));
+            // A disabled branch is still evaluated, and making a timer reads the clock.
+            let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
+            tokio::select! {
+                biased;
+                filled = self.wire.fill() => filled?,
+                () = &mut self.asked_to_leave, if !is_leaving => match self.may_finish() {
+                    true => is_leaving = true,
+                    false => return Err(shut_down()),
+                },
+                () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
+                () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
+                Some(()) = arrived => Box::pin(self.notify()).await?,
+                () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
+                    Box::pin(self.check_idle()).await?;
+                }
+            }
+        }
+    }
+
+    /// Sends notifications between two requests.
+    async fn notify(&mut self) -> Result<(), Stop> {
+        self.put_notifications()?;
+        if self.resumable.is_some() {
+            self.put_news(None);
+        }
+        self.wire.flush().await
+    }
+
+    /// Releases the locks of a client that has lost its rights or its node.
+    async fn check_idle(&mut self) -> Result<(), Stop> {
+        if self.reader.and_then(|it| self.dispatch.silence_of(it)) >= Some(NODE_SILENCE_MAX) {
+            return Err(Stop::Gone(std::io::ErrorKind::TimedOut.into()));
+        }
+        self.session.release_if_revoked().map_err(Stop::Fatal)?;
+        // The log keeps only recent notifications, so a listener on a quiet channel must move on.
+        match self.is_ready && self.session.inbox().is_some() {
+            true => self.notify().await,
+            false => Ok(()),
+        }
+    }
+
+    async fn message(&mut self, frame: Frame) -> Result<(), Stop> {
+        self.is_ready = false;
+        if self.skipping && frame.tag != b'S' {
+            return Ok(());
+        }
+        let done = match frame.tag {
+            b'Q' => return self.query(&frame.body).await,
+            b'S' => return self.sync().await,
+            b'F' => return self.function_call().await,
+            b'P' => self.parse(&frame.body),
+            b'B' => self.bind(&frame.body),
+            b'D' => match self.session.confirm_catalog().await {
+                Ok(()) => self.describe(&frame.body),
+                Err(error) => Err(error.into()),
+            },
+            b'E' => self.execute(&frame.body).await,
+            b'C' => self.close(&frame.body),
+            b'H' => self.wire.flush().await,
+            // The remaining messages of a COPY that has failed.
+            b'd' | b'c' | b'f' => Ok(()),
+            other => Err(protocol_fatal(format!(
+                "invalid frontend message type {other}"
+            ))),
+        };
+        match done {
+            Err(Stop::Statement(mut error)) => {
+                if matches!(frame.tag, b'P' | b'B') {
+                    // The error may come from an outdated schema.
+                    error = self.session.confirm_catalog().await.err().unwrap_or(error);
+                }
+                self.skipping = true;
+                self.fail(&error);
+                self.wire.flush().await
+            }
+            done => done,
+        }
+    }
+
+    /// Handles Sync: commits the implicit transaction and sends the transaction
+    /// status.
+    pub(super) async fn sync(&mut self) -> Result<(), Stop> {
+        self.skipping = false;
+        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+            Box::pin(self.send_ahead(|_| {}, Some(0))).await?;
+        }
+        if let Err(error) = self.end_implicit().await {
+            self.fail(&error);
+        }
+        if self.session.status() == TransactionStatus::Idle {
+            self.portals.clear();
+        }
+        self.ready().await
+    }
+
+    /// Ends the implicit transaction if one is open.
+    pub(super) async fn end_implicit(&mut self) -> Result<(), Error> {
+        self.implicit = false;
+        if !self.session.in_implicit_block() {
+            return Ok(());
+        }
+        let canceller = self.session.canceller();
+        // Large futures are boxed, since those around them are moved for each message.
+        cancel_on_disconnect(&mut self.wire, &canceller, Box::pin(self.session.sync())).await
+    }
+
+    async fn function_call(&mut self) -> Result<(), Stop> {
+        self.fail(&Error::unsupported("function call over the fast path"));
+        self.ready().await
+    }
+
+    /// Sends an error of the running statement and marks the transaction as
+    /// failed.
+    pub(super) fn fail(&mut self, error: &Error) {
+        self.abandon_if_deposed();
+        let lost = self.session.explain_by_failover(error);
+        let error = lost.as_ref().unwrap_or(error);
+        // The client does not know yet that the failure takes back its settings.
+        let encoding = self.encoding();
+        self.put_notices();
+        self.session.fail();
+        self.session.forget_cancel();
+        self.put_notices();
+        self.dispatch.metrics().sql_error(error.kind().label());
+        let request_id = self.session.log_failure(error, None);
+        // The client is about to hear why.
+        if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
+            put_encoded_error(
+                &mut self.wire.out,
+                "ERROR",
+                error,
+                Some(&request_id),
+                encoding,
+            );
+        }
+    }
+
+    /// Withholds the answer if the client's node can get a better one from the next leader.
+    fn abandon_if_deposed(&mut self) {
+        if self.is_resumable()
+            && (self.dispatch.check_term().is_err() || self.closing[1].is_cancelled())
+        {
+            self.wire.abandon();
+        }
+    }
+
+    pub(super) fn encoding(&self) -> Encoding {
+        self.session.settings().encoding
+    }
+
+    /// Appends the session's pending notices.
+    pub(super) fn put_notices(&mut self) {
+        for notice in self.session.take_notices() {
+            put_notice(
+                &mut self.wire.out,
+                &notice,
+                self.session.settings().encoding,
+            );
+        }
+    }
+
+    /// Appends a NotificationResponse message for each notification that is due.
+    fn put_notifications(&mut self) -> Result<(), Stop> {
+        let encoding = self.encoding();
+        for notification in self.session.take_notifications().map_err(Stop::Fatal)? {
+            put_message(&mut self.wire.out, b'A', |out| {
+                out.extend_from_slice(&notification.process.to_be_bytes());
+                put_rough_string(out, &notification.channel, encoding);
+                put_rough_string(out, &notification.payload, encoding);
+            });
+        }
+        Ok(())
+    }
+
+    /// Appends a ParameterStatus message for each reported setting that has
+    /// changed.
+    pub(super) fn put_reports(&mut self) {
+        for (name, value) in self.session.take_reports() {
+            put_message(&mut self.wire.out, b'S', |out| {
+                super::frame::put_string(out, &name);
+                put_rough_string(out, &value, self.session.settings().encoding);
+            });
+        }
+    }
+
+    /// Returns the changes for resuming the session since the last call.
+    pub(super) fn progress(&mut self) -> Progress {
+        let changed = self.statements.take_changed();
+        let progress = self.progress_with(changed);
+        if let Some(own) = &mut self.resumable {
+            own.is_bound = progress.is_bound;
+            self.session.begin_relayed(
+                own.attachment.session,
+                progress.answered,
+                own.resent.contains(&progress.answered),
+            );
+        }
+        progress
+    }
+
+    /// The progress if the request ends now, and has changed the statements with these names.
+    pub(super) fn progress_with(&self, changed: BTreeSet<String>) -> Progress {
+        let changed = changed.into_iter().map(|name| {
+            // Drivers prepare the unnamed statement again for each use.
+            let kept = self
+                .statements
+                .get(&name)
+                .filter(|_| !name.is_empty() || !self.is_unnamed_used);
+            (name, kept.map(|it| it.described()))
+        });
+        let answered = |own: &Resumable| own.resent.start + (self.wire.taken() - own.before) as u64;
+        Progress {
+            answered: self.resumable.as_ref().map_or(0, answered),
+            modes: self.session.modes(),
+            is_bound: self.session.is_bound(),
+            statements: changed.collect(),
+        }
+    }
+
+    /// The transaction status for ReadyForQuery.
+    pub(super) fn status(&self) -> u8 {
+        match self.session.status() {
+            TransactionStatus::Idle => b'I',
+            TransactionStatus::InTransaction => b'T',
+            TransactionStatus::Failed => b'E',
+        }
+    }
+
+    /// Appends what the client's node does not know yet.
+    fn put_news(&mut self, progress: Option<Progress>) {
+        let state = self.session.take_state();
+        let stable = self.session.stable();
+        let heard = self.session.heard();
+        if std::mem::replace(&mut self.told_heard, heard) != heard
+            || progress.is_some()
+            || state.is_some()
+            || stable > self.told_stable
+        {
+            self.told_stable = stable;
+            let news = News {
+                state,
+                stable,
+                progress,
+                heard,
+            };
+            news.put(&mut self.wire.out);
+        }
+    }
+
+    /// Appends ReadyForQuery and sends all pending messages.
+    pub(super) async fn ready(&mut self) -> Result<(), Stop> {
+        if self.resumable.is_some() && self.session.has_unlogged_locks() {
+            Box::pin(self.session.log_locks()).await;
+            self.abandon_if_deposed();
+        }
+        let is_leaving = self.leaving.is_cancelled();
+        if is_leaving && self.is_terminated() {
+            return Err(shut_down());
+        }
+        self.is_ready = true;
+        self.session.show_idle();
+        self.put_notifications()?;
+        self.put_reports();
+        let status = self.status();
+        if self.reader.is_some() {
+            let progress = self.resumable.is_some().then(|| self.progress());
+            self.put_news(progress);
+        }
+        self.wire.out.extend_from_slice(&[b'Z', 0, 0, 0, 5, status]);
+        self.wire.flush().await?;
+        self.wire.shrink();
+        if is_leaving && !self.may_finish() {
+            return Err(shut_down());
+        }
+        Ok(())
+    }
+}
+
+/// Waits for `work` and meanwhile reads and buffers what the client sends. If
+/// the client disconnects without sending anything more, the work is cancelled.
+/// If it has sent Terminate or other messages before, the work is completed.
+pub(super) async fn cancel_on_disconnect<T>(
+    wire: &mut Wire,
+    canceller: &Canceller,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = pin!(work);
+    let mut gone = false;
+    loop {
+        tokio::select! {
+            biased;
+            done = &mut work => return done,
+            read = wire.fill(), if !gone && wire.has_room() => {
+                if read.is_err() {
+                    gone = true;
+                    if wire.expects_nothing() {
+                        canceller.cancel();
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn shut_down() -> Stop {
+    Stop::Fatal(Error::new(
+        SqlState::ADMIN_SHUTDOWN,
+        "terminating connection due to administrator command",
+    ))
+}

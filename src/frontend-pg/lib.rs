@@ -1,0 +1,265 @@
+//! The PostgreSQL front end: protocol versions 3.0 and 3.2 over TCP and TLS.
+//!
+//! Each connection is a task with its own message loop ([`connection`]) and
+//! session. pgwire provides the messages of the startup phase. Its server loop
+//! is not used, because it flushes after every message, keeps whole results in
+//! memory and panics on some invalid messages. Decoding and row encoding are
+//! therefore implemented here ([`message`], [`encode`]).
+//!
+//! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
+//! connections, and function calls.
+//!
+//! No other crate uses pgwire. This one never names an engine, and runs every statement through a
+//! session.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod ahead;
+mod attachment;
+mod authenticate;
+mod cancel;
+mod client_socket;
+mod connection;
+mod copy;
+mod describe;
+mod encode;
+mod error;
+mod fetch;
+mod frame;
+mod introduction;
+mod message;
+mod named;
+mod portal;
+mod prepared;
+mod relay;
+mod resume;
+mod rows;
+mod scram;
+mod simple;
+mod startup;
+mod wire;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use attachment::Attachments;
+use cancel::{Cancels, RecentCancels};
+use client_socket::ClientSocket;
+use error::Stop;
+use introduction::{DOES_NOT_LEAD, Introduction, LEADS};
+use pyql_base::tls::ListenerTls;
+use pyql_dispatch::serving::Serving;
+use pyql_frontend::Limits;
+use pyql_frontend::logins::Logins;
+use pyql_frontend::waiting::{Connections, Place};
+use pyql_peer::multiplex::Stream;
+use rand::RngCore;
+use relay::Relay;
+use startup::{Protection, Started};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
+use wire::Wire;
+
+/// `superuser_reserved_connections`: the number of sessions that are reserved
+/// for administrators.
+pub const RESERVED_SESSIONS: usize = 3;
+
+/// The time for running statements to finish at shutdown. After that they are
+/// cancelled.
+const STATEMENT_GRACE: Duration = Duration::from_secs(3);
+
+/// The same for the open transactions of a node in a group, whose other nodes serve meanwhile.
+const TRANSACTION_GRACE: Duration = Duration::from_secs(8);
+
+/// The time after which connections are closed at shutdown, even if a client
+/// does not read its results.
+const DRAIN: Duration = Duration::from_secs(10);
+
+/// The limits on clients of this front end.
+#[derive(Clone, Copy, Debug)]
+pub struct PgLimits {
+    /// `max_connections`: the maximum number of sessions.
+    pub sessions: usize,
+    /// The maximum number of connections that have not logged in. They do not
+    /// count as sessions.
+    pub starting: usize,
+    /// `authentication_timeout`: the time limit from connecting to the end of
+    /// the authentication.
+    pub authentication: Duration,
+}
+
+/// The state that all connections of this front end share.
+pub struct Server {
+    serving: Arc<Serving>,
+    tls: Arc<ListenerTls>,
+    logins: Arc<Logins>,
+    cancels: Arc<Cancels>,
+    /// The same for the reads that this node answers for sessions at the leader.
+    read_cancels: Arc<Cancels>,
+    recent_cancels: RecentCancels,
+    attachments: Arc<Attachments>,
+    /// Has one permit for each session.
+    sessions: Arc<Semaphore>,
+    /// The clients of other nodes that have not logged in yet.
+    relayed_logins: Arc<Connections>,
+    limits: PgLimits,
+    /// Used to generate the salts of unknown users until the catalog has a key
+    /// for this.
+    mock_secret: [u8; 32],
+    shutdown: CancellationToken,
+    /// Cancelled when the time is over that this node's clients have to finish.
+    closing: CancellationToken,
+}
+
+/// Serves clients until the node stops. Idle clients then get the error 57P01,
+/// and the others get it when their statement is done.
+pub async fn serve(listener: TcpListener, server: Arc<Server>) {
+    let shutdown = server.shutdown.clone();
+    let limits = Limits {
+        connections: server.limits.starting,
+        drain: DRAIN,
+    };
+    let cut_short = async {
+        shutdown.cancelled().await;
+        let is_alone = server.serving.parts().peers.is_none();
+        tokio::time::sleep(if is_alone {
+            STATEMENT_GRACE
+        } else {
+            TRANSACTION_GRACE
+        })
+        .await;
+        server.closing.cancel();
+        server.cancels.all();
+        server.read_cancels.all();
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = pyql_frontend::serve(listener, limits, shutdown.clone(), |stream, peer, place| {
+            server.clone().connection(stream, peer, place)
+        }) => {}
+        () = cut_short => {}
+        () = server.attachments.watch_nodes(&server.serving.parts().log) => {}
+    }
+}
+
+impl Server {
+    pub fn new(
+        serving: Arc<Serving>,
+        tls: Arc<ListenerTls>,
+        logins: Arc<Logins>,
+        limits: PgLimits,
+    ) -> Arc<Server> {
+        let mut mock_secret = [0; 32];
+        rand::rng().fill_bytes(&mut mock_secret);
+        Arc::new(Server {
+            shutdown: serving.parts().shutdown.clone(),
+            serving,
+            tls,
+            logins,
+            cancels: Arc::default(),
+            read_cancels: Arc::default(),
+            recent_cancels: RecentCancels::default(),
+            attachments: Arc::default(),
+            closing: CancellationToken::new(),
+            sessions: Arc::new(Semaphore::new(limits.sessions)),
+            relayed_logins: Connections::new(limits.starting),
+            limits,
+            mock_secret,
+        })
+    }
+
+    /// Serves one client.
+    async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, place: Arc<Place>) {
+        let client = ClientSocket::of(&stream);
+        let wire = Wire::new(Box::new(stream));
+        self.run(wire, Protection::Plain, client, peer, place).await;
+    }
+
+    /// Serves a client of another node, which has opened this connection.
+    pub async fn relayed(
+        self: Arc<Self>,
+        stream: Either<Stream, Box<TlsStream<TcpStream>>>,
+        peer: SocketAddr,
+    ) {
+        let place = self.relayed_logins.place(peer.ip()).await;
+        let client = match &stream {
+            Either::Left(shared) => ClientSocket::watching(None, shared.watch_end()),
+            Either::Right(own) => ClientSocket::of(own.get_ref().0),
+        };
+        let delivery = match &stream {
+            Either::Left(shared) => Some(shared.delivery()),
+            Either::Right(_) => None,
+        };
+        let mut wire = Wire::new(Box::new(stream));
+        let introduced = async {
+            let packet = wire.startup_packet().await?;
+            let introduction = Introduction::decode(&packet)?;
+            wire.delivery = delivery.filter(|_| introduction.takes_answers_ahead);
+            let dispatch = self.serving.dispatch().filter(|it| it.check_term().is_ok());
+            let leads = dispatch.is_some() || introduction.cancels_read;
+            // A resumption is answered when it has succeeded.
+            if !(introduction.resumes && dispatch.is_some()) {
+                wire.out.push(if leads { LEADS } else { DOES_NOT_LEAD });
+                wire.flush().await?;
+            }
+            Ok(leads.then_some((introduction, dispatch)))
+        };
+        match introduced.await {
+            Ok(Some((introduction, Some(dispatch)))) if introduction.resumes => {
+                drop(place);
+                Box::pin(resume::serve(&self, &dispatch, wire, client, &introduction)).await;
+            }
+            Ok(Some((introduction, _))) => {
+                let protection = Protection::Told(introduction);
+                self.run(wire, protection, client, peer, place).await;
+            }
+            Ok(None) => {}
+            Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "a node left"),
+            Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                tracing::warn!(%peer, %error, "a node introduced no client");
+            }
+        }
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        wire: Wire,
+        protection: Protection,
+        client: ClientSocket,
+        peer: SocketAddr,
+        place: Arc<Place>,
+    ) {
+        // The task lasts as long as the session, so it is not to hold this large future.
+        let started = Box::pin(startup::start(
+            &self,
+            wire,
+            protection,
+            client.clone(),
+            &place,
+        ))
+        .await;
+        // From here on the connection counts as a session, ends, or has a relay that keeps the place.
+        drop(place);
+        match started {
+            Ok(Started::Session(connection)) => {
+                if let Some(deposed) = connection.run(&self, client.clone()).await
+                    && let Some(relay) = Relay::of_deposed(&self, deposed, client)
+                {
+                    Box::pin(relay.run()).await;
+                }
+            }
+            Ok(Started::Relayed(relay)) => Box::pin(relay.run()).await,
+            Ok(Started::Ended) => {}
+            Err(Stop::Gone(error)) => tracing::debug!(%peer, %error, "client left at startup"),
+            Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                self.serving.parts().metrics.sql_error(error.kind().label());
+                tracing::info!(%peer, %error, "client refused");
+            }
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! Portals: Bind and Execute messages, row limits and pipelines.
+//!
+//! If Sync directly follows a statement, the statement is a transaction of its
+//! own. Otherwise it opens an implicit transaction, which Sync ends.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Kept;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::cast;
+use pyql_parser::command::TransactionStatement;
+use pyql_planner::Plan;
+use pyql_planner::statement::Statement;
+use pyql_session::{Reply, Tag, TransactionStatus};
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, binary, row_bytes};
+
+use super::connection::{Connection, cancel_on_disconnect};
+use super::describe::returns_rows;
+use super::encode::{Counted, Format, Formats};
+use super::error::{Stop, protocol_violation};
+use super::fetch::duplicate_name;
+use super::frame::put_empty;
+use super::message::{Bind, Execute, text_value, with_utf8};
+use super::prepared::{refuse_if_failed, refuse_if_full};
+use super::rows::RowSource;
+
+/// A statement with its parameters.
+pub(super) struct Portal {
+    sql: Arc<str>,
+    pub(super) plan: Arc<Plan>,
+    /// The plan that has the columns of the result. It differs from `plan` for
+    /// FETCH and EXECUTE.
+    pub(super) described: Arc<Plan>,
+    pub(super) formats: Formats,
+    pub(super) state: State,
+    /// The memory of the parameters or rows in `state`.
+    kept: Kept,
+}
+
+pub(super) enum State {
+    Bound(Vec<Value>),
+    Rows {
+        source: RowSource,
+        tag: Tag,
+    },
+    /// All rows were sent.
+    Finished {
+        tag: Tag,
+    },
+    /// The statement returned no rows and has run, or it has failed.
+    Spent,
+}
+
+impl Connection {
+    /// Begins an implicit transaction, which lasts until Sync or the end of a
+    /// simple query.
+    pub(super) fn begin_implicit(&mut self) {
+        self.session.begin_implicit();
+        self.implicit = true;
+    }
+
+    /// Handles Bind.
+    pub(super) fn bind(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let body = with_utf8(body, 2, self.encoding())?;
+        let message = Bind::decode(&body)?;
+        let prepared = self.current(message.statement)?;
+        self.is_unnamed_used |= message.statement.is_empty();
+        let plan = prepared.plan.clone();
+        refuse_if_failed(&self.session, &plan)?;
+        let known = self.portals.get(message.portal).is_some()
+            || self.session.cursor(message.portal).is_some();
+        if !message.portal.is_empty() && known {
+            return Err(Stop::Statement(duplicate_name(message.portal)));
+        }
+        refuse_if_full(self.portals.len(), "portals")?;
+        let mut parameters = self.parameters(&message, prepared.parameters())?;
+        if parameters.is_empty() {
+            parameters.clone_from(&prepared.literals);
+        }
+        let described = self.described(&plan)?;
+        let formats = Formats::from_codes(
+            message.result_formats.iter(),
+            described.columns.len(),
+            Counted::Columns,
+        )?;
+        let portal = Portal {
+            sql: prepared.sql.clone(),
+            kept: self.session.keep(row_bytes(&parameters))?,
+            plan,
+            described,
+            formats,
+            state: State::Bound(parameters),
+        };
+        self.portals.insert(message.portal, portal);
+        put_empty(&mut self.wire.out, b'2');
+        Ok(())
+    }
+
+    fn parameters(&mut self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
+        let given = message.parameters.len();
+        let formats =
+            Formats::from_codes(message.parameter_formats.iter(), given, Counted::Parameters)?;
+        let wanted = types.len();
+        if given != wanted {
+            return Err(protocol_violation(format!(
+                "bind message supplies {given} parameters, but prepared statement \"{}\" requires {wanted}",
+                message.statement
+            )));
+        }
+        let names = self.session.naming(&mut types.iter())?;
+        let io = self.session.io_for(types);
+        self.session.read_values(types, || {
+            message
+                .parameters
+                .clone()
+                .zip(types)
+                .enumerate()
+                .map(|(place, (bytes, ty))| match bytes {
+                    None => Ok(Value::Null),
+                    Some(bytes) => parameter(bytes, ty, formats.of(place), io, names.as_deref())
+                        .map_err(|error| {
+                            of_parameter(error, message.portal, place, formats.of(place))
+                        }),
+                })
+                .collect()
+        })
+    }
+
+    /// Handles Execute.
+    pub(super) async fn execute(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let body = with_utf8(body, 1, self.encoding())?;
+        let Execute {
+            portal: name,
+            limit,
+        } = Execute::decode(&body)?;
+        let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
+        let plan = portal.plan.clone();
+        let described = portal.described.clone();
+        let formats = portal.formats.clone();
+        if matches!(portal.state, State::Bound(_)) {
+            self.session.log_statement(&portal.sql, None);
+        }
+        self.session.show_statement(&portal.sql, &plan);
+        refuse_if_failed(&self.session, &plan)?;
+        match std::mem::replace(&mut portal.state, State::Spent) {
+            State::Bound(parameters) => {
+                self.is_last_of_query = None;
+                self.join_pipeline().await?;
+                let reply = self.run_plan(&plan, parameters).await?;
+                self.extended_reply(name, &described, &formats, reply, limit)
+                    .await?;
+                if ends_transaction(&plan) {
+                    self.portals.clear();
+                }
+                Ok(())
+            }
+            State::Rows { source, tag } => {
+                self.session.check_access()?;
+                self.session.note_other_statement();
+                self.portal_rows(name, &described, &formats, source, tag, limit)
+                    .await
+            }
+            State::Finished { tag } => {
+                self.session.note_other_statement();
+                self.put_tag(&tag, 0);
+                self.finish(name, State::Finished { tag });
+                Ok(())
+            }
+            State::Spent => Err(Stop::Statement(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("portal \"{name}\" cannot be run"),
+            ))),
+        }
+    }
+
+    /// Opens an implicit transaction unless the statement is directly followed
+    /// by Sync. In that case it is committed on its own.
+    async fn join_pipeline(&mut self) -> Result<(), Stop> {
+        let alone = self.session.status() == TransactionStatus::Idle
+            && !self.implicit
+            && self.wire.sync_follows().await?;
+        if !alone {
+            self.begin_implicit();
+            self.session.note_pipeline();
+        }
+        Ok(())
+    }
+
+    /// Runs a plan, and cancels it if the client disconnects.
+    pub(super) async fn run_plan(
+        &mut self,
+        plan: &Arc<Plan>,
+        parameters: Vec<Value>,
+    ) -> Result<Reply, Stop> {
+        self.is_plain_read = self.only_reads && self.session.reads_anywhere(plan);
+        if self.only_reads && !self.is_plain_read {
+            return Err(Error::unavailable("the leader runs this statement").into());
+        }
+        if self.wire.delivery.is_some() {
+            Box::pin(self.before_statement(plan)).await?;
+        }
+        if let Some(reply) = self.session.read_now(plan, &parameters) {
+            return Ok(reply);
+        }
+        if self.deallocate(plan) {
+            return Ok(Reply::Done {
+                tag: Tag::Complete("DEALLOCATE".to_owned()),
+            });
+        }
+        if let Some(reply) = self.on_portal(plan).await? {
+            return Ok(reply);
+        }
+        let canceller = self.session.canceller();
+        let execute = self.session.execute(plan, parameters);
+        let reply = cancel_on_disconnect(&mut self.wire, &canceller, execute).await?;
+        self.after(plan);
+        Ok(reply)
+    }
+
+    async fn extended_reply(
+        &mut self,
+        name: &str,
+        plan: &Arc<Plan>,
+        formats: &Formats,
+        reply: Reply,
+        limit: Option<usize>,
+    ) -> Result<(), Stop> {
+        match reply {
+            Reply::Rows { rows, tag } => {
+                let source = RowSource::from(rows);
+                return self
+                    .portal_rows(name, plan, formats, source, tag, limit)
+                    .await;
+            }
+            Reply::Done { tag } => self.put_tag(&tag, 0),
+            Reply::CopyIn(copy) => {
+                let rows = Box::pin(self.copy_in(&copy)).await?;
+                self.put_tag(&Tag::Counted("COPY"), rows);
+            }
+            Reply::CopyOut { copy, rows } => {
+                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
+                self.put_tag(&Tag::Counted("COPY"), rows);
+            }
+            Reply::Empty => put_empty(&mut self.wire.out, b'I'),
+        }
+        Ok(())
+    }
+
+    /// Sends a portal's rows up to the limit and keeps the others.
+    async fn portal_rows(
+        &mut self,
+        name: &str,
+        plan: &Arc<Plan>,
+        formats: &Formats,
+        mut source: RowSource,
+        tag: Tag,
+        limit: Option<usize>,
+    ) -> Result<(), Stop> {
+        let sent = self.send_rows(&mut source, plan, formats, limit).await?;
+        if sent.stopped {
+            if let Some(portal) = self.portals.get_mut(name) {
+                portal.kept.resize(source.ready_bytes())?;
+            }
+            self.session.end_trace(|| sent.rows);
+            put_empty(&mut self.wire.out, b's');
+            self.finish(name, State::Rows { source, tag });
+        } else {
+            self.put_tag(&tag, sent.rows);
+            self.finish(name, State::Finished { tag });
+        }
+        Ok(())
+    }
+
+    /// Sets the state of a portal after a run. If its statement returns no
+    /// rows, it stays [`State::Spent`].
+    pub(super) fn finish(&mut self, name: &str, state: State) {
+        if let Some(portal) = self.portals.get_mut(name)
+            && returns_rows(&portal.described)
+        {
+            if !matches!(state, State::Rows { .. }) {
+                portal.kept.clear();
+            }
+            portal.state = state;
+        }
+    }
+}
+
+fn ends_transaction(plan: &Plan) -> bool {
+    matches!(
+        plan.statement,
+        Statement::Transaction(
+            TransactionStatement::Commit { .. }
+                | TransactionStatement::Rollback { .. }
+                | TransactionStatement::Prepare(_)
+        )
+    )
+}
+
+pub(super) fn no_portal(name: &str) -> Error {
+    Error::new(
+        SqlState::INVALID_CURSOR_NAME,
+        format!("portal \"{name}\" does not exist"),
+    )
+}
+
+/// Adds the parameter's number to an error about its value, as PostgreSQL does.
+/// The value itself is hidden, because it may be confidential.
+fn of_parameter(error: Error, portal: &str, place: usize, format: Format) -> Error {
+    let decoded = format == Format::Text
+        && error.state() != SqlState::CHARACTER_NOT_IN_REPERTOIRE
+        && error.state() != SqlState::UNTRANSLATABLE_CHARACTER;
+    let value = if decoded { " = '...'" } else { "" };
+    let number = place + 1;
+    let error = match error.message() == binary::TRAILING {
+        true => Error::new(
+            error.state(),
+            format!("{} in bind parameter {number}", binary::TRAILING),
+        ),
+        false => error,
+    };
+    error.context(match portal {
+        "" => format!("unnamed portal parameter ${number}{value}"),
+        portal => format!("portal \"{portal}\" parameter ${number}{value}"),
+    })
+}
+
+fn parameter(
+    bytes: &[u8],
+    ty: &Type,
+    format: Format,
+    io: Io<'_>,
+    names: Option<&Context>,
+) -> Result<Value> {
+    let bytes = &*match format {
+        Format::Text => io.settings.encoding.decode(bytes)?,
+        Format::Binary => io.settings.encoding.decode_binary(bytes, ty)?,
+    };
+    match (format, names) {
+        (Format::Binary, _) => binary::receive(bytes, ty),
+        // For types such as regclass, the text can be the name of an object,
+        // which stands for its oid.
+        (Format::Text, Some(names)) if cast::is_reg(ty) => {
+            match text_value(bytes, &Type::Text, io)? {
+                Value::Text(name) => cast::read_reg(&name, ty, names).map(Value::Int),
+                other => Ok(other),
+            }
+        }
+        (Format::Text, _) => text_value(bytes, ty, io),
+    }
+}

@@ -1,0 +1,318 @@
+//! Prepared statements: Parse, Describe and Close messages, and DEALLOCATE for
+//! such statements.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::Kept;
+use pyql_parser::command::{SessionStatement, TransactionStatement};
+use pyql_planner::statement::Statement;
+use pyql_planner::{CHANGED_RESULT, Plan};
+use pyql_session::{Session, TransactionStatus};
+use pyql_types::{Type, Value, row_bytes};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::connection::Connection;
+use super::describe::{put_parameters, put_result};
+use super::encode::Formats;
+use super::error::Stop;
+use super::frame::put_empty;
+use super::introduction::Described;
+use super::message::{Parse, Target, check_quotes, with_utf8};
+use super::portal::no_portal;
+
+/// The maximum number of prepared statements, and of portals, in a connection.
+/// Drivers use a few hundred; a client that never closes them reaches this
+/// limit.
+const MAX_NAMED: usize = 10_000;
+
+/// The approximate memory of a plan: a fixed part, and so much for each byte of
+/// the statement's text.
+const PLAN_BYTES: usize = 4 << 10;
+const PLAN_BYTES_PER_BYTE: usize = 16;
+
+/// A prepared statement.
+pub(super) struct Prepared {
+    pub(super) sql: Arc<str>,
+    types: Vec<Option<Type>>,
+    pub(super) plan: Arc<Plan>,
+    /// The values of the plan's parameters if these replace literals of the
+    /// text. The client then provides no parameters.
+    pub(super) literals: Vec<Value>,
+    /// Whether the plan was made for an uncommitted schema. Another schema may
+    /// get the same version, so the plan is not reused.
+    provisional: bool,
+    /// If it was prepared at an earlier leader and has no plan yet: the hash of its columns.
+    told_columns: Option<u64>,
+    _kept: Kept,
+}
+
+impl Prepared {
+    pub(super) fn described(&self) -> Described {
+        let columns = self.told_columns.unwrap_or_else(|| {
+            let text: String = self
+                .plan
+                .columns
+                .iter()
+                .map(|it| format!("{}\0{} {}\0", it.name, it.ty.oid(), it.ty.modifier()))
+                .collect();
+            xxh3_64(text.as_bytes())
+        });
+        Described {
+            sql: self.sql.clone(),
+            types: self.types.clone(),
+            columns,
+        }
+    }
+
+    /// Returns the types of the parameters that the client provides.
+    pub(super) fn parameters(&self) -> &[Type] {
+        match self.literals.is_empty() {
+            true => &self.plan.parameters,
+            false => &[],
+        }
+    }
+}
+
+/// Fails with 25P02 if the transaction has failed and the statement does not
+/// end it.
+pub(super) fn refuse_if_failed(session: &Session, plan: &Plan) -> Result<()> {
+    let ends = matches!(
+        plan.statement,
+        Statement::Empty
+            | Statement::Transaction(
+                TransactionStatement::Commit { .. }
+                    | TransactionStatement::Rollback { .. }
+                    | TransactionStatement::RollbackTo(_)
+                    | TransactionStatement::Prepare(_)
+            )
+    );
+    if session.status() == TransactionStatus::Failed && !ends {
+        return Err(failed_transaction());
+    }
+    Ok(())
+}
+
+fn failed_transaction() -> Error {
+    Error::new(
+        SqlState::IN_FAILED_SQL_TRANSACTION,
+        "current transaction is aborted, commands ignored until end of transaction block",
+    )
+}
+
+impl Connection {
+    /// Plans a statement. In a failed transaction, only syntax errors are
+    /// reported.
+    pub(super) fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        let planned = self.session.plan(sql, types);
+        planned.map_err(|error| self.planning_error(error))
+    }
+
+    /// Plans a statement without parameters from the client: see
+    /// [`Session::plan_literals`].
+    pub(super) fn plan_literals(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
+        let planned = self.session.plan_literals(sql);
+        planned.map_err(|error| self.planning_error(error))
+    }
+
+    fn prepare(&mut self, sql: &str, types: Vec<Option<Type>>) -> Result<Prepared> {
+        let (plan, literals) = match types.is_empty() {
+            true => self.plan_literals(sql)?,
+            false => (self.plan(sql, &types)?, Vec::new()),
+        };
+        let bytes = PLAN_BYTES + sql.len() * PLAN_BYTES_PER_BYTE + row_bytes(&literals);
+        Ok(Prepared {
+            _kept: self.session.keep(bytes)?,
+            sql: sql.into(),
+            types,
+            plan,
+            literals,
+            provisional: self.session.changes_schema(),
+            told_columns: None,
+        })
+    }
+
+    fn planning_error(&self, error: Error) -> Error {
+        match error.state() {
+            SqlState::SYNTAX_ERROR | SqlState::FEATURE_NOT_SUPPORTED => error,
+            _ if self.session.status() == TransactionStatus::Failed => failed_transaction(),
+            _ => error,
+        }
+    }
+
+    /// Handles Parse.
+    pub(super) fn parse(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let body = with_utf8(body, 2, self.encoding())?;
+        let message = Parse::decode(&body)?;
+        check_quotes(message.sql, self.encoding())?;
+        if message.name.is_empty() {
+            self.statements.remove("");
+            self.is_unnamed_used = false;
+        } else if self.statements.get(message.name).is_some() {
+            return Err(Stop::Statement(Error::new(
+                SqlState::DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{}\" already exists", message.name),
+            )));
+        }
+        refuse_if_full(self.statements.len(), "prepared statements")?;
+        let types = message
+            .types
+            .iter()
+            .map(|oid| parameter_type(*oid, &self.session))
+            .collect::<Result<Vec<_>>>()?;
+        let prepared = self.prepare(message.sql, types)?;
+        refuse_if_failed(&self.session, &prepared.plan)?;
+        if !message.name.is_empty() {
+            let (sql, plan) = (&prepared.sql, &prepared.plan);
+            self.session.list_statement(message.name, sql, plan);
+        }
+        self.statements.insert(message.name, Arc::new(prepared));
+        put_empty(&mut self.wire.out, b'1');
+        Ok(())
+    }
+
+    /// Takes over a statement from an earlier leader. It is planned when it is used.
+    pub(super) fn restore(
+        &mut self,
+        name: &str,
+        Described {
+            sql,
+            types,
+            columns,
+        }: Described,
+    ) -> Result<()> {
+        let plan = Arc::new(Plan::empty());
+        if !name.is_empty() {
+            self.session.list_statement(name, &sql, &plan);
+        }
+        let prepared = Prepared {
+            _kept: self.session.keep(sql.len())?,
+            sql,
+            types,
+            plan,
+            literals: Vec::new(),
+            provisional: true,
+            told_columns: Some(columns),
+        };
+        self.statements.insert(name, Arc::new(prepared));
+        Ok(())
+    }
+
+    /// Returns a prepared statement. Plans it again if the schema has changed.
+    pub(super) fn current(&mut self, name: &str) -> Result<Arc<Prepared>> {
+        let prepared = self.prepared(name)?.clone();
+        if self.session.is_current(&prepared.plan) && !prepared.provisional {
+            return Ok(prepared);
+        }
+        let renewed = self.prepare(&prepared.sql, prepared.types.clone())?;
+        match prepared.told_columns {
+            None => renewed.plan.check_columns(&prepared.plan.columns)?,
+            Some(told) if told == renewed.described().columns => {}
+            Some(_) => return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),
+        }
+        let renewed = Arc::new(renewed);
+        self.statements.insert(name, renewed.clone());
+        Ok(renewed)
+    }
+
+    fn prepared(&self, name: &str) -> Result<&Arc<Prepared>> {
+        self.statements.get(name).ok_or_else(|| {
+            Error::new(
+                SqlState::INVALID_SQL_STATEMENT_NAME,
+                match name {
+                    "" => "unnamed prepared statement does not exist".to_owned(),
+                    name => format!("prepared statement \"{name}\" does not exist"),
+                },
+            )
+        })
+    }
+
+    /// Handles Describe.
+    pub(super) fn describe(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let encoding = self.encoding();
+        match Target::decode(&with_utf8(body, 1, encoding)?, "DESCRIBE")? {
+            Target::Statement(name) => {
+                let prepared = self.current(name)?;
+                put_parameters(&mut self.wire.out, prepared.parameters());
+                let plan = self.described(&prepared.plan)?;
+                // Bind determines the formats, so until then they are described
+                // as text.
+                put_result(&mut self.wire.out, &plan, &Formats::TEXT, encoding)?;
+            }
+            Target::Portal(name) => match (self.portals.get(name), self.session.cursor(name)) {
+                (Some(portal), _) => {
+                    put_result(
+                        &mut self.wire.out,
+                        &portal.described,
+                        &portal.formats,
+                        encoding,
+                    )?;
+                }
+                (None, Some(cursor)) => {
+                    put_result(&mut self.wire.out, cursor, &Formats::TEXT, encoding)?
+                }
+                (None, None) => return Err(no_portal(name).into()),
+            },
+        }
+        Ok(())
+    }
+
+    /// Handles Close. It is not an error if the object does not exist.
+    pub(super) fn close(&mut self, body: &[u8]) -> Result<(), Stop> {
+        match Target::decode(&with_utf8(body, 1, self.encoding())?, "CLOSE")? {
+            Target::Statement(name) => {
+                self.statements.remove(name);
+                self.session.unlist_statement(Some(name));
+            }
+            Target::Portal(name) => drop(self.portals.remove(name)),
+        }
+        put_empty(&mut self.wire.out, b'3');
+        Ok(())
+    }
+
+    /// Runs DEALLOCATE for a statement that was prepared by Parse. Returns
+    /// `false` for any other statement.
+    pub(super) fn deallocate(&mut self, plan: &Plan) -> bool {
+        match &plan.statement {
+            Statement::Session(SessionStatement::Deallocate(Some(name))) => {
+                self.session.unlist_statement(Some(name));
+                self.statements.remove(name).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// Removes the statements that were prepared by Parse after a DEALLOCATE
+    /// ALL or DISCARD ALL.
+    pub(super) fn after(&mut self, plan: &Plan) {
+        if let Statement::Session(
+            SessionStatement::Deallocate(None) | SessionStatement::Discard("ALL"),
+        ) = plan.statement
+        {
+            self.statements.clear_named();
+            self.session.unlist_statement(None);
+        }
+    }
+}
+
+pub(super) fn refuse_if_full(count: usize, what: &str) -> Result<()> {
+    if count < MAX_NAMED {
+        return Ok(());
+    }
+    Err(Error::new(
+        SqlState::CONFIGURATION_LIMIT_EXCEEDED,
+        format!("too many {what}: {MAX_NAMED} are open"),
+    ))
+}
+
+/// Converts a parameter type of a Parse message. 0 and `unknown` mean that the
+/// type is inferred.
+fn parameter_type(oid: u32, session: &Session) -> Result<Option<Type>> {
+    match oid {
+        0 | 705 => Ok(None),
+        oid => Type::from_oid(oid)
+            .or_else(|| Some(session.schema().ok()?.type_with(oid)?.base()))
+            .map(Some)
+            .ok_or_else(|| Error::unsupported(format_args!("the type with OID {oid}"))),
+    }
+}

@@ -1,0 +1,65 @@
+//! An answer that the leader has sent ahead of its commit.
+
+use bytes::{Buf, BytesMut};
+use pyql_types::id::Index;
+
+use crate::introduction::Ahead;
+
+/// What is left of such an answer while the real one arrives.
+pub(super) struct HeldAnswer {
+    pub(super) after: Index,
+    /// `None` if the client has got something else.
+    responses: Option<BytesMut>,
+    end: Vec<u8>,
+}
+
+impl HeldAnswer {
+    pub(super) fn decode(body: &[u8]) -> Option<HeldAnswer> {
+        let ahead: Ahead = rmp_serde::from_slice(body).ok()?;
+        Some(HeldAnswer {
+            after: ahead.after,
+            responses: Some(ahead.responses[..].into()),
+            end: ahead.end,
+        })
+    }
+
+    /// Notes a part of a message for the client.
+    pub(super) fn note_answer(&mut self, bytes: &[u8]) {
+        match &mut self.responses {
+            Some(responses) if responses.starts_with(bytes) => responses.advance(bytes.len()),
+            // The answers to later statements of the request.
+            Some(responses) if responses.is_empty() => self.end.clear(),
+            _ => self.responses = None,
+        }
+    }
+
+    /// The messages that the leader would still have sent after the commit.
+    pub(super) fn into_rest(self) -> Option<BytesMut> {
+        let mut rest = self.responses?;
+        rest.extend_from_slice(&self.end);
+        Some(rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rest_after(parts: &[&[u8]]) -> Option<BytesMut> {
+        let mut held = HeldAnswer {
+            after: Index(1),
+            responses: Some("rows, tag".into()),
+            end: b", ready".into(),
+        };
+        parts.iter().for_each(|it| held.note_answer(it));
+        held.into_rest()
+    }
+
+    #[test]
+    fn the_client_gets_only_what_it_lacks() {
+        assert_eq!(rest_after(&[]).unwrap(), "rows, tag, ready");
+        assert_eq!(rest_after(&[b"ro", b"ws"]).unwrap(), ", tag, ready");
+        assert_eq!(rest_after(&[b"rows, tag", b"more"]).unwrap(), "");
+        assert_eq!(rest_after(&[b"rows", b"error"]), None);
+    }
+}

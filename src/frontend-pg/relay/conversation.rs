@@ -1,0 +1,590 @@
+//! What a node knows of a session that it passes on to the leader.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::BytesMut;
+use pyql_base::error::{Error, SqlState};
+use pyql_session::SessionState;
+use pyql_types::id::Index;
+use pyql_types::signal::Turn;
+
+use super::ahead::HeldAnswer;
+use super::frames::{Frames, HEADER_BYTES, Part};
+use super::journal::{Journal, Rewound};
+use crate::error::too_many_clients;
+use crate::introduction::{AHEAD, NEWS, News, Progress, Resumption};
+use crate::message::{Parse, Target};
+
+/// Prepared statements with a longer message are not remembered.
+const STATEMENT_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum number of statements that are remembered for a session.
+const STATEMENTS_MAX: usize = 256;
+
+/// Longer messages from the leader are not looked into.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// A larger buffer for such a message is not used again.
+const KEPT_BYTES_MAX: usize = 256;
+
+/// Which end has closed the session. `None` stands for the client.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Ended {
+    Leader,
+    Here,
+    /// This node, which has no room for another session.
+    Full,
+}
+
+/// How far client and leader are, and what they have agreed on.
+#[derive(Default)]
+pub(super) struct Conversation {
+    from_client: Frames,
+    from_leader: Frames,
+    /// The message of the client that is being received, if it matters.
+    said: Vec<u8>,
+    /// The same for the leader's message.
+    answered: Vec<u8>,
+    /// The number of requests that end with ReadyForQuery, and of these messages.
+    /// The first one ends the startup phase, which is no request.
+    requests: u64,
+    ready: u64,
+    /// Whether the client has sent messages after its last complete request.
+    is_open: bool,
+    /// The transaction status in the last ReadyForQuery.
+    status: u8,
+    /// Whether the last message was an error: before the leader closes a session,
+    /// it says why.
+    explained: bool,
+    /// The number of Parse messages of the client.
+    parsed: u64,
+    /// Whether the leader prepares a statement of which the client is told nothing.
+    is_hidden: bool,
+    /// Statements that the leader may still refuse, with the number of their request.
+    /// `None` stands for one that cannot be remembered.
+    preparing: VecDeque<(u64, Option<Statement>)>,
+    /// The bodies of the Parse messages that the leader has accepted, by name.
+    pub(super) statements: HashMap<String, Statement>,
+    /// Whether one was added since this was last set to false.
+    pub(super) has_new_statement: bool,
+    /// The state of the session. `None` if the leader answers all reads.
+    pub(super) state: Option<SessionState>,
+    /// Whether the leader has told another state since this was last set to false.
+    pub(super) has_new_state: bool,
+    /// How far all replicas have applied the log, if the leader has told it since this
+    /// was last taken.
+    pub(super) stable: Option<Index>,
+    /// The process id and the secret with which the client cancels statements.
+    pub(super) cancel_key: Option<(i32, Vec<u8>)>,
+    pub(super) journal: Journal,
+    /// What the leader has told about the request that is about to end.
+    progress: Option<Progress>,
+    /// Whether the client may have ended a COPY FROM since all its requests were answered.
+    may_have_ended_copy: bool,
+    /// Whether the only unanswered statement is a COPY FROM whose last rows are still to come.
+    awaits_rows: bool,
+    /// Whether the client has sent Terminate.
+    has_left: bool,
+    pub(super) heard: Option<Turn>,
+    /// The last answer that the leader has sent ahead during this request.
+    ahead: Option<HeldAnswer>,
+}
+
+/// A statement that the leader has prepared for the client.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Statement {
+    pub(super) name: String,
+    /// The body of the Parse message.
+    pub(super) parse: Vec<u8>,
+    /// Differs from that of a later statement with the same name.
+    pub(super) number: u64,
+}
+
+impl Statement {
+    /// Returns `None` if the Parse message is too long or cannot be read.
+    fn decode(parse: &[u8], number: u64) -> Option<Statement> {
+        let is_short = HEADER_BYTES + parse.len() <= STATEMENT_BYTES_MAX;
+        let name = Parse::decode(parse).ok().filter(|_| is_short)?.name;
+        Some(Statement {
+            name: name.to_owned(),
+            parse: parse.to_vec(),
+            number,
+        })
+    }
+}
+
+impl Conversation {
+    /// The conversation of a session that was served by this node so far.
+    pub(super) fn after(
+        state: SessionState,
+        status: u8,
+        cancel_key: (i32, Vec<u8>),
+        progress: Progress,
+    ) -> Conversation {
+        let mut conversation = Conversation {
+            state: Some(state),
+            status,
+            cancel_key: Some(cancel_key),
+            ready: 1,
+            ..Conversation::default()
+        };
+        conversation.journal.note_ready(Some(progress));
+        conversation
+    }
+
+    /// Returns what another leader needs, and the requests to send to it if they were kept. `None`
+    /// if the session cannot be resumed and its client waits for nothing.
+    pub(super) fn resumption(&mut self) -> Option<(Resumption, Option<BytesMut>)> {
+        let is_waiting = self.may_have_run() && !self.explained;
+        let journal = &mut self.journal;
+        let (requests, only_answers) = match journal.rewind() {
+            _ if self.has_left || self.from_leader.is_within() => return None,
+            Rewound::ToRun(requests) => (Some(requests), false),
+            _ if !is_waiting => return None,
+            Rewound::ToAnswer(requests) => (Some(requests), true),
+            Rewound::Lost => (None, true),
+        };
+        Some((self.resumption_with(only_answers)?, requests))
+    }
+
+    /// Takes the answer that the lost leader has sent ahead, with the question whether it is true.
+    pub(super) fn take_ahead(&mut self) -> Option<(HeldAnswer, Resumption)> {
+        if matches!(self.from_leader.partial_tag(), Some(NEWS | AHEAD)) {
+            (self.from_leader, self.answered) = Default::default();
+        }
+        let ahead = self.ahead.take().filter(|_| !self.explained)?;
+        let question = Resumption {
+            since: ahead.after,
+            asks_about_ahead: true,
+            ..self.resumption_with(true)?
+        };
+        Some((ahead, question))
+    }
+
+    /// Whether the client has got only a part of a message, after which it can get no error.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.from_leader.is_within()
+    }
+
+    fn resumption_with(&self, only_answers: bool) -> Option<Resumption> {
+        let (journal, mut state) = (&self.journal, self.state.clone()?);
+        if only_answers {
+            state.drop_signals();
+        }
+        Some(Resumption {
+            state,
+            only_answers,
+            asks_about_ahead: false,
+            status: self.status,
+            cancel_key: self.cancel_key.clone()?,
+            statements: journal.statements.clone(),
+            unanswered: journal.answered..journal.sent,
+            since: journal.since,
+            modes: journal.modes,
+            is_cancelled: false,
+            heard: self.heard,
+        })
+    }
+
+    /// Takes note of bytes from the client before the leader gets them.
+    pub(super) fn sent(&mut self, bytes: &[u8]) {
+        let mut frames = std::mem::take(&mut self.from_client);
+        frames.pass(bytes, |part| self.hear_client(bytes, &part));
+        self.from_client = frames;
+    }
+
+    fn hear_client(&mut self, bytes: &[u8], part: &Part) {
+        // The other messages are those of the authentication.
+        let is_request = part.tag != b'p';
+        if is_request {
+            self.journal
+                .note_request(part.tag, &bytes[part.range.clone()]);
+        }
+        self.has_left |= part.tag == b'X';
+        self.may_have_ended_copy |= matches!(part.tag, b'c' | b'f');
+        self.awaits_rows &= part.tag == b'd';
+        let matters = matches!(part.tag, b'P' | b'C') && is_request;
+        if matters && self.said.len() <= STATEMENT_BYTES_MAX {
+            self.said.extend_from_slice(&bytes[part.range.clone()]);
+        }
+        if !part.is_end {
+            return;
+        }
+        let message = std::mem::take(&mut self.said);
+        match part.tag {
+            b'Q' | b'F' => {
+                self.requests += 1;
+                // The unnamed statement ends with a simple query.
+                self.statements.remove("");
+            }
+            b'S' => self.requests += 1,
+            b'P' if matters => {
+                self.parsed += 1;
+                let statement = Statement::decode(body(&message), self.parsed);
+                // A new unnamed statement replaces the old one, even if it is refused.
+                // What cannot be remembered may be one.
+                if statement.as_ref().is_none_or(|it| it.name.is_empty()) {
+                    self.statements.remove("");
+                }
+                self.preparing.push_back((self.requests, statement));
+            }
+            b'C' if matters => {
+                if let Ok(Target::Statement(name)) = Target::decode(body(&message), "CLOSE") {
+                    self.statements.remove(name);
+                }
+            }
+            _ => {}
+        }
+        self.is_open = is_request && !matches!(part.tag, b'Q' | b'F' | b'S');
+    }
+
+    /// Removes the beginning of a message that is to wait for its rest, and returns it.
+    pub(super) fn hold_back(&self, bytes: &mut BytesMut) -> Vec<u8> {
+        let passable = self.from_leader.passable(bytes);
+        let held = bytes[passable..].to_vec();
+        bytes.truncate(passable);
+        held
+    }
+
+    /// Takes note of bytes from the leader, and removes those that are not for the
+    /// client.
+    pub(super) fn received(&mut self, bytes: &mut BytesMut) {
+        let mut frames = std::mem::take(&mut self.from_leader);
+        let (mut at, mut kept) = (0, 0);
+        while let Some(part) = frames.next(bytes, at) {
+            at = part.range.end;
+            if self.hear_leader(bytes, &part) {
+                if kept < part.range.start {
+                    bytes.copy_within(part.range.clone(), kept);
+                }
+                kept += part.range.len();
+            }
+        }
+        self.from_leader = frames;
+        bytes.truncate(kept);
+    }
+
+    /// Returns whether the message is for the client.
+    fn hear_leader(&mut self, bytes: &[u8], part: &Part) -> bool {
+        let matters = matches!(part.tag, NEWS | AHEAD | b'C' | b'K' | b'Z');
+        if matters && self.answered.len() <= ANSWER_BYTES_MAX {
+            self.answered.extend_from_slice(&bytes[part.range.clone()]);
+        }
+        let is_hidden = self.is_hidden && matches!(part.tag, b'1' | b'E' | b'Z');
+        let is_for_client = !matches!(part.tag, NEWS | AHEAD) && !is_hidden;
+        if part.tag != b'G' {
+            self.awaits_rows = false;
+        } else if !self.journal.has_results {
+            self.awaits_rows = self.requests <= self.ready && !self.may_have_ended_copy;
+        }
+        if is_for_client {
+            let bytes = &bytes[part.range.clone()];
+            self.journal.note_answer(part.tag, bytes);
+            self.ahead.iter_mut().for_each(|it| it.note_answer(bytes));
+        }
+        if !part.is_end {
+            return is_for_client;
+        }
+        let mut message = std::mem::take(&mut self.answered);
+        self.explained = part.tag == b'E';
+        let has_progress = self.progress.is_some();
+        if part.tag == b'Z' {
+            self.journal.note_ready(self.progress.take());
+            self.ahead = None;
+        }
+        match part.tag {
+            NEWS => self.learn(rmp_serde::from_slice(body(&message)).ok()),
+            AHEAD => self.ahead = HeldAnswer::decode(body(&message)),
+            b'K' => {
+                let key = body(&message).split_first_chunk::<4>();
+                self.cancel_key = key.map(|(id, secret)| (i32::from_be_bytes(*id), secret.into()));
+            }
+            b'Z' if is_hidden => self.is_hidden = false,
+            b'Z' => {
+                self.ready += 1;
+                self.status = message.last().copied().unwrap_or_default();
+                // What was not accepted by now was skipped after an error.
+                let request = self.ready - 1;
+                self.preparing.retain(|(number, _)| *number >= request);
+                if has_progress && self.journal.is_answered() {
+                    // Messages during COPY FROM begin no request.
+                    (self.requests, self.is_open) = (request, false);
+                    self.may_have_ended_copy = false;
+                }
+            }
+            b'1' if !is_hidden => self.remember(),
+            b'C' if is_end_of_statements(body(&message)) => self.statements.clear(),
+            _ => {}
+        }
+        if message.capacity() <= KEPT_BYTES_MAX {
+            message.clear();
+            self.answered = message;
+        }
+        is_for_client
+    }
+
+    /// Takes what the leader has told, or `None` if that cannot be read.
+    fn learn(&mut self, mut news: Option<News>) {
+        self.progress = news.as_mut().and_then(|it| it.progress.take());
+        self.heard = news.as_ref().and_then(|it| it.heard);
+        if self.heard.is_some() && self.progress.is_none() {
+            self.journal.begin_answer();
+        }
+        self.stable = news.as_ref().map(|news| news.stable);
+        if news.as_ref().is_none_or(|news| news.state.is_some()) {
+            let state = news.and_then(|news| news.state);
+            let [old, new] = [&self.state, &state].map(|it| it.as_ref()?.encoding());
+            if old != new {
+                // Their texts are in another encoding.
+                self.statements.clear();
+            }
+            self.state = state;
+            self.has_new_state = true;
+        }
+    }
+
+    /// Remembers the statement that the leader has just accepted.
+    fn remember(&mut self) {
+        if let Some((_, Some(statement))) = self.preparing.pop_front()
+            && self.statements.len() < STATEMENTS_MAX
+        {
+            self.statements.insert(statement.name.clone(), statement);
+            self.has_new_statement = true;
+        }
+    }
+
+    /// Notes that the leader gets a Parse message and Sync which the client has not
+    /// sent. It is not told of the answer, even if that is an error.
+    pub(super) fn hide_parse(&mut self, messages: &[u8]) {
+        self.journal.note_request(b'P', messages);
+        self.is_hidden = true;
+    }
+
+    pub(super) fn has_logged_in(&self) -> bool {
+        self.ready > 0
+    }
+
+    /// Whether the client waits for the end of a request.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.requests >= self.ready
+    }
+
+    /// Whether the leader has received messages that it has not answered.
+    pub(super) fn may_have_run(&self) -> bool {
+        self.ready > 0 && (self.is_waiting() || self.is_open)
+    }
+
+    pub(super) fn may_have_committed(&self) -> bool {
+        self.may_have_run() && !self.awaits_rows
+    }
+
+    /// Whether nothing is under way and no transaction is open, so that the next
+    /// request need not go to the leader.
+    pub(super) fn is_idle(&self) -> bool {
+        let complete = !self.is_open && !self.from_client.is_within();
+        complete && !self.is_waiting() && !self.from_leader.is_within() && self.status == b'I'
+    }
+
+    /// What to tell the client at the end. `None` if it has left, if the leader has said it, or if
+    /// an answer was cut off, after which nothing can be said.
+    pub(super) fn error(&self, ended: Ended) -> Option<Error> {
+        let explained = ended == Ended::Leader && self.explained;
+        let may_have_committed = self.may_have_committed();
+        match () {
+            () if self.has_left && !self.is_waiting() => None,
+            () if ended == Ended::Full && !may_have_committed => Some(too_many_clients()),
+            () if self.from_leader.is_within() || explained => None,
+            () if ended == Ended::Here && !may_have_committed => Some(Error::new(
+                SqlState::ADMIN_SHUTDOWN,
+                "terminating connection due to administrator command",
+            )),
+            () if self.ready == 0 => Some(Error::unavailable("the leader was lost")),
+            () if may_have_committed => Some(
+                Error::new(
+                    SqlState::OUTCOME_UNKNOWN,
+                    match ended {
+                        Ended::Leader => "the leader was lost while it ran the statement",
+                        Ended::Here => "the node has stopped while the statement ran",
+                        Ended::Full => "the node has too many clients to wait for the statement",
+                    },
+                )
+                .detail("If the statement was a commit, or a write outside of a transaction block, it may have taken effect."),
+            ),
+            () => Some(Error::session_lost()),
+        }
+    }
+}
+
+/// The body of a message, without its type and length.
+fn body(message: &[u8]) -> &[u8] {
+    message.get(HEADER_BYTES..).unwrap_or_default()
+}
+
+/// Whether a command tag belongs to a command that ends prepared statements.
+fn is_end_of_statements(tag: &[u8]) -> bool {
+    tag.starts_with(b"DEALLOCATE") || tag.starts_with(b"DISCARD ALL")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const READY: &[u8] = b"Z\0\0\0\x05I";
+    const QUERY: &[u8] = b"Q\0\0\0\x09ABCD\0";
+    const SYNC: &[u8] = b"S\0\0\0\x04";
+    const PARSE: &[u8] = b"P\0\0\0\x0cs\0new\0\0\0";
+    const PARSED: &[u8] = b"1\0\0\0\x04";
+    const ERROR: &[u8] = b"E\0\0\0\x05\0";
+
+    fn state(conversation: &Conversation, ended: Ended) -> Option<SqlState> {
+        conversation.error(ended).map(|error| error.state())
+    }
+
+    /// Receives messages in parts of this size. Returns what is for the client.
+    fn receive(conversation: &mut Conversation, size: usize, messages: &[&[u8]]) -> Vec<u8> {
+        let mut passed = Vec::new();
+        for part in messages.concat().chunks(size) {
+            let mut bytes = BytesMut::from(part);
+            conversation.received(&mut bytes);
+            passed.extend_from_slice(&bytes);
+        }
+        passed
+    }
+
+    #[test]
+    fn a_lost_leader_is_explained_by_what_was_running() {
+        let mut conversation = Conversation::default();
+        let told = |conversation: &Conversation| state(conversation, Ended::Leader);
+        receive(&mut conversation, 9, &[b"R\0\0\0\x08\0\0\0\0"]);
+        assert_eq!(told(&conversation), Some(SqlState::CANNOT_CONNECT_NOW));
+        receive(&mut conversation, 9, &[READY]);
+        assert_eq!(told(&conversation), Some(SqlState::ADMIN_SHUTDOWN));
+        // Two requests at once: the first answer does not end the second.
+        conversation.sent(&[QUERY, QUERY].concat());
+        receive(&mut conversation, 9, &[READY]);
+        assert_eq!(told(&conversation), Some(SqlState::OUTCOME_UNKNOWN));
+        receive(&mut conversation, 9, &[&READY[..3]]);
+        assert_eq!(told(&conversation), None, "a message was cut off");
+        receive(&mut conversation, 9, &[&READY[3..]]);
+        let here = state(&conversation, Ended::Here);
+        assert_eq!(here, Some(SqlState::ADMIN_SHUTDOWN));
+        receive(&mut conversation, 9, &[ERROR]);
+        assert_eq!(told(&conversation), None, "the leader has said why");
+    }
+
+    #[test]
+    fn a_statement_that_was_sent_with_the_login_may_have_run() {
+        let mut conversation = Conversation::default();
+        receive(&mut conversation, 9, &[READY]);
+        let told = |conversation: &Conversation| state(conversation, Ended::Full);
+        assert_eq!(told(&conversation), Some(SqlState::TOO_MANY_CONNECTIONS));
+        conversation.sent(QUERY);
+        assert_eq!(told(&conversation), Some(SqlState::OUTCOME_UNKNOWN));
+    }
+
+    #[test]
+    fn a_copy_that_lacks_its_end_has_had_no_effect() {
+        let (copy_in, rows, end): (&[u8], &[u8], &[u8]) =
+            (b"G\0\0\0\x07\0\0\0", b"d\0\0\0\x05x", b"c\0\0\0\x04");
+        let committed = b"C\0\0\0\x0bCOMMIT\0";
+        for (before, answer, after, expected) in [
+            (&[QUERY][..], &[copy_in][..], rows, SqlState::ADMIN_SHUTDOWN),
+            (&[QUERY], &[copy_in], end, SqlState::OUTCOME_UNKNOWN),
+            (
+                &[QUERY, rows, end],
+                &[copy_in],
+                b"",
+                SqlState::OUTCOME_UNKNOWN,
+            ),
+            (&[QUERY, QUERY], &[copy_in], rows, SqlState::OUTCOME_UNKNOWN),
+            (
+                &[QUERY],
+                &[committed, copy_in],
+                rows,
+                SqlState::OUTCOME_UNKNOWN,
+            ),
+        ] {
+            let mut conversation = Conversation::default();
+            receive(&mut conversation, 9, &[READY]);
+            conversation.sent(&before.concat());
+            receive(&mut conversation, 3, answer);
+            conversation.sent(after);
+            assert_eq!(
+                state(&conversation, Ended::Leader),
+                Some(expected),
+                "{before:?} {answer:?} {after:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn it_is_idle_between_requests_outside_of_transactions() {
+        let mut conversation = Conversation::default();
+        assert!(!conversation.is_idle());
+        conversation.sent(b"p\0\0\0\x05\0");
+        receive(&mut conversation, 9, &[READY]);
+        assert!(conversation.is_idle());
+        for (sent, answered, is_idle) in [
+            (&QUERY[..2], &b""[..], false),
+            (&QUERY[2..], b"", false),
+            (b"", b"Z\0\0\0\x05T", false),
+            (QUERY, READY, true),
+            (PARSE, b"", false),
+            (b"H\0\0\0\x04", PARSED, false),
+            (SYNC, READY, true),
+        ] {
+            conversation.sent(sent);
+            receive(&mut conversation, 9, &[answered]);
+            assert_eq!(conversation.is_idle(), is_idle, "{sent:?}, {answered:?}");
+        }
+    }
+
+    #[test]
+    fn accepted_statements_are_remembered() {
+        let mut conversation = Conversation::default();
+        receive(&mut conversation, 9, &[READY]);
+        conversation.sent(&[PARSE, SYNC].concat());
+        receive(&mut conversation, 9, &[ERROR, READY]);
+        assert!(conversation.statements.is_empty(), "refused");
+        let other = b"P\0\0\0\x0ct\0new\0\0\0";
+        conversation.sent(&[PARSE, SYNC, other, SYNC].concat());
+        receive(&mut conversation, 2, &[ERROR, READY, PARSED, READY]);
+        let names = |conversation: &Conversation| -> Vec<String> {
+            conversation.statements.keys().cloned().collect()
+        };
+        assert_eq!(names(&conversation), ["t"]);
+        assert_eq!(conversation.statements["t"].parse, other[HEADER_BYTES..]);
+        conversation.sent(b"C\0\0\0\x07St\0");
+        assert!(conversation.statements.is_empty(), "closed");
+        conversation.sent(&[SYNC, PARSE, SYNC, QUERY].concat());
+        let tag = b"C\0\0\0\x0fDEALLOCATE\0";
+        receive(&mut conversation, 4, &[READY, PARSED, READY]);
+        assert_eq!(names(&conversation), ["s"]);
+        receive(&mut conversation, 4, &[tag, READY]);
+        assert!(conversation.statements.is_empty(), "deallocated");
+    }
+
+    #[test]
+    fn messages_between_the_nodes_are_taken_out() {
+        let state = [NEWS, 0, 0, 0, 7, b'x', b'y', b'z'];
+        for size in 1..20 {
+            let mut conversation = Conversation::default();
+            let passed = receive(&mut conversation, size, &[PARSED, &state, READY]);
+            assert_eq!(passed, [PARSED, READY].concat(), "parts of {size} bytes");
+            assert!(conversation.has_new_state && conversation.state.is_none());
+            let mut buffer = BytesMut::with_capacity(1000);
+            buffer.extend_from_slice(&[&state, READY].concat());
+            conversation.received(&mut buffer);
+            assert!(buffer.capacity() >= 1000, "the next read is not limited");
+            for hidden in [PARSED, ERROR] {
+                conversation.hide_parse(&[PARSE, SYNC].concat());
+                conversation.sent(&[PARSE, SYNC].concat());
+                let answers = [hidden, READY, PARSED, READY];
+                let passed = receive(&mut conversation, size, &answers);
+                assert_eq!(passed, [PARSED, READY].concat());
+                assert!(conversation.is_idle());
+                assert_eq!(conversation.statements.len(), 1);
+            }
+        }
+    }
+}

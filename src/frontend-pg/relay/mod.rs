@@ -1,0 +1,500 @@
+//! Passes the sessions of clients on to the node that leads.
+//!
+//! This node accepts the connection, with TLS if the client wants it, and reads
+//! the startup message. The leader authenticates the client and runs its
+//! session; from then on this node passes the bytes on in both directions. It
+//! follows where messages begin and end. If the leader is lost, it resumes the session at
+//! the next one and sends the unanswered requests again: see [`journal`].
+//!
+//! Between two requests, outside of a transaction, this node answers plain reads itself:
+//! see [`reads`].
+
+mod ahead;
+mod conversation;
+mod frames;
+mod journal;
+mod reads;
+mod request;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use conversation::{Conversation, Ended};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Kept, Limits};
+use pyql_frontend::waiting::Place;
+use pyql_peer::SessionStream;
+use pyql_types::id::NodeId;
+use reads::Reads;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+
+use super::Server;
+use super::client_socket::ClientSocket;
+use super::connection::Connection;
+use super::error::{Stop, put_error};
+use super::introduction::{
+    self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, NOT_COMMITTED, RESUMES,
+    Resumption,
+};
+use super::wire::{self, Stream, Wire};
+
+/// The time limit for finding a leader that resumes a session, and the pause between attempts.
+const RESUME_MAX: Duration = Duration::from_secs(8);
+const RESUME_RETRY: Duration = Duration::from_millis(25);
+
+/// A leader that closes a connection within this time has probably refused the session.
+const REFUSAL_MAX: Duration = Duration::from_secs(1);
+
+/// How often a session is resumed without getting an answer.
+const RESUMPTIONS_MAX: u32 = 4;
+
+const NO_EFFECT: &str = "The statements without an answer had no effect.";
+
+/// A client of this node whose session is at the leader.
+pub(super) struct Relay {
+    server: Arc<Server>,
+    client: Wire,
+    standing: Standing,
+    reads: Reads,
+    conversation: Mutex<Conversation>,
+    /// What every leader is told about the session.
+    introduction: Introduction,
+    leader: Option<Leader>,
+    /// A token of its own saves the lock that all connections would share.
+    shutdown: CancellationToken,
+    closing: CancellationToken,
+}
+
+/// The limit against which a client counts.
+pub(super) enum Standing {
+    /// Anybody can be one, so it loses its place to a newer client if there are too many.
+    LoggingIn(Arc<Place>),
+    Session {
+        _permit: OwnedSemaphorePermit,
+    },
+}
+
+impl Standing {
+    /// Completes when the client has lost its place.
+    async fn lost(&self) {
+        match self {
+            Standing::LoggingIn(place) => place.dropped().await,
+            Standing::Session { .. } => std::future::pending().await,
+        }
+    }
+
+    /// Counts the client as a session once the leader has accepted it.
+    fn follow(&mut self, conversation: &Conversation, server: &Server) -> Result<(), End> {
+        if matches!(self, Standing::LoggingIn(_)) && conversation.has_logged_in() {
+            let permit = server.sessions.clone().try_acquire_owned();
+            *self = Standing::Session {
+                _permit: permit.map_err(|_| Ended::Full)?,
+            };
+        }
+        Ok(())
+    }
+}
+
+/// A connection to the leader.
+struct Leader {
+    from: ReadHalf<SessionStream>,
+    to: WriteHalf<SessionStream>,
+    received: BytesMut,
+    unsent: BytesMut,
+    replaced: BoxFuture<'static, ()>,
+}
+
+/// Why a connection ends. `None`: there is nothing more to tell the client.
+type End = Option<Ended>;
+
+impl Relay {
+    pub(super) fn new(
+        server: &Arc<Server>,
+        mut client: Wire,
+        socket: ClientSocket,
+        standing: Standing,
+    ) -> Relay {
+        let limits = &server.serving.parts().space.limits;
+        client.open(limits.clone());
+        client.watch(socket.clone());
+        let mut conversation = Conversation::default();
+        conversation.journal.memory = Some(Kept::new(&Arc::new(Limits::shared(limits))));
+        Relay {
+            server: server.clone(),
+            reads: Reads::new(server.clone(), socket, &client),
+            client,
+            standing,
+            conversation: Mutex::new(conversation),
+            introduction: Introduction {
+                session: Some(rand::random()),
+                ..Introduction::default()
+            },
+            leader: None,
+            shutdown: server.shutdown.child_token(),
+            closing: server.closing.child_token(),
+        }
+    }
+
+    /// Adds the connection on which the leader has got the startup message.
+    pub(super) fn with_leader(
+        self,
+        introduction: &Introduction,
+        (node, stream): (NodeId, SessionStream),
+    ) -> Relay {
+        Relay {
+            introduction: introduction.clone(),
+            leader: Some(Leader::new(&self.server, node, stream)),
+            ..self
+        }
+    }
+
+    /// Takes over a client whose session was on this node while it led.
+    pub(super) fn of_deposed(
+        server: &Arc<Server>,
+        mut connection: Box<Connection>,
+        socket: ClientSocket,
+    ) -> Option<Box<Relay>> {
+        let key = (
+            connection.registration.process,
+            connection.registration.secret.clone(),
+        );
+        let mut conversation = Conversation::after(
+            connection.session.state(),
+            connection.status(),
+            key,
+            connection.progress(),
+        );
+        conversation.heard = connection.session.heard();
+        let client = connection.session.client();
+        let mut relay = Relay::new(
+            server,
+            connection.wire,
+            socket,
+            Standing::Session {
+                _permit: connection.permit?,
+            },
+        );
+        conversation.journal.memory = relay.conversation.get_mut().journal.memory.take();
+        relay.conversation = Mutex::new(conversation);
+        relay.introduction.client = client;
+        Some(Box::new(relay))
+    }
+
+    /// Serves the client until the session ends, and tells it why if the leader has not.
+    pub(super) async fn run(mut self: Box<Self>) {
+        let ended = self.serve().await;
+        if let Some(error) = ended.and_then(|ended| self.conversation.get_mut().error(ended)) {
+            put_error(&mut self.client.out, "FATAL", &error);
+        }
+        let is_told = !self.client.out.is_empty();
+        if self.client.close().await.is_ok() && is_told {
+            self.client.linger().await;
+        }
+    }
+
+    async fn serve(&mut self) -> End {
+        let (mut answered, mut resumptions) = (0, 0);
+        loop {
+            let began = tokio::time::Instant::now();
+            if let Some(mut leader) = self.leader.take() {
+                let ended = loop {
+                    if self.conversation.get_mut().is_idle()
+                        && let Err(ended) = self.answer_reads(&mut leader).await
+                    {
+                        break ended;
+                    }
+                    if let Err(ended) = self.pass(&mut leader).await {
+                        break ended;
+                    }
+                };
+                if ended != Some(Ended::Leader) {
+                    return ended;
+                }
+            }
+            if let Err(ended) = Box::pin(self.answer_from_ahead()).await {
+                return ended;
+            }
+            let now = self.conversation.get_mut().journal.answered;
+            let is_stuck = std::mem::replace(&mut answered, now) == now
+                && (self.conversation.get_mut().may_have_run() || began.elapsed() < REFUSAL_MAX);
+            resumptions = if is_stuck { resumptions + 1 } else { 0 };
+            if resumptions > RESUMPTIONS_MAX {
+                return Some(Ended::Leader);
+            }
+            if let Err(ended) = Box::pin(self.resume()).await {
+                return ended;
+            }
+        }
+    }
+
+    /// Gives the client the answer that the lost leader has sent ahead, if its transaction was
+    /// committed. Fails if the session cannot continue.
+    async fn answer_from_ahead(&mut self) -> Result<(), End> {
+        let conversation = self.conversation.get_mut();
+        let Some((ahead, question)) = conversation.take_ahead() else {
+            return Ok(());
+        };
+        let found = Leader::find(&self.server, &self.introduction, question, 0).await;
+        let error = match (found.map(|(answer, _)| answer), ahead.into_rest()) {
+            (Ok(AHEAD_IS_TRUE), Some(mut rest)) => {
+                let answered = conversation.journal.answered;
+                conversation.received(&mut rest);
+                self.client.out.extend_from_slice(&rest);
+                self.client.flush().await.map_err(|_| None)?;
+                if conversation.journal.answered > answered {
+                    return Ok(());
+                }
+                Error::session_lost().detail(NO_EFFECT)
+            }
+            (Ok(AHEAD_IS_TRUE), None) => Error::lost_answer(),
+            (Ok(AHEAD_IS_FALSE), _) if conversation.journal.can_run_again() => return Ok(()),
+            (Ok(AHEAD_IS_FALSE), _) => Error::session_lost().detail(NO_EFFECT),
+            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Err(error), _) => outcome_unknown(&error),
+        };
+        if !conversation.is_cut_off() {
+            put_error(&mut self.client.out, "FATAL", &error);
+        }
+        Err(None)
+    }
+
+    /// Connects to the next leader as soon as the client needs one.
+    async fn resume(&mut self) -> Result<(), End> {
+        let conversation = self.conversation.get_mut();
+        let (resumption, unsent) = conversation.resumption().ok_or(Some(Ended::Leader))?;
+        let (is_idle, only_answers) = (resumption.unanswered.is_empty(), resumption.only_answers);
+        if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
+            tokio::select! {
+                filled = self.client.fill() => filled.map_err(|_| None)?,
+                () = self.shutdown.cancelled() => return Err(Some(Ended::Here)),
+            }
+        }
+        let cancels = conversation.journal.cancels;
+        let found = Leader::find(&self.server, &self.introduction, resumption, cancels).await;
+        let is_harmless = is_idle
+            || !conversation.may_have_committed()
+            || unsent
+                .as_ref()
+                .is_some_and(|it| self.reads.is_last_plain(it));
+        // An older version would run requests that it is only to answer.
+        let accepted = if only_answers { COMMITTED } else { RESUMES };
+        let error = match (found, unsent) {
+            (Ok((answer, leader)), Some(unsent)) if answer == accepted => {
+                self.leader = Some(Leader { unsent, ..leader });
+                return Ok(());
+            }
+            (Ok((COMMITTED, _)), _) => Error::lost_answer(),
+            (Ok((NOT_COMMITTED, _)), _) => Error::session_lost().detail("Nothing was committed."),
+            (Ok(_), _) if is_harmless => Error::session_lost(),
+            (Ok(_), _) if !only_answers => {
+                // The session was refused, but the outcome can still be asked for.
+                conversation.journal.bind();
+                return Ok(());
+            }
+            (Ok(_), _) => return Err(Some(Ended::Leader)),
+            (Err(error), _) if is_harmless => error,
+            (Err(error), _) => outcome_unknown(&error),
+        };
+        put_error(&mut self.client.out, "FATAL", &error);
+        Err(None)
+    }
+
+    /// Answers reads here until the client has sent another request.
+    async fn answer_reads(&mut self, leader: &mut Leader) -> Result<(), End> {
+        let conversation = self.conversation.get_mut();
+        let mut stopped = std::pin::pin!(self.shutdown.cancelled());
+        self.reads.learn(conversation);
+        wire::shrink(&mut leader.received);
+        wire::shrink(&mut leader.unsent);
+        loop {
+            self.client.shrink();
+            wire::make_room(&mut leader.received);
+            if !self.client.received().is_empty() {
+                match self.reads.answer(conversation, &mut self.client).await {
+                    Ok(true) => continue,
+                    Ok(false) => return Ok(()),
+                    Err(Stop::Gone(_)) => return Err(None),
+                    Err(Stop::Fatal(error) | Stop::Statement(error)) => {
+                        put_error(&mut self.client.out, "FATAL", &error);
+                        return Err(None);
+                    }
+                }
+            }
+            tokio::select! {
+                biased;
+                () = &mut stopped => return Err(Some(Ended::Here)),
+                read = leader.from.read_buf(&mut leader.received) => {
+                    if !matches!(read, Ok(1..)) {
+                        return Err(Some(Ended::Leader));
+                    }
+                    conversation.received(&mut leader.received);
+                    self.client.out.extend_from_slice(&leader.received);
+                    leader.received.clear();
+                    self.client.flush().await.map_err(|_| None)?;
+                    if !conversation.is_idle() {
+                        // The rest of the message is still to come.
+                        return Ok(());
+                    }
+                }
+                filled = self.client.fill() => filled.map_err(|_| None)?,
+                () = &mut leader.replaced => return Err(Some(Ended::Leader)),
+            }
+        }
+    }
+
+    /// Passes bytes on until the leader has answered all requests and no transaction is
+    /// open.
+    async fn pass(&mut self, leader: &mut Leader) -> Result<(), End> {
+        let (conversation, closing) = (&self.conversation, &self.closing);
+        let Leader {
+            from,
+            to,
+            received: buffer,
+            unsent,
+            replaced,
+        } = leader;
+        let (stream, received) = self.client.stream_and_received();
+        let (mut from_client, mut to_client) = tokio::io::split(stream);
+        let up = pass_up(
+            (&mut from_client, received),
+            (to, unsent),
+            conversation,
+            &mut self.reads,
+            &self.server,
+        );
+        let down = async {
+            loop {
+                wire::make_room(buffer);
+                let read = tokio::select! {
+                    biased;
+                    read = from.read_buf(buffer) => read,
+                    () = &mut *replaced => Ok(0),
+                    () = closing.cancelled() => return Err(Some(Ended::Here)),
+                    () = self.standing.lost() => return Err(None),
+                };
+                if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
+                    return Err(Some(Ended::Leader));
+                }
+                let held = conversation.lock().hold_back(buffer);
+                conversation.lock().received(buffer);
+                self.standing.follow(&conversation.lock(), &self.server)?;
+                to_client.write_all(buffer).await.map_err(|_| None)?;
+                to_client.flush().await.map_err(|_| None)?;
+                buffer.clear();
+                buffer.extend_from_slice(&held);
+                wire::grow_after(buffer, read.unwrap_or_default());
+                // Then `up` has sent all that was received, waits for more and can be
+                // dropped.
+                if conversation.lock().is_idle() {
+                    return Ok(());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            down = down => down,
+            _ = up => Err(None),
+        }
+    }
+}
+
+impl Leader {
+    fn new(server: &Server, node: NodeId, stream: SessionStream) -> Leader {
+        let ((from, to), serving) = (tokio::io::split(stream), server.serving.clone());
+        Leader {
+            from,
+            to,
+            received: BytesMut::new(),
+            unsent: BytesMut::new(),
+            replaced: Box::pin(async move { serving.replaced(node).await }),
+        }
+    }
+
+    /// Offers a session to the leader, which may be this node, until one answers. Returns its
+    /// answer, too.
+    async fn find(
+        server: &Server,
+        introduction: &Introduction,
+        mut resumption: Resumption,
+        cancels: u64,
+    ) -> Result<(u8, Leader)> {
+        let (serving, parts) = (&server.serving, server.serving.parts());
+        let peers = parts.peers.as_ref().ok_or_else(Error::session_lost)?;
+        let introduction = Introduction {
+            reader: Some(parts.log.node()),
+            session: introduction.session,
+            client: introduction.client,
+            resumes: true,
+            takes_answers_ahead: true,
+            ..Introduction::default()
+        };
+        let found = async {
+            loop {
+                let node = serving.known_leader().await?;
+                resumption.is_cancelled = server
+                    .recent_cancels
+                    .has_after(cancels, &resumption.cancel_key);
+                let packet = rmp_serde::to_vec_named(&resumption)
+                    .map_err(|error| Error::internal(error.to_string()))?;
+                let opened = tokio::select! {
+                    opened = introduction::offer(peers, node, &introduction, &packet) => opened,
+                    () = serving.replaced(node) => Err(io::Error::other("it was replaced")),
+                };
+                match opened {
+                    Ok((answer, stream)) => return Ok((answer, Leader::new(server, node, stream))),
+                    Err(_) => tokio::time::sleep(RESUME_RETRY).await,
+                }
+            }
+        };
+        let found = tokio::time::timeout(RESUME_MAX, found).await;
+        found.unwrap_or_else(|_| Err(Error::unavailable("the leader cannot be reached")))
+    }
+}
+
+fn outcome_unknown(cause: &Error) -> Error {
+    let message = format!("the outcome is unknown: {}", cause.message());
+    Error::new(SqlState::OUTCOME_UNKNOWN, message)
+}
+
+/// Passes the client's bytes on to the leader, beginning with those that were received
+/// before. Returns when the client has ended the connection.
+async fn pass_up(
+    (client, received): (&mut ReadHalf<&mut Stream>, &mut BytesMut),
+    (leader, unsent): (&mut WriteHalf<SessionStream>, &mut BytesMut),
+    conversation: &Mutex<Conversation>,
+    reads: &mut Reads,
+    server: &Server,
+) -> io::Result<()> {
+    loop {
+        let read = received.len();
+        if read > 0 {
+            let mut conversation = conversation.lock();
+            if conversation.journal.is_answered() {
+                conversation.journal.since = server.serving.parts().log.with_state(|it| it.applied);
+                conversation.journal.cancels = server.recent_cancels.count();
+            }
+            if let Some(parse) = reads.missing_parse(received) {
+                conversation.hide_parse(&parse);
+                unsent.extend_from_slice(&parse);
+            }
+            conversation.sent(received);
+            unsent.extend_from_slice(received);
+            received.clear();
+        }
+        if leader.write_all_buf(unsent).await.is_err() || leader.flush().await.is_err() {
+            // The other direction notices that the leader is lost.
+            return std::future::pending().await;
+        }
+        wire::grow_after(received, read);
+        wire::make_room(received);
+        if client.read_buf(received).await? == 0 {
+            return Ok(());
+        }
+    }
+}

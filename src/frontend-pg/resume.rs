@@ -1,0 +1,182 @@
+//! Continues the session of a client whose node has lost its connection to the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_dispatch::Dispatch;
+use pyql_session::{Recalled, Session, TransactionStatus, has_committed_after};
+use pyql_types::id::Index;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout_at;
+
+use super::Server;
+use super::cancel::Registration;
+use super::client_socket::ClientSocket;
+use super::connection::Connection;
+use super::error::{Stop, put_error};
+use super::introduction::{
+    AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, LEADS, NOT_COMMITTED, RESUMES,
+    Resumption,
+};
+use super::startup::session_permit;
+use super::wire::Wire;
+
+/// The maximum size of a [`Resumption`] in bytes.
+const RESUMPTION_BYTES_MAX: usize = 16 << 20;
+
+/// The time limit for it to arrive, and for an earlier connection of the session to end.
+const TAKE_OVER_MAX: Duration = Duration::from_secs(10);
+
+/// Serves a resumed session. If the connection is closed without a message, the client's node
+/// tries again or tells the client.
+pub(super) async fn serve(
+    server: &Server,
+    dispatch: &Arc<Dispatch>,
+    mut wire: Wire,
+    client: ClientSocket,
+    introduction: &Introduction,
+) {
+    let number = introduction.session.unwrap_or_default();
+    let deadline = tokio::time::Instant::now() + TAKE_OVER_MAX;
+    let resumption = match timeout_at(deadline, take_over(server, &mut wire, number)).await {
+        Ok(Ok(resumption)) => resumption,
+        Ok(Err(Stop::Fatal(error) | Stop::Statement(error))) => {
+            return refuse(&mut wire, &error).await;
+        }
+        Ok(Err(Stop::Gone(_))) | Err(_) => return,
+    };
+    if resumption.asks_about_ahead {
+        return tell_about_ahead(dispatch, wire, number, &resumption).await;
+    }
+    let opened = open(server, dispatch, &resumption, introduction);
+    let (session, permit, registration) = match timeout_at(deadline, opened).await {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(error)) => return refuse(&mut wire, &error).await,
+        Err(_) => return,
+    };
+    let mut connection = Box::new(Connection::new(
+        dispatch,
+        wire,
+        session,
+        permit,
+        registration,
+    ));
+    for (name, statement) in resumption.statements {
+        if let Err(error) = connection.restore(&name, statement)
+            && !resumption.only_answers
+        {
+            return refuse(&mut connection.wire, &error).await;
+        }
+    }
+    connection.statements.take_changed();
+    connection.is_ready = resumption.unanswered.is_empty();
+    connection
+        .attach(server, introduction, resumption.unanswered.clone())
+        .await;
+    connection.register(introduction.client);
+    if resumption.only_answers {
+        if tell_outcome(&mut connection, dispatch, resumption.since).await {
+            connection.run(server, client).await;
+        }
+        return;
+    }
+    // The node sends requests only now, so a connection that it has given up before has none.
+    connection.wire.out.push(RESUMES);
+    if connection.wire.flush().await.is_err() {
+        return;
+    }
+    if !resumption.unanswered.is_empty()
+        && let Err(error) = connection.session.recall(resumption.since).await
+    {
+        if dispatch.check_term().is_ok() {
+            put_error(&mut connection.wire.out, "FATAL", &error);
+            // The node may have left.
+            let _ = connection.wire.close().await;
+            connection.wire.linger().await;
+        }
+        return;
+    }
+    if resumption.is_cancelled {
+        connection.session.cancel_resent();
+    }
+    connection.run(server, client).await;
+}
+
+/// Tells the client's node whether the unanswered request was committed. Returns whether it was.
+async fn tell_outcome(connection: &mut Connection, dispatch: &Dispatch, since: Index) -> bool {
+    connection.end_after_answer();
+    let outcome = match connection.session.recall(since).await {
+        Ok(Recalled::Committed) => COMMITTED,
+        Ok(Recalled::Nothing) => NOT_COMMITTED,
+        // The next leader may know more.
+        Err(_) if dispatch.check_term().is_err() => return false,
+        Ok(Recalled::NoRows) | Err(_) => LEADS,
+    };
+    connection.wire.out.push(outcome);
+    connection.wire.flush().await.is_ok() && outcome == COMMITTED
+}
+
+/// Tells the client's node whether the answer that it has got ahead is true.
+async fn tell_about_ahead(dispatch: &Dispatch, mut wire: Wire, number: u64, asked: &Resumption) {
+    let outcome = has_committed_after(dispatch, (number, &asked.state), asked.since).await;
+    wire.out.push(match outcome {
+        Ok(true) => AHEAD_IS_TRUE,
+        Ok(false) => AHEAD_IS_FALSE,
+        // The next leader may know more.
+        Err(_) if dispatch.check_term().is_err() => return,
+        Err(_) => LEADS,
+    });
+    // The node may have left.
+    let _ = wire.close().await;
+}
+
+/// Receives the resumption, and ends an earlier connection of its session.
+async fn take_over(server: &Server, wire: &mut Wire, number: u64) -> Result<Resumption, Stop> {
+    let packet = wire.packet(RESUMPTION_BYTES_MAX).await?;
+    let resumption =
+        rmp_serde::from_slice(&packet).map_err(|error| Error::internal(error.to_string()))?;
+    server.attachments.detach(number).await;
+    Ok(resumption)
+}
+
+async fn open(
+    server: &Server,
+    dispatch: &Arc<Dispatch>,
+    resumption: &Resumption,
+    introduction: &Introduction,
+) -> Result<(Session, Option<OwnedSemaphorePermit>, Registration), Error> {
+    let number = introduction.session.unwrap_or_default();
+    let status = match resumption.status {
+        b'I' => TransactionStatus::Idle,
+        b'T' => TransactionStatus::InTransaction,
+        _ => TransactionStatus::Failed,
+    };
+    let session = Session::resume(
+        dispatch,
+        number,
+        resumption.heard,
+        &resumption.state,
+        (status, resumption.modes),
+    )
+    .await?;
+    // A client of this node is counted already.
+    let is_foreign = introduction.reader != Some(dispatch.node());
+    let permit = is_foreign
+        .then(|| session_permit(server, session.user()))
+        .transpose()?;
+    let (process, secret) = &resumption.cancel_key;
+    let registration = server
+        .cancels
+        .register_as(*process, secret, session.canceller());
+    let registration = registration
+        .ok_or_else(|| Error::new(SqlState::OBJECT_IN_USE, "its process id is in use"))?;
+    Ok((session, permit, registration))
+}
+
+async fn refuse(wire: &mut Wire, error: &Error) {
+    tracing::info!(%error, "a session was not resumed");
+    wire.out.push(LEADS);
+    // The node may have left.
+    let _ = wire.close().await;
+}

@@ -1,0 +1,173 @@
+//! The simple query protocol: a text with one or more statements, whose results
+//! are sent in text format.
+//!
+//! Several statements in one text share an implicit transaction. The last
+//! CommandComplete is sent only after that transaction is committed.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_planner::Plan;
+use pyql_session::{Reply, Tag};
+
+use super::connection::Connection;
+use super::describe::put_columns;
+use super::encode::{Format, Formats};
+use super::error::Stop;
+use super::frame::put_empty;
+use super::message::{check_quotes, lone_string, with_utf8};
+use super::prepared::refuse_if_failed;
+use super::rows::{RowSource, put_tag};
+
+/// The message that ends the result of a statement.
+enum End {
+    Tag(Tag, u64),
+    Empty,
+}
+
+impl End {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            End::Tag(tag, rows) => put_tag(out, tag, *rows),
+            End::Empty => put_empty(out, b'I'),
+        }
+    }
+}
+
+impl Connection {
+    /// Handles Query.
+    pub(super) async fn query(&mut self, body: &[u8]) -> Result<(), Stop> {
+        // As in PostgreSQL, a simple query removes the unnamed statement and
+        // portal.
+        self.statements.remove("");
+        self.portals.remove("");
+        if let Err(stop) = self.statements_of(body).await {
+            let Stop::Statement(error) = stop else {
+                return Err(stop);
+            };
+            self.fail(&error);
+            // This rolls back the implicit transaction. The client already has
+            // the error.
+            let _ = self.end_implicit().await;
+        }
+        if self.session.status() == pyql_session::TransactionStatus::Idle {
+            self.portals.clear();
+        }
+        self.ready().await
+    }
+
+    pub(super) async fn statements_of(&mut self, body: &[u8]) -> Result<(), Stop> {
+        let body = with_utf8(body, 1, self.encoding())?;
+        let sql = lone_string(&body)?;
+        check_quotes(sql, self.encoding())?;
+        if is_single(sql) {
+            self.is_last_of_query = Some(true);
+            let end = self.statement(sql).await?;
+            return self.end_query(&end).await;
+        }
+        let statements = self.session.split(sql)?;
+        let count = statements.len();
+        if count == 0 {
+            put_empty(&mut self.wire.out, b'I');
+            return Ok(());
+        }
+        let mut from = 0;
+        for (place, text) in statements.iter().enumerate() {
+            let start = from + sql[from..].find(text.as_str()).unwrap_or(0);
+            from = (start + text.len()).min(sql.len());
+            let last = place + 1 == count;
+            self.is_last_of_query = Some(last);
+            if count > 1 {
+                self.begin_implicit();
+            }
+            let end = match self.statement(text).await {
+                Err(Stop::Statement(error)) => {
+                    return Err(error.shift_position(&sql[..start]).into());
+                }
+                end => end?,
+            };
+            match last {
+                true => self.end_query(&end).await?,
+                false => self.put_end(&end),
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits the implicit transaction, and then ends the result of the last statement.
+    async fn end_query(&mut self, end: &End) -> Result<(), Stop> {
+        if self.session.in_implicit_block() && self.session.needs_answer_ahead() {
+            Box::pin(self.send_ahead(|out| end.put(out), Some(0))).await?;
+        }
+        self.end_implicit().await?;
+        self.put_end(end);
+        Ok(())
+    }
+
+    fn put_end(&mut self, end: &End) {
+        match end {
+            End::Tag(tag, rows) => self.put_tag(tag, *rows),
+            End::Empty => end.put(&mut self.wire.out),
+        }
+    }
+
+    async fn statement(&mut self, sql: &str) -> Result<End, Stop> {
+        self.session.log_statement(sql, None);
+        let planned = self.plan_literals(sql);
+        if planned.is_err() {
+            // The error may come from an outdated schema.
+            self.session.confirm_catalog().await?;
+        }
+        let (plan, literals) = planned?;
+        self.session.show_statement(sql, &plan);
+        refuse_if_failed(&self.session, &plan)?;
+        if plan.parameters.len() != literals.len() {
+            // In a simple query, parameters cannot have values.
+            let message = "there is no parameter $1";
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message).into());
+        }
+        let described = self.described(&plan)?;
+        let formats = match self.session.fetches_binary(&plan) {
+            true => Formats::All(Format::Binary),
+            false => Formats::TEXT,
+        };
+        let reply = self.run_plan(&plan, literals).await?;
+        self.simple_reply(&described, &formats, reply).await
+    }
+
+    async fn simple_reply(
+        &mut self,
+        plan: &Arc<Plan>,
+        formats: &Formats,
+        reply: Reply,
+    ) -> Result<End, Stop> {
+        match reply {
+            Reply::Rows { rows, tag } => {
+                let encoding = self.encoding();
+                put_columns(&mut self.wire.out, &plan.columns, formats, encoding)?;
+                let mut source = RowSource::from(rows);
+                let sent = self.send_rows(&mut source, plan, formats, None).await?;
+                Ok(End::Tag(tag, sent.rows))
+            }
+            Reply::Done { tag } => Ok(End::Tag(tag, 0)),
+            Reply::CopyIn(copy) => {
+                let rows = Box::pin(self.copy_in(&copy)).await?;
+                Ok(End::Tag(Tag::Counted("COPY"), rows))
+            }
+            Reply::CopyOut { copy, rows } => {
+                let rows = Box::pin(self.copy_out(&copy, rows)).await?;
+                Ok(End::Tag(Tag::Counted("COPY"), rows))
+            }
+            Reply::Empty => Ok(End::Empty),
+        }
+    }
+}
+
+/// Whether the text has at most one statement. This is a quick check without
+/// parsing, so that cached plans need no parser. It can be false for a single
+/// statement.
+fn is_single(sql: &str) -> bool {
+    let sql = sql.trim_ascii_end();
+    let sql = sql.strip_suffix(';').unwrap_or(sql);
+    !sql.contains(';')
+}

@@ -1,0 +1,549 @@
+//! The startup phase of a connection: encryption, parameters, authentication
+//! and the creation of the session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use pgwire::messages::startup::{
+    Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey,
+};
+use pyql_auth::audit::{Entry, Outcome};
+use pyql_auth::rights;
+use pyql_base::error::{Error, SqlState};
+use pyql_base::tls::ServerTls;
+use pyql_catalog::User;
+use pyql_dispatch::Dispatch;
+use pyql_dispatch::serving::Role;
+use pyql_frontend::waiting::Place;
+use pyql_peer::SessionStream;
+use pyql_session::{Client, Session};
+use pyql_types::id::NodeId;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::authenticate::authenticate;
+use super::client_socket::ClientSocket;
+use super::connection::Connection;
+use super::error::{Stop, put_error, too_many_clients};
+use super::introduction::{self, Introduction};
+use super::message::Reader;
+use super::relay::{Relay, Standing};
+use super::wire::{Wire, protocol_fatal};
+use super::{RESERVED_SESSIONS, Server};
+
+/// Request codes that are sent instead of a protocol version.
+const CANCEL_REQUEST: u32 = (1234 << 16) | 5678;
+const SSL_REQUEST: u32 = (1234 << 16) | 5679;
+const GSS_REQUEST: u32 = (1234 << 16) | 5680;
+
+/// The supported protocol versions. 3.1 never existed; 3.2 has longer cancel
+/// keys.
+const VERSION_3_0: u32 = 3 << 16;
+const VERSION_3_2: u32 = (3 << 16) | 2;
+
+/// How often, and at which interval, a session is opened at the leader before
+/// the client gets an error.
+const LEADER_TRIES: u32 = 100;
+const LEADER_RETRY: Duration = Duration::from_millis(30);
+
+/// The content of a startup message.
+#[derive(Debug, Default, PartialEq)]
+struct Parameters {
+    version: u32,
+    user: String,
+    database: String,
+    settings: Vec<(String, String)>,
+    /// Protocol options that the server does not support.
+    unknown: Vec<String>,
+}
+
+/// The result of the startup phase.
+pub(super) enum Started {
+    Session(Box<Connection>),
+    /// The session is at the node that leads.
+    Relayed(Box<Relay>),
+    /// This was a cancel request, or the client left.
+    Ended,
+}
+
+/// How the client's connection is protected.
+pub(super) enum Protection {
+    Plain,
+    /// With the configuration of its handshake, since the certificate may be reloaded.
+    Tls(Arc<ServerTls>),
+    /// The client is connected to another node, which has told this one.
+    Told(Introduction),
+}
+
+/// Runs the startup phase. On an error, the client is told the reason if it is
+/// still connected.
+pub(super) async fn start(
+    server: &Arc<Server>,
+    wire: Wire,
+    protection: Protection,
+    client: ClientSocket,
+    place: &Arc<Place>,
+) -> Result<Started, Stop> {
+    let started = start_in_time(server, wire, protection, client, place);
+    tokio::select! {
+        biased;
+        started = tokio::time::timeout(server.limits.authentication, started) => {
+            // Like PostgreSQL, this closes the connection without an error
+            // message if the client exceeds the time limit.
+            started.unwrap_or(Ok(Started::Ended))
+        }
+        () = server.serving.parts().stopped.cancelled() => Ok(Started::Ended),
+        () = place.dropped() => Ok(Started::Ended),
+    }
+}
+
+async fn start_in_time(
+    server: &Arc<Server>,
+    mut wire: Wire,
+    mut protection: Protection,
+    client: ClientSocket,
+    place: &Arc<Place>,
+) -> Result<Started, Stop> {
+    let packet = loop {
+        let packet = match wire.startup_packet().await {
+            Err(error) => return send_startup_error(wire, error).await,
+            Ok(packet) => packet,
+        };
+        place.heard();
+        match u32::from_be_bytes([packet[0], packet[1], packet[2], packet[3]]) {
+            SSL_REQUEST if matches!(protection, Protection::Plain) => {
+                let tls = server.tls.current();
+                wire = match encrypt(&tls, wire).await {
+                    Err((Some(wire), error)) => return send_startup_error(wire, error).await,
+                    Err((None, error)) => return Err(error),
+                    Ok(wire) => wire,
+                };
+                protection = Protection::Tls(tls);
+            }
+            SSL_REQUEST | GSS_REQUEST => {
+                wire.out.push(b'N');
+                wire.flush().await?;
+            }
+            // Before version 17, libpq sends these without TLS, whatever the session has.
+            CANCEL_REQUEST => {
+                cancel(server, &protection, &packet).await;
+                wire.close().await?;
+                return Ok(Started::Ended);
+            }
+            _ => break packet,
+        }
+    };
+    place.heard();
+    let introduction = protection.introduction(server, &client);
+    if matches!(protection, Protection::Plain) && server.tls.is_required() {
+        let refused = Stop::Fatal(needs_tls());
+        audit_login(&packet, &introduction, &refused);
+        return send_startup_error(wire, refused).await;
+    }
+    let dispatch = match find_leader(server, &protection, &introduction, &packet).await {
+        Ok(Leader::Here(dispatch)) => dispatch,
+        Ok(Leader::There(session)) => {
+            let standing = Standing::LoggingIn(place.clone());
+            let relay =
+                Relay::new(server, wire, client, standing).with_leader(&introduction, *session);
+            return Ok(Started::Relayed(Box::new(relay)));
+        }
+        Err(error) => return send_startup_error(wire, Stop::Fatal(error)).await,
+    };
+    match establish(server, &dispatch, &mut wire, &packet, &introduction).await {
+        Ok((session, permit, long_keys)) => {
+            let registration = server.cancels.register(session.canceller(), long_keys);
+            let mut connection = Box::new(Connection::new(
+                &dispatch,
+                wire,
+                session,
+                Some(permit),
+                registration,
+            ));
+            if let Protection::Told(introduction) = &protection {
+                connection.attach(server, introduction, 0..0).await;
+            }
+            connection.register(introduction.client);
+            connection.greet().await?;
+            Ok(Started::Session(connection))
+        }
+        Err(error) => {
+            audit_login(&packet, &introduction, &error);
+            send_startup_error(wire, error).await
+        }
+    }
+}
+
+fn needs_tls() -> Error {
+    let message = "this server accepts only connections with TLS";
+    Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message)
+        .hint("Connect with sslmode=require or verify-full.")
+}
+
+/// Logs why a client was not let in. One that has left has made no attempt: psql does so to ask
+/// for the password.
+fn audit_login(packet: &[u8], introduction: &Introduction, stop: &Stop) {
+    let (Stop::Fatal(error) | Stop::Statement(error)) = stop else {
+        return;
+    };
+    let Ok(parameters) = Parameters::decode(packet) else {
+        return;
+    };
+    let mut entry = Entry::login(Some(&parameters.user), introduction.client.address);
+    entry.database = Some(parameters.database);
+    entry.end(Outcome::Refused, Some(error.state().as_str()));
+}
+
+/// Cancels a statement. It runs here, at the leader, or as a read at the client's node.
+async fn cancel(server: &Server, protection: &Protection, packet: &[u8]) {
+    server.recent_cancels.note(&packet[4..]);
+    let here = server.read_cancels.request(&packet[4..]);
+    if matches!(protection, Protection::Told(told) if told.cancels_read) {
+        here.await;
+        return;
+    }
+    let (role, peers) = (server.serving.role(), &server.serving.parts().peers);
+    match (role, peers) {
+        (Role::Follows(leader), Some(peers)) => {
+            tokio::join!(here, introduction::cancel(peers, leader, false, packet));
+        }
+        (_, peers) => {
+            if let (Some(reader), Some(peers)) = (server.cancels.request(&packet[4..]).await, peers)
+            {
+                introduction::cancel(peers, reader, true, packet).await;
+            }
+        }
+    }
+}
+
+/// Where the client's session will be.
+enum Leader {
+    Here(Arc<Dispatch>),
+    There(Box<(NodeId, SessionStream)>),
+}
+
+/// Finds the leader, and opens the session there if it is another node. During
+/// an election this waits a little.
+async fn find_leader(
+    server: &Server,
+    protection: &Protection,
+    introduction: &Introduction,
+    packet: &[u8],
+) -> Result<Leader, Error> {
+    let mut tries = 0;
+    loop {
+        let leader = match server.serving.known_role().await? {
+            // A deposed leader would check the password against outdated users.
+            Role::Leads(dispatch) => match dispatch.confirm_lead().await {
+                Ok(()) => return Ok(Leader::Here(dispatch)),
+                Err(error) if tries == LEADER_TRIES || dispatch.check_term().is_ok() => {
+                    return Err(error);
+                }
+                Err(_) => {
+                    tries += 1;
+                    tokio::time::sleep(LEADER_RETRY).await;
+                    continue;
+                }
+            },
+            Role::Follows(leader) => leader,
+            Role::Unknown | Role::Failed(_) | Role::CutOff(_) => continue,
+        };
+        if matches!(protection, Protection::Told(_)) {
+            return Err(Error::unavailable("this node no longer leads"));
+        }
+        let Some(peers) = &server.serving.parts().peers else {
+            return Err(Error::unavailable("this node works alone"));
+        };
+        if server.sessions.available_permits() == 0 {
+            return Err(too_many_clients());
+        }
+        let opened = tokio::select! {
+            opened = introduction::open(peers, leader, introduction, packet) => opened,
+            () = server.serving.replaced(leader) => Err(std::io::Error::other("it was replaced")),
+        };
+        match opened {
+            Ok(session) => return Ok(Leader::There(Box::new((leader, session)))),
+            Err(error) if tries == LEADER_TRIES => {
+                let message = format!("the leader, node {leader}, cannot be reached: {error}");
+                return Err(Error::unavailable(message));
+            }
+            Err(_) => tokio::time::sleep(LEADER_RETRY).await,
+        }
+        tries += 1;
+    }
+}
+
+impl Protection {
+    /// What the node with the session must know of the client's connection.
+    fn introduction(&self, server: &Server, client: &ClientSocket) -> Introduction {
+        let certificate = match self {
+            Protection::Told(introduction) => return introduction.clone(),
+            Protection::Plain => None,
+            Protection::Tls(tls) => tls.certificate.as_ref().map(|it| it.to_vec().into()),
+        };
+        Introduction {
+            certificate,
+            reader: Some(server.serving.parts().log.node()),
+            session: Some(rand::random()),
+            takes_answers_ahead: true,
+            client: Client {
+                address: client.addresses().map(|it| it.0),
+                server: client.addresses().map(|it| it.1),
+                is_encrypted: matches!(self, Protection::Tls(_)),
+            },
+            ..Introduction::default()
+        }
+    }
+}
+
+/// Sends the reason of the failure to the client.
+async fn send_startup_error(mut wire: Wire, stop: Stop) -> Result<Started, Stop> {
+    if let Stop::Fatal(error) | Stop::Statement(error) = &stop {
+        put_error(&mut wire.out, "FATAL", error);
+        wire.close().await?;
+        wire.linger().await;
+    }
+    Err(stop)
+}
+
+/// Answers an SSLRequest and performs the TLS handshake.
+async fn encrypt(tls: &ServerTls, mut wire: Wire) -> Result<Wire, (Option<Wire>, Stop)> {
+    if let Err(stop) = wire.is_drained() {
+        return Err((Some(wire), stop));
+    }
+    wire.out.push(b'S');
+    if let Err(stop) = wire.flush().await {
+        return Err((None, stop));
+    }
+    match tls.acceptor.accept(wire.into_stream()).await {
+        Ok(stream) => Ok(Wire::new(Box::new(stream))),
+        Err(error) => Err((None, Stop::Gone(error))),
+    }
+}
+
+/// Processes the startup message, authenticates the client and opens the
+/// session.
+async fn establish(
+    server: &Arc<Server>,
+    dispatch: &Arc<Dispatch>,
+    wire: &mut Wire,
+    packet: &[u8],
+    introduction: &Introduction,
+) -> Result<(Session, OwnedSemaphorePermit, bool), Stop> {
+    let parameters = Parameters::decode(packet)?;
+    let long_keys = parameters.negotiate(wire)?;
+    if server.sessions.available_permits() == 0 {
+        return Err(Stop::Fatal(too_many_clients()));
+    }
+    let catalog = dispatch.catalog();
+    let user = authenticate(server, &catalog, wire, &parameters.user, introduction).await?;
+    let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
+    wire.put(&Authentication::Ok)?;
+    let mut session = Session::open_with(
+        dispatch.clone(),
+        user,
+        &parameters.database,
+        &parameters.settings,
+        true,
+    )?;
+    let limits = &server.limits;
+    session.set_server_value("max_connections", &limits.sessions.to_string());
+    let wait_limits = limits.authentication.as_millis();
+    session.set_server_value("authentication_timeout", &wait_limits.to_string());
+    Ok((session, permit, long_keys))
+}
+
+/// Reserves a session. The last ones are for administrators, so that they can
+/// still connect when all others are in use.
+pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Error> {
+    let permit = server.sessions.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| too_many_clients())?;
+    if server.sessions.available_permits() < RESERVED_SESSIONS && !rights::is_admin(user) {
+        return Err(Error::new(
+            SqlState::TOO_MANY_CONNECTIONS,
+            "remaining connection slots are reserved for non-replication superuser connections",
+        ));
+    }
+    Ok(permit)
+}
+
+impl Connection {
+    /// Sends the settings, the cancel key and ReadyForQuery.
+    async fn greet(&mut self) -> Result<(), Stop> {
+        self.put_reports();
+        let key = BackendKeyData::new(
+            self.registration.process,
+            SecretKey::Bytes(Bytes::copy_from_slice(&self.registration.secret)),
+        );
+        self.wire.put(&key)?;
+        self.ready().await
+    }
+}
+
+impl Parameters {
+    fn decode(packet: &[u8]) -> Result<Parameters, Stop> {
+        let mut reader = Reader::new(packet);
+        let mut parameters = Parameters {
+            version: reader.i32()? as u32,
+            ..Parameters::default()
+        };
+        let (major, minor) = (parameters.version >> 16, parameters.version & 0xffff);
+        if major != 3 {
+            return Err(Stop::Fatal(Error::unsupported(format_args!(
+                "frontend protocol {major}.{minor}"
+            ))));
+        }
+        let layout =
+            || protocol_fatal("invalid startup packet layout: expected terminator as last byte");
+        loop {
+            let name = reader.string().map_err(|_| layout())?;
+            if name.is_empty() {
+                break;
+            }
+            let value = reader.string().map_err(|_| layout())?;
+            parameters.take(name, value)?;
+        }
+        if !reader.is_empty() {
+            return Err(layout());
+        }
+        if parameters.user.is_empty() {
+            return Err(Stop::Fatal(Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                "no PostgreSQL user name specified in startup packet",
+            )));
+        }
+        if parameters.database.is_empty() {
+            parameters.database.clone_from(&parameters.user);
+        }
+        Ok(parameters)
+    }
+
+    fn take(&mut self, name: &str, value: &str) -> Result<(), Stop> {
+        match name {
+            "user" => self.user = value.to_owned(),
+            "database" => self.database = value.to_owned(),
+            "options" => self.settings.extend(options(value)?),
+            "replication" => replication(value)?,
+            _ if name.starts_with("_pq_.") => self.unknown.push(name.to_owned()),
+            _ => self.settings.push((name.to_owned(), value.to_owned())),
+        }
+        Ok(())
+    }
+
+    /// Sends NegotiateProtocolVersion if the version or an option is not
+    /// supported. Returns whether the version has long cancel keys.
+    fn negotiate(&self, wire: &mut Wire) -> Result<bool, Stop> {
+        let spoken = match self.version {
+            VERSION_3_0 => VERSION_3_0,
+            VERSION_3_2.. => VERSION_3_2,
+            _ => VERSION_3_0,
+        };
+        if spoken != self.version || !self.unknown.is_empty() {
+            let unknown = self.unknown.clone();
+            wire.put(&NegotiateProtocolVersion::new(spoken as i32, unknown))?;
+        }
+        Ok(spoken == VERSION_3_2)
+    }
+}
+
+/// Fails for replication connections, and for invalid values of the parameter
+/// `replication`.
+fn replication(value: &str) -> Result<(), Stop> {
+    Err(Stop::Fatal(match value {
+        "false" | "off" | "no" | "0" => return Ok(()),
+        "true" | "on" | "yes" | "1" | "database" => Error::unsupported("replication"),
+        other => Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("invalid value for parameter \"replication\": \"{other}\""),
+        )
+        .hint("Valid values are: \"false\", 0, \"true\", 1, \"database\"."),
+    }))
+}
+
+/// Parses the parameter `options` like a command line: `-c name=value`,
+/// `-cname=value` or `--name=value`. Spaces in values are escaped by a
+/// backslash.
+fn options(text: &str) -> Result<Vec<(String, String)>, Stop> {
+    let mut words = words(text).into_iter();
+    let mut settings = Vec::new();
+    while let Some(word) = words.next() {
+        let setting = if word == "-c" {
+            words.next()
+        } else {
+            let rest = word.strip_prefix("--").or_else(|| word.strip_prefix("-c"));
+            rest.map(str::to_owned)
+        };
+        let setting = setting
+            .as_deref()
+            .and_then(|setting| setting.split_once('='));
+        let Some((name, value)) = setting else {
+            return Err(Stop::Fatal(Error::new(
+                SqlState::SYNTAX_ERROR,
+                format!("invalid command-line argument for server process: {word}"),
+            )));
+        };
+        // As on PostgreSQL's command line, names may have dashes instead of
+        // underscores.
+        settings.push((name.replace('-', "_"), value.to_owned()));
+    }
+    Ok(settings)
+}
+
+fn words(text: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            blank if blank.is_ascii_whitespace() => words.extend(word.take()),
+            '\\' => word.get_or_insert_default().extend(characters.next()),
+            other => word.get_or_insert_default().push(other),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decode(body: &[u8]) -> Result<Parameters, String> {
+        Parameters::decode(&[&VERSION_3_0.to_be_bytes(), body].concat()).map_err(|stop| {
+            let (Stop::Fatal(error) | Stop::Statement(error)) = stop else {
+                panic!("nobody left");
+            };
+            error.state().to_string()
+        })
+    }
+
+    #[test]
+    fn startup_packets() {
+        let parameters = decode(
+            b"user\0ann\0application_name\0x\0options\0-c a=b --work-mem=1\\ 2 -cc=d\0_pq_.x\0\0\0",
+        )
+        .unwrap();
+        assert_eq!(parameters.database, "ann");
+        assert_eq!(parameters.unknown, ["_pq_.x"]);
+        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(
+            parameters.settings,
+            [
+                pair("application_name", "x"),
+                pair("a", "b"),
+                pair("work_mem", "1 2"),
+                pair("c", "d")
+            ]
+        );
+        for (body, state) in [
+            (&b"\0"[..], "28000"),
+            (b"user\0ann", "08P01"),
+            (b"user\0ann\0", "08P01"),
+            (b"user\0ann\0\0x", "08P01"),
+            (b"user\0ann\0replication\0database\0\0", "0A000"),
+            (b"user\0ann\0options\0-x\0\0", "42601"),
+        ] {
+            assert_eq!(decode(body).unwrap_err(), state, "{body:?}");
+        }
+    }
+}

@@ -1,0 +1,699 @@
+//! The replicated log, based on openraft, which only this crate uses.
+//!
+//! [`Log::propose`] adds a [`Command`] to the log and returns when this node
+//! has applied it. [`Log::state`] is the replicated state on this node.
+//! Deliverers watch [`Log::applied`] and read entries with [`Log::entries`].
+//! Each proposal is one entry; the sequencer combines transactions into
+//! batches. Several proposals may be in progress at the same time.
+//!
+//! Entries remain readable until [`Log::compact`] raises the floor. The floor
+//! itself is set by a log entry, so that all nodes delete the same entries.
+//!
+//! The state machine uses no endpoint, clock or random numbers, and never plans or runs a
+//! statement.
+
+pub mod command;
+
+mod apply;
+mod budget;
+mod codec;
+mod contact;
+mod disk_space;
+mod election;
+mod leadership;
+mod membership;
+mod network;
+mod pieces;
+mod presence;
+mod raft;
+mod recovery;
+mod rollback;
+mod sender;
+mod snapshot;
+mod start;
+mod state_machine;
+mod store;
+mod tenure;
+mod witness;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use apply::{LoggedReceipt, Opening, Signals, State, preview};
+pub use budget::encoded_size;
+use futures::FutureExt;
+pub use leadership::Leadership;
+pub use network::{Call, PendingAnswer, Transport, no_transport};
+use openraft::error::{ClientWriteError, RaftError};
+use openraft::{BasicNode, Raft};
+pub use presence::Isolation;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::{Instant, Runtime, TaskSet};
+use pyql_types::id::{Boot, ClusterId, Index, NodeId, Term, TransactionId};
+use pyql_types::piece::Pieces;
+use pyql_types::receipt::Relayed;
+pub use recovery::StoppedLog;
+pub use start::LogConfig;
+use tokio::sync::watch;
+
+use self::budget::Budget;
+use self::command::{Answer, Command, PieceList};
+use self::contact::Contacts;
+use self::disk_space::CHECK_INTERVAL;
+use self::election::Hearing;
+use self::leadership::watch_leadership;
+use self::network::Network;
+use self::pieces::LogPieces;
+use self::presence::Presence;
+use self::raft::{Group, Proposal};
+use self::start::{identify, raft_config};
+use self::state_machine::StateMachine;
+use self::store::{Identity, Store};
+use self::tenure::Tenure;
+use self::witness::Witness;
+
+/// The maximum size of a command: far more than a sequencer puts into one
+/// entry, but small enough for the memory of all nodes.
+const MAX_COMMAND_BYTES: usize = 8 << 20;
+
+/// The time limit for a single voter to become leader after its start.
+const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
+
+/// The time limit for the log's tasks to end at shutdown.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
+
+/// The replicated log on this node. Clones share everything but the sequencer
+/// on whose behalf they propose.
+#[derive(Clone)]
+pub struct Log {
+    runtime: Runtime,
+    identity: Identity,
+    boot: Boot,
+    raft: Raft<Group>,
+    machine: StateMachine,
+    found_end: Index,
+    leadership: watch::Receiver<Leadership>,
+    hearing: Arc<Hearing>,
+    contacts: Arc<Contacts>,
+    witness: Arc<Witness>,
+    presence: Arc<Presence>,
+    /// Held from the check of a command until it is applied, so that the next check counts it.
+    budget: Arc<tokio::sync::Mutex<Budget>>,
+    /// The term of the sequencer that proposes through this object.
+    tenure: Option<Arc<Tenure>>,
+    tasks: TaskSet,
+}
+
+/// Another node, as the leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Follower {
+    /// The number of log entries that it lacks, if it has told.
+    pub behind: Option<u64>,
+    pub answered: Option<Instant>,
+}
+
+/// The result of a proposal that is committed and applied on this node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Proposed {
+    pub index: Index,
+    pub term: Term,
+    pub answer: Answer,
+}
+
+/// A committed entry, for deliverers.
+#[derive(Clone, Debug)]
+pub struct LogEntry {
+    pub index: Index,
+    pub term: Term,
+    /// `None` for entries of Raft itself.
+    pub command: Option<Arc<Command>>,
+    /// When a sequencer proposed it, by its clock, in microseconds since 1970. Earlier
+    /// versions do not tell.
+    pub time: Option<i64>,
+    /// The transactions of the entry that have no effect: repetitions, refused
+    /// ones and, as far as known when the entry was read, voided ones.
+    pub skip: Vec<TransactionId>,
+    /// Whether the entry is a schema change that was reverted.
+    pub reverted: bool,
+}
+
+impl Log {
+    /// Opens a node's log and joins the Raft group. With `single_voter_init`
+    /// this node is the leader when the function returns, unless there are other
+    /// voters. Fails with XX001 if the log lacks entries that replicas have applied.
+    pub async fn open(config: LogConfig, runtime: Runtime) -> Result<Arc<Log>> {
+        let at_least = config.at_least;
+        if at_least > Index(0) && !store::exists(&runtime.disk(), &config.directory) {
+            return Err(lost_entries(&config.directory, at_least, None));
+        }
+        let fresh = runtime.random_uuid();
+        let (node, group, init) = (config.node.0, config.group, config.single_voter_init);
+        let identity = move |stored| identify(stored, node, group, init.then_some(fresh));
+        let (store, identity) = Store::open(&runtime, &config.directory, identity)
+            .await
+            .map_err(|error| unreadable(&config.directory, &error))?;
+        if at_least > Index(0) && store.end() <= at_least.0 {
+            return Err(lost_entries(&config.directory, at_least, Some(store.end())));
+        }
+        let found_end = Index(store.end().saturating_sub(1));
+        let machine = StateMachine::load(&runtime, &store)
+            .await
+            .map_err(|error| unreadable(&config.directory, &error))?;
+        let boot = Boot(runtime.random_u64());
+        let witness = Witness::load(&store, boot).await.map_err(fatal)?;
+        let (leaders, leadership) = watch::channel(Leadership::default());
+        let network = Network {
+            identity,
+            hearing: Hearing::new(&runtime, leadership.clone()),
+            transport: config.transport.clone(),
+            boots: Arc::default(),
+            witness: witness.clone(),
+            contacts: Arc::default(),
+            tasks: TaskSet::new(&runtime),
+        };
+        let (contacts, tasks) = (network.contacts.clone(), network.tasks.clone());
+        let settings = Arc::new(raft_config(identity)?);
+        let raft = Raft::new(
+            identity.node,
+            settings,
+            network.clone(),
+            store,
+            machine.clone(),
+        )
+        .await
+        .map_err(fatal)?;
+        machine.set_running();
+        watch_leadership(&raft, leaders, &tasks);
+        let log = Arc::new(Log {
+            boot,
+            witness,
+            hearing: network.hearing.clone(),
+            runtime,
+            identity,
+            raft,
+            machine,
+            found_end,
+            leadership,
+            contacts,
+            presence: Arc::default(),
+            budget: Arc::default(),
+            tenure: None,
+            tasks,
+        });
+        log.watch_floor();
+        log.watch_room();
+        log.keep_witness();
+        log.watch_presence(network.clone());
+        log.watch_elections(network);
+        if init {
+            log.lead_alone(&config).await?;
+        }
+        Ok(log)
+    }
+
+    /// Whether a directory has a log.
+    pub fn exists(runtime: &Runtime, directory: &Path) -> bool {
+        store::exists(&runtime.disk(), directory)
+    }
+
+    pub fn node(&self) -> NodeId {
+        NodeId(self.identity.node)
+    }
+
+    /// The random number that identifies this start of the node.
+    pub fn boot(&self) -> Boot {
+        self.boot
+    }
+
+    pub fn group(&self) -> uuid::Uuid {
+        self.identity.group
+    }
+
+    /// Adds a command to the log and waits until this node has applied it.
+    ///
+    /// After an error of kind `Unavailable` the command has no effect; after
+    /// `OutcomeUnknown` (08007) it may still take effect. A command that is too
+    /// large fails with 54000, and one for which the disk has no space with
+    /// 53100, both without effect. A refusal is not an error here: see
+    /// [`Answer`]. Dropping the future does not cancel the proposal.
+    pub async fn propose(&self, command: Command) -> Result<Proposed> {
+        self.propose_for(command, None).await
+    }
+
+    /// Like [`Log::propose`], with a receipt for the request unless the command is refused.
+    pub async fn propose_for(
+        &self,
+        command: Command,
+        request: Option<Relayed>,
+    ) -> Result<Proposed> {
+        self.check_tenure()?;
+        let time = Some(self.runtime.unix_micros());
+        let proposal = Proposal::new(command, self.opening(), request, time);
+        let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
+        if proposal.size() > MAX_COMMAND_BYTES {
+            return Err(Error::new(
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
+            ));
+        }
+        let mut budget = None;
+        if Budget::concerns(&proposal.command) {
+            let budget = budget.insert(self.budget.lock().await);
+            self.check_tenure()?;
+            budget.check(&self.state().catalog, &proposal.command, proposal.size())?;
+        }
+        if proposal.command.brings_data() {
+            self.check_other_disks()?;
+            self.machine.store().room().take(proposal.size())?;
+        }
+        let appended = proposal.appended.clone();
+        let written = tokio::select! {
+            biased;
+            written = self.raft.client_write(proposal) => written,
+            reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
+        };
+        match written.inspect_err(|_| self.end_tenure()) {
+            Ok(done) => Ok(Proposed {
+                index: Index(done.log_id.index),
+                term: Term(done.log_id.leader_id.term),
+                answer: done.data,
+            }),
+            // Other nodes may have received an entry that was appended here,
+            // even if this node has removed it again.
+            Err(error) if appended.get() => Err(outcome_unknown(&client_message(&error))),
+            Err(error) => Err(Error::unavailable(client_message(&error))),
+        }
+    }
+
+    /// The replicated state of this node.
+    pub fn state(&self) -> Arc<State> {
+        self.machine.state()
+    }
+
+    /// Passes the replicated state of this node to `read`. Unlike
+    /// [`Log::state`], this changes no counter that all threads share.
+    pub fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        self.machine.with_state(read)
+    }
+
+    /// The receipt of the transaction with a client's request id, if it is remembered.
+    pub fn client_receipt(&self, cluster: ClusterId, request: u128) -> Option<LoggedReceipt> {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::Receipt.is_off() {
+            return None;
+        }
+        self.machine
+            .with_receipts(|it| it.of_client(cluster, request))
+    }
+
+    /// Passes the advisory locks and recent notifications of a data cluster to `read`.
+    pub fn with_signals<T>(&self, cluster: ClusterId, read: impl FnOnce(&Signals) -> T) -> T {
+        self.machine
+            .with_receipts(|it| it.with_signals(cluster, read))
+    }
+
+    /// The last receipt of a relayed session. Fails with 08007 if there may have been one
+    /// after the entry `since` that is not remembered.
+    pub fn session_receipt(&self, session: u64, since: Index) -> Result<Option<LoggedReceipt>> {
+        self.machine
+            .with_receipts(|it| it.of_session(session, since))
+            .ok_or_else(|| outcome_unknown("the log does not remember the request"))
+    }
+
+    /// Whether every request for which the catalog was changed after an entry has a receipt.
+    pub fn has_catalog_receipts_after(&self, since: Index) -> bool {
+        self.machine
+            .with_receipts(|it| it.cover_catalog_after(since))
+    }
+
+    /// The index of the last entry applied here, as it changes. The state is
+    /// published before the index.
+    pub fn applied(&self) -> watch::Receiver<Index> {
+        self.machine.applied()
+    }
+
+    /// The last entry that was there when the log was opened, or when this node was
+    /// elected. Replicas cannot have applied later ones by then.
+    pub fn found_end(&self) -> Index {
+        self.found_end
+    }
+
+    /// The index of the first entry that can be read.
+    pub fn first_index(&self) -> Index {
+        Index(self.machine.store().first())
+    }
+
+    /// The last index after which the entries take at most this many bytes. It is 0 unless the last
+    /// `entries` take more, since only these are looked at.
+    pub async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<Index> {
+        let found = self.machine.store().bytes_after(bytes, entries).await;
+        found.map(Index).map_err(fatal)
+    }
+
+    /// The size in bytes of the readable entries up to `to`.
+    pub async fn size_up_to(&self, to: Index) -> Result<u64> {
+        let store = self.machine.store();
+        store.size_up_to(to.0).await.map_err(fatal)
+    }
+
+    /// Reads applied entries from `from` on, in order and without gaps: up to
+    /// about `limit` bytes, but at least one if there is one. Fails with 55000
+    /// if the log no longer contains `from`.
+    pub async fn entries(&self, from: Index, limit: usize) -> Result<Vec<LogEntry>> {
+        let applied = self.state().applied;
+        if from > applied {
+            return Ok(Vec::new());
+        }
+        let store = self.machine.store();
+        if from.0 < store.first() {
+            return Err(compacted(from));
+        }
+        let read = store.entries(from.0, applied.0, limit).await;
+        let entries = match read {
+            Ok(entries) => entries,
+            // The floor may have passed `from` in the meantime.
+            Err(_) if from.0 < store.first() => return Err(compacted(from)),
+            Err(error) => return Err(fatal(error)),
+        };
+        let skipped = self.machine.skipped(&entries);
+        let delivered = entries.iter().zip(skipped);
+        let delivered = delivered.map(|(entry, (skip, reverted))| LogEntry {
+            index: Index(entry.log_id.index),
+            term: Term(entry.log_id.leader_id.term),
+            command: state_machine::command(entry).cloned(),
+            time: state_machine::time(entry),
+            skip,
+            reverted,
+        });
+        Ok(delivered.collect())
+    }
+
+    /// The index of the last entry that this node has appended, committed or
+    /// not.
+    pub fn appended(&self) -> watch::Receiver<u64> {
+        self.machine.store().appended()
+    }
+
+    /// Entries after the applied ones that are in memory, up to about `limit`
+    /// bytes. They will probably be committed, but may still be replaced, and
+    /// some of their transactions may turn out to have no effect.
+    pub fn unapplied_entries(&self, limit: usize) -> Vec<LogEntry> {
+        let applied = self.state().applied;
+        let recent = self.machine.store().recent(applied.0 + 1, limit);
+        let expected = |entry: raft::Entry| LogEntry {
+            index: Index(entry.log_id.index),
+            term: Term(entry.log_id.leader_id.term),
+            command: state_machine::command(&entry).cloned(),
+            time: state_machine::time(&entry),
+            skip: Vec::new(),
+            reverted: false,
+        };
+        recent.into_iter().map(expected).collect()
+    }
+
+    /// The pieces that apply before the writes of an entry.
+    pub fn pieces(&self, pieced: Option<&PieceList>) -> Option<Arc<dyn Pieces>> {
+        let pieced = pieced?;
+        Some(LogPieces::of(self.machine.store(), pieced))
+    }
+
+    /// The leader, as far as this node knows.
+    pub fn leadership(&self) -> Leadership {
+        *self.leadership.borrow()
+    }
+
+    /// The leader and term, as they change.
+    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.clone()
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.leadership().leads
+    }
+
+    pub fn leader(&self) -> Option<NodeId> {
+        self.leadership().leader
+    }
+
+    pub fn term(&self) -> Term {
+        self.leadership().term
+    }
+
+    /// The voters and their addresses.
+    pub fn voters(&self) -> BTreeMap<NodeId, String> {
+        voters(&self.raft)
+    }
+
+    /// The nodes to which this one sends the log; none unless it leads.
+    pub fn followers(&self) -> BTreeMap<NodeId, Follower> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let end = metrics.last_log_index.unwrap_or_default();
+        let follower = |(id, reached): (&u64, &Option<openraft::LogId<u64>>)| {
+            let follower = Follower {
+                behind: reached.map(|reached| end.saturating_sub(reached.index)),
+                answered: self.contacts.last_answer(*id),
+            };
+            (NodeId(*id), follower)
+        };
+        let replication = metrics.replication.iter().flatten().map(follower);
+        let own = self.node();
+        replication.filter(|(id, _)| *id != own).collect()
+    }
+
+    /// Handles a call from another node, received through its [`Transport`].
+    pub async fn receive(&self, body: &[u8]) -> Option<Vec<u8>> {
+        let own = (self.identity, self.boot);
+        network::receive(&self.raft, own, &self.hearing, &self.witness, body).await
+    }
+
+    /// Lets all nodes delete the entries up to `floor`, or fewer if open
+    /// transactions have pieces there. Returns when this node has deleted them.
+    pub async fn compact(&self, floor: Index) -> Result<()> {
+        if floor <= self.state().floor {
+            return Ok(());
+        }
+        self.propose(Command::Floor(floor)).await?.answer.check()?;
+        self.forget(self.state().floor).await
+    }
+
+    /// Waits until the log cannot continue and returns the reason. The node
+    /// must then stop. Never returns while the log works.
+    pub async fn failed(&self) -> Error {
+        // These close when openraft ends. Its other metrics change with every entry.
+        let mut rare = self.raft.server_metrics();
+        while rare.changed().await.is_ok() {}
+        let reason = self.raft.metrics().borrow().running_state.clone().err();
+        match reason {
+            Some(reason) => fatal(format!("the log has failed: {reason}")),
+            None => fatal("the log has ended"),
+        }
+    }
+
+    /// Stops the log on this node. The outcome of unanswered proposals is
+    /// unknown.
+    pub async fn shutdown(&self) {
+        self.tasks.shutdown(SHUTDOWN_LIMIT).await;
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(%error, "the log did not shut down properly");
+        }
+        self.machine.store().close().await;
+    }
+
+    /// Forms a new group of this node alone if there is none. Ensures that the
+    /// only voter leads.
+    async fn lead_alone(&self, config: &LogConfig) -> Result<()> {
+        let initialized = self.raft.is_initialized().await.map_err(fatal)?;
+        if !initialized {
+            let alone = BTreeMap::from([(config.node, config.address.clone())]);
+            self.form(&alone).await?;
+        }
+        if self.voters().keys().any(|it| *it != config.node) {
+            return Ok(());
+        }
+        // No other node can lead, so there is no reason to wait for the
+        // election time-out.
+        self.raft.trigger().elect().await.map_err(fatal)?;
+        let mut leadership = self.watch_leadership();
+        let leads = leadership.wait_for(|leadership| leadership.leads);
+        match self.runtime.timeout(FIRST_LEAD_LIMIT, leads).await {
+            Ok(Ok(_)) => {}
+            _ => {
+                return Err(Error::unavailable(
+                    "the only node did not become the leader",
+                ));
+            }
+        }
+        self.prove_leadership().await.map(|_| ())
+    }
+
+    fn watch_elections(&self, network: Network) {
+        let log = self.clone();
+        let others = move || {
+            let mut voters = log.voters();
+            voters
+                .remove(&log.node())
+                .filter(|_| !log.is_rolled_back())?;
+            let others = voters.into_iter().map(|(id, address)| {
+                let other = (!log.is_quiet(id)).then(|| network.connection(id.0, address));
+                async move { other?.pulse().await }.boxed()
+            });
+            Some(others.collect())
+        };
+        election::watch(self.raft.clone(), self.hearing.clone(), others, &self.tasks);
+    }
+
+    /// Deletes entries on this node when the replicated floor has passed them.
+    fn watch_floor(self: &Arc<Log>) {
+        let log = Arc::downgrade(self);
+        let token = self.tasks.token().clone();
+        let mut deletable = self.machine.deletable();
+        self.tasks.spawn("log-floor", async move {
+            loop {
+                let changed = async { deletable.changed().await.is_ok() };
+                let goes_on = tokio::select! {
+                    biased;
+                    () = token.cancelled() => false,
+                    changed = changed => changed,
+                };
+                let Some(log) = log.upgrade().filter(|_| goes_on) else {
+                    return;
+                };
+                let floor = log.state().floor;
+                if log.first_index() > floor {
+                    continue;
+                }
+                tokio::select! {
+                    biased;
+                    () = token.cancelled() => return,
+                    forgotten = log.forget(floor) => {
+                        if let Err(error) = forgotten {
+                            tracing::warn!(%error, "the log could not be compacted");
+                        }
+                    }
+                }
+            }
+        });
+    }
+
+    /// Fails with 53100 while writes are refused because the disk is full.
+    pub fn check_disk_space(&self) -> Result<()> {
+        self.machine.store().room().check()
+    }
+
+    /// The free and the total bytes of the log's disk, if they are known.
+    pub fn disk_bytes(&self) -> Option<[u64; 2]> {
+        self.machine.store().room().bytes()
+    }
+
+    /// Checks the free disk space at intervals.
+    fn watch_room(&self) {
+        let (runtime, room) = (self.runtime.clone(), self.machine.store().room().clone());
+        let token = self.tasks.token().clone();
+        let hearing = self.hearing.clone();
+        self.tasks.spawn("log-room", async move {
+            loop {
+                hearing.set_full_disk(room.check().is_err());
+                tokio::select! {
+                    biased;
+                    () = token.cancelled() => return,
+                    () = runtime.sleep(CHECK_INTERVAL) => room.check_disk(),
+                }
+            }
+        });
+    }
+
+    async fn forget(&self, floor: Index) -> Result<()> {
+        let mut metrics = self.raft.metrics();
+        let covered = |metrics: &openraft::RaftMetrics<u64, BasicNode>| {
+            metrics.snapshot.is_some_and(|id| id.index >= floor.0)
+        };
+        let snapshot_is_there = covered(&metrics.borrow());
+        if !snapshot_is_there {
+            self.raft.trigger().snapshot().await.map_err(fatal)?;
+            let built = metrics.wait_for(covered).await;
+            built.map_err(|_| Error::unavailable("the log is shut down"))?;
+        }
+        let purge = self.raft.trigger().purge_log(floor.0).await;
+        purge.map_err(fatal)?;
+        let store = self.machine.store();
+        store.forget_before(floor.0 + 1).await.map_err(fatal)
+    }
+}
+
+fn voters(raft: &Raft<Group>) -> BTreeMap<NodeId, String> {
+    let metrics = raft.metrics();
+    let membership = metrics.borrow().membership_config.clone();
+    let address = |id: u64| {
+        let node = membership.membership().get_node(&id);
+        node.map(|it| it.addr.clone())
+    };
+    let voters = membership.voter_ids();
+    voters
+        .map(|id| (NodeId(id), address(id).unwrap_or_default()))
+        .collect()
+}
+
+/// The message for the client whose proposal failed.
+fn client_message(error: &RaftError<u64, ClientWriteError<u64, BasicNode>>) -> String {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
+            match forward.leader_id {
+                Some(leader) => format!("this node is not the leader, node {leader} is"),
+                None => "no leader is known".to_owned(),
+            }
+        }
+        other => other.to_string(),
+    }
+}
+
+fn outcome_unknown(reason: &str) -> Error {
+    Error::new(
+        SqlState::OUTCOME_UNKNOWN,
+        format!("the outcome is unknown: {reason}"),
+    )
+}
+
+fn compacted(from: Index) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("the log no longer contains entry {from}"),
+    )
+}
+
+/// The error if the log has fewer entries than the replicas have applied. The
+/// operator must decide before anything is written. `end` is the index after
+/// the last entry; `None` means that there is no log.
+fn lost_entries(directory: &Path, at_least: Index, end: Option<u64>) -> Error {
+    let place = directory.display();
+    let what = match end {
+        None => format!("there is no log in {place}"),
+        Some(end) => format!("the log in {place} ends before entry {end}"),
+    };
+    let message = format!(
+        "{what}, but replicas beside it have applied entry {at_least}: entries that were \
+         acknowledged are lost. Put the log back, or move the replicas' files away to go on without \
+         them. Nothing was changed"
+    );
+    Error::new(SqlState::DATA_CORRUPTED, message)
+}
+
+/// The error if the log cannot be opened, with what an operator can do if it is
+/// damaged.
+fn unreadable(directory: &Path, error: &str) -> Error {
+    let place = directory.display();
+    fatal(format!(
+        "{error}. If a file in {place} is damaged, restore the directory from a backup; without one, \
+         move it and the files of the replicas away to start with an empty database"
+    ))
+}
+
+/// The error if the log cannot continue.
+fn fatal(error: impl std::fmt::Display) -> Error {
+    Error::new(SqlState::IO_ERROR, error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

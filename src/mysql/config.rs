@@ -1,0 +1,202 @@
+//! The address of a database, and what the connections of one program to it share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::tls::client::Verification;
+use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
+use tokio::sync::RwLock;
+
+/// The time without traffic after which TCP checks a connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+
+/// The largest message of the protocol. The server sends rows beyond its own limit.
+const PACKET_BYTES_MAX: usize = 1 << 30;
+
+/// The parameters of a URL that the driver reads.
+const OF_DRIVER: &[&str] = &[
+    "built_in_roots",
+    "compression",
+    "enable_cleartext_plugin",
+    "require_ssl",
+    "secure_auth",
+    "socket",
+    "stmt_cache_size",
+    "tcp_nodelay",
+    "verify_ca",
+    "verify_identity",
+];
+
+/// The server's errors for a refused login, and for a connection that needs TLS.
+const NOT_ADMITTED: [u16; 2] = [1045, 3159];
+
+/// The host for which `verify-ca` asks. The driver skips the check of the name only if the message
+/// of rustls has this word, and that message quotes the host. The issuer is checked before.
+const ANY_HOST: &str = "NotValidForName";
+
+/// The address of a database, with user and password.
+#[derive(Clone)]
+pub struct Config {
+    pub(super) options: Opts,
+    tls: ClientTls,
+    pub(super) shared: Arc<Shared>,
+}
+
+/// What the sessions of this program know about each other.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The session that wrote last. The server may not know yet that its connection is lost.
+    pub(super) writer: Mutex<Option<SessionName>>,
+    /// The sessions that have snapshots, and with them locks on the definitions of tables.
+    pub(super) snapshots: Mutex<BTreeSet<SessionName>>,
+    /// Shared while a snapshot is opened, and exclusive while tables are changed.
+    pub(super) tables: RwLock<()>,
+    /// Whether the log already says that triggers cannot be created.
+    pub(super) has_warned_of_triggers: AtomicBool,
+    /// Whether the server had no TLS at the last attempt. The driver learns that only by giving up
+    /// a connection, which the server logs and counts against the host.
+    lacks_tls: AtomicBool,
+}
+
+/// A random name of a session, which holds a lock of this name. The server's own numbers
+/// are used again after a restart.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SessionName(pub(super) u64);
+
+impl Config {
+    /// Parses `mysql://user:password@host:3306/name`, or the same with `mariadb:`. Fails with
+    /// 22023, in a message without the address.
+    pub fn parse(url: &str) -> Result<Config> {
+        let (mut parameters, url) = TlsParameters::split(url, OF_DRIVER)?;
+        let url = format!("mysql:{}", url.split_once(':').unwrap_or_default().1);
+        let options = Opts::from_url(&url)
+            .ok()
+            .filter(|it| it.db_name().is_some_and(|name| !name.is_empty()));
+        let message = "the address of the database must be mysql://user:password@host:3306/name";
+        let options =
+            options.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, message))?;
+        if let Some(asked) = options.ssl_opts() {
+            if parameters.mode.is_some() {
+                let message = "the address of the database has both sslmode and require_ssl";
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            let mode = match (asked.accept_invalid_certs(), asked.skip_domain_validation()) {
+                (true, _) => "require",
+                (false, true) => "verify-ca",
+                (false, false) => "verify-full",
+            };
+            parameters.mode = Some(mode.to_owned());
+            if mode == "verify-full" && !asked.disable_built_in_roots() {
+                parameters.roots.get_or_insert("system".to_owned());
+            }
+        }
+        let mut tls = parameters.resolve(None)?;
+        if options.socket().is_some() {
+            // The driver has no TLS on a Unix socket.
+            tls.encryption = Encryption::Disabled;
+        }
+        let options = OptsBuilder::from_opts(options)
+            .ssl_opts(None::<SslOpts>)
+            .prefer_socket(false)
+            .max_allowed_packet(Some(PACKET_BYTES_MAX))
+            .tcp_keepalive(Some(KEEP_ALIVE))
+            .client_found_rows(true);
+        Ok(Config {
+            options: options.into(),
+            tls,
+            shared: Arc::default(),
+        })
+    }
+
+    /// Opens a connection. With `allow` and `prefer`, a second attempt goes the other way if the
+    /// server has refused the first.
+    pub(super) async fn connect(&self) -> mysql_async::Result<Conn> {
+        let plain = || Conn::new(self.options.clone());
+        let lacks_tls = self.shared.lacks_tls.load(Ordering::Relaxed);
+        match self.tls.encryption {
+            Encryption::Disabled => plain().await,
+            Encryption::Required => self.connect_with_tls().await,
+            Encryption::Preferred if !lacks_tls => match self.connect_with_tls().await {
+                // A server that has answered the login has no objection to TLS.
+                Err(error) if error.is_fatal() => match plain().await {
+                    Err(second) if is_not_admitted(&second) && !is_without_tls(&error) => {
+                        Err(error)
+                    }
+                    connected => connected,
+                },
+                connected => connected,
+            },
+            Encryption::Preferred | Encryption::Allowed => match plain().await {
+                Err(error) if is_not_admitted(&error) => match self.connect_with_tls().await {
+                    Err(second) if is_without_tls(&second) => Err(error),
+                    connected => connected,
+                },
+                connected => connected,
+            },
+        }
+    }
+
+    async fn connect_with_tls(&self) -> mysql_async::Result<Conn> {
+        // The driver needs a default. This fails if another part of the process has chosen one.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut tls = match self.tls.verification.roots() {
+            None => SslOpts::default().with_danger_accept_invalid_certs(true),
+            Some(roots) => {
+                let roots = roots.read();
+                let roots = roots.map_err(|error| mysql_async::Error::Other(error.into()))?;
+                SslOpts::default()
+                    .with_disable_built_in_roots(true)
+                    .with_root_certs(roots.iter().map(|root| root.to_vec().into()).collect())
+            }
+        };
+        if let Verification::Issuer(_) = self.tls.verification {
+            tls = tls
+                .with_danger_skip_domain_validation(true)
+                .with_danger_tls_hostname_override(Some(ANY_HOST));
+        }
+        let options = OptsBuilder::from_opts(self.options.clone()).ssl_opts(tls);
+        let connected = Conn::new(options).await;
+        let lacks_tls = connected.as_ref().is_err_and(is_without_tls);
+        self.shared.lacks_tls.store(lacks_tls, Ordering::Relaxed);
+        connected
+    }
+
+    pub fn database(&self) -> &str {
+        self.options.db_name().unwrap_or_default()
+    }
+
+    /// The host and port, or the path of the socket.
+    pub fn address(&self) -> String {
+        match self.options.socket() {
+            Some(path) => path.to_owned(),
+            None => format!(
+                "{}:{}",
+                self.options.ip_or_hostname(),
+                self.options.tcp_port()
+            ),
+        }
+    }
+}
+
+fn is_without_tls(error: &mysql_async::Error) -> bool {
+    matches!(
+        error,
+        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)
+    )
+}
+
+fn is_not_admitted(error: &mysql_async::Error) -> bool {
+    matches!(error, mysql_async::Error::Server(found) if NOT_ADMITTED.contains(&found.code))
+}
+
+impl SessionName {
+    /// The name of its lock as a literal.
+    pub(super) fn lock(self) -> String {
+        format!("'pyql session {:016x}'", self.0)
+    }
+}

@@ -1,0 +1,52 @@
+//! The server's errors, by their numbers.
+
+use pyql_sqlite::StorageError;
+
+/// The server's errors for a lock that was not granted in time, and for a deadlock.
+pub(super) const LOCKED: [u16; 2] = [1205, 1213];
+
+/// The server's errors for a table, column or index that is missing or in the way, a value that
+/// does not fit, a violated constraint, and a trigger's signal. Every write was checked before,
+/// so another program has changed the tables.
+const TAMPERED: [u16; 21] = [
+    1017, 1048, 1051, 1054, 1060, 1061, 1062, 1072, 1091, 1146, 1176, 1264, 1265, 1292, 1364, 1366,
+    1406, 1644, 1932, 3819, 4025,
+];
+
+/// The server's errors for a missing privilege on a database or a table, and for a missing SUPER
+/// while the binary log is on.
+pub(super) const DENIED: [u16; 3] = [1044, 1142, 1419];
+
+/// Whether the server has sent an error with one of these numbers.
+pub(super) fn is_among(error: &StorageError, numbers: &[u16]) -> bool {
+    error_number(error).is_some_and(|number| numbers.contains(&number))
+}
+
+/// The number of an error that the server has sent.
+pub(super) fn error_number(error: &StorageError) -> Option<u16> {
+    let message = error.to_string();
+    message
+        .strip_suffix(')')?
+        .rsplit_once("(MySQL error ")?
+        .1
+        .parse()
+        .ok()
+}
+
+/// The server's message and error number, for operators and logs.
+pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
+    let found = match error {
+        mysql_async::Error::Server(found) => found,
+        mysql_async::Error::Io(error) => return StorageError::Failed(error.to_string()),
+        other => return StorageError::Failed(other.to_string()),
+    };
+    let message = format!("{} (MySQL error {})", found.message, found.code);
+    match found.code {
+        code if LOCKED.contains(&code) => StorageError::Locked {
+            message,
+            change: None,
+        },
+        code if TAMPERED.contains(&code) => StorageError::Tampered(message),
+        _ => StorageError::Failed(message),
+    }
+}

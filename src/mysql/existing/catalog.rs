@@ -1,0 +1,203 @@
+//! Reads `information_schema`.
+//!
+//! Its tables are combined here: for a join, MariaDB would open the tables of all databases.
+
+use pyql_db_server::connection::Result;
+use pyql_types::name::quote;
+
+use super::listed::{Catalog, Check, Field, Listed, Part};
+use super::printed;
+use crate::names::{OWN, folded};
+use crate::session::{Record, Session};
+
+const TABLES: &str = "SELECT table_name, table_type, engine, create_options, auto_increment, table_comment \
+    FROM information_schema.tables WHERE table_schema = database()";
+
+const COLUMNS: &str = "SELECT table_name, column_name, data_type, column_type, is_nullable, column_default, \
+    extra, generation_expression, collation_name, coalesce(character_maximum_length, numeric_precision), \
+    coalesce(datetime_precision, numeric_scale), column_comment \
+    FROM information_schema.columns WHERE table_schema = database() ORDER BY ordinal_position";
+
+const INDEXES: &str = "SELECT table_name, index_name, non_unique, index_type, column_name, sub_part, collation \
+    FROM information_schema.statistics WHERE table_schema = database() ORDER BY seq_in_index";
+
+const REFERENCES: &str = "SELECT table_name, constraint_name, column_name, \
+    if(referenced_table_schema = database(), referenced_table_name, NULL), referenced_column_name \
+    FROM information_schema.key_column_usage \
+    WHERE table_schema = database() AND referenced_table_name IS NOT NULL ORDER BY ordinal_position";
+
+const ACTIONS: &str = "SELECT table_name, constraint_name, delete_rule, update_rule \
+    FROM information_schema.referential_constraints WHERE constraint_schema = database()";
+
+const MARIADB_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, 'YES', level \
+    FROM information_schema.check_constraints WHERE constraint_schema = database() ORDER BY 2";
+
+const MYSQL_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, enforced, 'Table' \
+    FROM information_schema.check_constraints \
+    JOIN information_schema.table_constraints USING (constraint_schema, constraint_name) \
+    WHERE constraint_schema = database() AND constraint_type = 'CHECK' ORDER BY 2";
+
+const TRIGGERS: &str = "SELECT event_object_table, trigger_name \
+    FROM information_schema.triggers WHERE event_object_schema = database() ORDER BY 2";
+
+const PROGRAMS: [&str; 2] = [
+    "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = database() ORDER BY 2",
+    "SELECT 'event', event_name FROM information_schema.events WHERE event_schema = database() ORDER BY 2",
+];
+
+/// Adds a row of a query to the table that its first value names.
+type Add<'a> = &'a (dyn Fn(&mut Listed, &Record) + Sync);
+
+pub(super) async fn read(session: &mut Session) -> Result<Catalog> {
+    let is_mariadb = session.is_mariadb;
+    let tables = session.fetch(TABLES).await?;
+    let mut catalog = Catalog {
+        tables: tables
+            .iter()
+            .map(|row| (text(row, 0), table(row)))
+            .collect(),
+    };
+    let checks = if is_mariadb {
+        MARIADB_CHECKS
+    } else {
+        MYSQL_CHECKS
+    };
+    let parts: [(&str, Add<'_>); 6] = [
+        (COLUMNS, &|table, row| add_field(table, row, is_mariadb)),
+        (INDEXES, &add_index_part),
+        (REFERENCES, &add_reference_part),
+        (ACTIONS, &add_actions),
+        (checks, &|table, row| add_check(table, row, is_mariadb)),
+        (TRIGGERS, &|table, row| table.triggers.push(text(row, 1))),
+    ];
+    for (sql, add) in parts {
+        for row in session.fetch(sql).await? {
+            if let Some(table) = catalog.tables.get_mut(&text(&row, 0)) {
+                add(table, &row);
+            }
+        }
+    }
+    link(&mut catalog);
+    Ok(catalog)
+}
+
+/// A note for each procedure, function and event.
+pub(super) async fn programs(session: &mut Session) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for sql in PROGRAMS {
+        for row in session.fetch(sql).await? {
+            let (kind, name) = (text(&row, 0).to_lowercase(), text(&row, 1));
+            notes.push(format!("{kind} {name} is ignored: it stays in this database, and must no longer write to the tables"));
+        }
+    }
+    Ok(notes)
+}
+
+/// Empty for NULL.
+fn text(row: &Record, place: usize) -> String {
+    String::from_utf8_lossy(row.bytes(place).unwrap_or_default()).into_owned()
+}
+
+fn table(row: &Record) -> Listed {
+    Listed {
+        name: text(row, 0),
+        kind: text(row, 1).to_lowercase(),
+        engine: text(row, 2),
+        is_partitioned: text(row, 3).contains("partitioned"),
+        next_number: row.parsed(4).unwrap_or(1),
+        comment: text(row, 5),
+        ..Listed::default()
+    }
+}
+
+fn add_field(table: &mut Listed, row: &Record, is_mariadb: bool) {
+    let mut field = Field {
+        name: text(row, 1),
+        base: text(row, 2),
+        declared: text(row, 3),
+        is_nullable: row.text(4) == Some("YES"),
+        default: None,
+        extra: text(row, 6).to_lowercase(),
+        generated: Some(printed::expression(&text(row, 7), is_mariadb)).filter(|it| !it.is_empty()),
+        collation: text(row, 8),
+        size: row.parsed(9).unwrap_or_default(),
+        scale: row.parsed(10).unwrap_or_default(),
+        comment: text(row, 11),
+        is_linked: false,
+    };
+    field.default = row
+        .bytes(5)
+        .and_then(|_| printed::default(&text(row, 5), &field, is_mariadb));
+    if !(field.name.starts_with(OWN) && field.extra.contains("invisible")) {
+        table.fields.push(field);
+    }
+}
+
+fn add_index_part(table: &mut Listed, row: &Record) {
+    let key = table.keys.entry(text(row, 1)).or_default();
+    (key.is_unique, key.method) = (row.text(2) == Some("0"), text(row, 3));
+    key.parts.push(Part {
+        column: text(row, 4),
+        prefix: row.parsed(5).ok(),
+        descends: row.text(6) == Some("D"),
+    });
+}
+
+fn add_reference_part(table: &mut Listed, row: &Record) {
+    let column = table
+        .field(&text(row, 2))
+        .map_or(text(row, 2), |it| it.name.clone());
+    let reference = table.references.entry(text(row, 1)).or_default();
+    reference.columns.push(column);
+    reference.parent = row.parsed(3).ok();
+    reference.parent_columns.push(text(row, 4));
+}
+
+fn add_actions(table: &mut Listed, row: &Record) {
+    if let Some(reference) = table.references.get_mut(&text(row, 1)) {
+        (reference.on_delete, reference.on_update) = (text(row, 2), text(row, 3));
+    }
+}
+
+fn add_check(table: &mut Listed, row: &Record, is_mariadb: bool) {
+    let condition = printed::expression(&text(row, 2), is_mariadb);
+    // This is what MariaDB makes of the type JSON.
+    let is_json = |it: &&mut Field| {
+        matches!(it.base.as_str(), "longtext" | "json")
+            && condition.replace('`', "\"") == format!("json_valid({})", quote(&it.name))
+    };
+    match table.fields.iter_mut().find(is_json) {
+        Some(field) => field.base = "json".to_owned(),
+        None => table.checks.push(Check {
+            name: text(row, 1),
+            condition,
+            is_enforced: row.text(3) == Some("YES"),
+            is_of_column: row.text(4) == Some("Column"),
+        }),
+    }
+}
+
+/// Marks the columns at both ends of the foreign keys.
+fn link(catalog: &mut Catalog) {
+    let mut ends = Vec::new();
+    for table in catalog.tables.values() {
+        for it in table.references.values() {
+            ends.push((table.name.clone(), it.columns.clone()));
+            ends.extend(
+                it.parent
+                    .clone()
+                    .map(|parent| (parent, it.parent_columns.clone())),
+            );
+        }
+    }
+    for (table, columns) in ends {
+        for field in catalog
+            .tables
+            .get_mut(&table)
+            .into_iter()
+            .flat_map(|it| &mut it.fields)
+        {
+            field.is_linked |= columns.iter().any(|it| folded(it) == folded(&field.name));
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Describes a column with its default and its numbering.
+
+use pyql_existing::expression::Dialect;
+use pyql_existing::{Column, Existing, Identity, TypeDefinition, expression};
+use pyql_types::Type;
+use pyql_types::name::public;
+
+use super::listed::{Field, Finding, Initial, Listed};
+use super::naming::Naming;
+use super::printed::{is_complete, labels};
+use super::types::{Carried, Limit, carried, literals};
+use crate::names::ticked;
+use crate::native;
+
+/// A column of a table, with what its rows have.
+pub(super) struct Source<'a> {
+    pub(super) table: &'a Listed,
+    pub(super) field: &'a Field,
+    pub(super) finding: Finding,
+}
+
+impl Source<'_> {
+    pub(super) fn describe(
+        &self,
+        naming: &mut Naming,
+        found: &mut Existing,
+    ) -> (Column, Option<Limit>) {
+        let field = self.field;
+        let carried = carried(field, self.finding.is_wide).unwrap_or_else(|| {
+            let reason = format!("a data cluster does not have the type {}", field.declared);
+            self.refuse(
+                &reason,
+                "Give it another type.",
+                &field.modified("LONGBLOB"),
+                found,
+            );
+            Carried::default()
+        });
+        let has_zero = self.finding.has_zero_date || field.has_zero_default();
+        let mut column = Column {
+            name: field.name.clone(),
+            declared: match (&carried.ty, field.base.as_str()) {
+                (None, "enum") => self.define_enum(naming, found),
+                _ => field.declared.clone(),
+            },
+            not_null: !field.is_nullable && (!has_zero || self.table.is_in_primary_key(field)),
+            default: self.default(carried.ty.as_ref().unwrap_or(&Type::Text), found),
+            ty: carried.ty,
+            identity: None,
+            generated: None,
+        };
+        if field.is_numbered() {
+            column.identity = self.numbering(&column, naming, found);
+        }
+        let changes = self.changes(has_zero);
+        let changes: Vec<&str> = carried.altered.into_iter().chain(changes).collect();
+        if !changes.is_empty() {
+            found.note(&self.object(), "altered", &changes.join("; "));
+        }
+        (column, carried.limit)
+    }
+
+    /// What changes, apart from the type.
+    fn changes(&self, has_zero: bool) -> impl Iterator<Item = &'static str> {
+        let (field, extra) = (self.field, &self.field.extra);
+        let is_doubtful = field.has_doubtful_default()
+            && self.finding.default.is_none()
+            && field.constant() != Some(b"");
+        let all = [
+            (has_zero, "NULL takes the place of the zero date"),
+            (
+                field.has_on_update(),
+                "ON UPDATE CURRENT_TIMESTAMP ends, so each UPDATE must set it",
+            ),
+            (
+                field.has_local_time_default(),
+                "its default is in each client's TimeZone (UTC unless set), not in the server's",
+            ),
+            (extra.contains("invisible"), "it becomes visible"),
+            (extra.contains("virtual"), "its values are stored"),
+            (
+                field.declared.ends_with(" zerofill"),
+                "it is shown without leading zeros",
+            ),
+            (
+                is_doubtful,
+                "check its default, which the server may not show exactly while the table is empty",
+            ),
+            (
+                field.declared.contains('?'),
+                "check its labels, in which the server shows ? for characters of four bytes",
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(applies, text)| applies.then_some(text))
+    }
+
+    fn object(&self) -> String {
+        self.table.object("column", &self.field.name)
+    }
+
+    fn refuse(&self, reason: &str, advice: &str, change: &str, found: &mut Existing) {
+        found.refuse(self.object(), reason, self.table.altering(advice, change));
+    }
+
+    fn define_enum(&self, naming: &mut Naming, found: &mut Existing) -> String {
+        let name = naming
+            .taken
+            .take(&format!("{}_{}", self.table.name, self.field.name));
+        let (declared, labels) = (public(&name), literals(self.field));
+        found.note(
+            &self.object(),
+            "limited",
+            &format!("the enum type {name} has {labels}"),
+        );
+        found.types.push(TypeDefinition {
+            name,
+            statements: vec![format!("CREATE TYPE {declared} AS ENUM ({labels})")],
+            declared: declared.clone(),
+            refusal: None,
+        });
+        declared
+    }
+
+    fn default(&self, ty: &Type, found: &mut Existing) -> Option<String> {
+        let field = self.field;
+        let (translated, shown) = match &field.default {
+            _ if field.has_zero_default() || field.generated.is_some() => return None,
+            // The server takes the first label, also in its strict mode.
+            None if field.base == "enum" && !field.is_nullable => {
+                return expression::constant(labels(&field.declared).first()?, ty);
+            }
+            None => return None,
+            Some(Initial::Constant(bytes)) => {
+                let mut bytes = self.finding.default.as_ref().unwrap_or(bytes).clone();
+                if field.base == "binary" {
+                    bytes.resize(field.size as usize, 0);
+                }
+                if *ty == Type::Bytea {
+                    return Some(expression::bytes(&bytes));
+                }
+                let text = String::from_utf8_lossy(&bytes);
+                (
+                    native::read(&bytes, ty).and(expression::constant(&text, ty)),
+                    format!("{text:?}"),
+                )
+            }
+            Some(Initial::Expression(sql)) => (
+                expression::value(sql, Dialect::Mysql, &[], ty).filter(|_| is_complete(sql)),
+                sql.clone(),
+            ),
+        };
+        if translated.is_none() {
+            let reason = format!("its default {shown} may differ in PostgreSQL");
+            let change = format!("ALTER COLUMN {} DROP DEFAULT", ticked(&field.name));
+            self.refuse(
+                &reason,
+                "Drop the default, and set one in the data cluster later.",
+                &change,
+                found,
+            );
+        }
+        translated
+    }
+
+    fn numbering(
+        &self,
+        column: &Column,
+        naming: &mut Naming,
+        found: &mut Existing,
+    ) -> Option<Identity> {
+        let (table, field) = (self.table, self.field);
+        let mut firsts = table.keys.values().filter_map(|key| key.parts.first());
+        let last = i64::try_from(table.next_number.saturating_sub(1));
+        let reason = match (column.ty.clone().filter(Type::is_integer), last) {
+            _ if !firsts.any(|it| it.column == field.name) => {
+                "AUTO_INCREMENT numbers each group of rows by itself"
+            }
+            (Some(ty), Ok(last)) => {
+                let name = naming
+                    .taken
+                    .take(&format!("{}_{}_seq", table.name, field.name));
+                return Some(Identity::counting(
+                    name,
+                    (&table.name, &field.name),
+                    ty,
+                    Some(last),
+                ));
+            }
+            _ => "its AUTO_INCREMENT values are not those of a bigint",
+        };
+        self.refuse(
+            reason,
+            "Let the programs give the numbers.",
+            &field.modified(&field.declared),
+            found,
+        );
+        None
+    }
+}

@@ -1,0 +1,226 @@
+//! The type that a column gets in a data cluster, and the limit that keeps its meaning.
+
+use pyql_existing::MAX_NAME_BYTES;
+use pyql_expression::function::string::quote_literal;
+use pyql_planner::constraints::violation::{LENGTH_LIMIT, RANGE_LIMIT};
+use pyql_types::Type;
+use pyql_types::name::{joined, quote};
+
+use super::listed::Field;
+use super::printed::labels;
+use crate::names::ticked;
+
+/// The beginning of the name of a check that lists the values of a column.
+const VALUES_LIMIT: &str = "pyql_values_";
+
+const SPATIAL: [&str; 9] = [
+    "geometry",
+    "point",
+    "linestring",
+    "polygon",
+    "multipoint",
+    "multilinestring",
+    "multipolygon",
+    "geometrycollection",
+    "geomcollection",
+];
+
+/// The length of the longest text of an IP address.
+const ADDRESS_CHARACTERS: u32 = 45;
+
+#[derive(Default)]
+pub(super) struct Carried {
+    /// `None` for an enum type.
+    pub(super) ty: Option<Type>,
+    pub(super) limit: Option<Limit>,
+    /// How its meaning changes.
+    pub(super) altered: Option<&'static str>,
+}
+
+pub(super) struct Limit {
+    /// The beginning of the check's name, which decides its SQLSTATE.
+    pub(super) prefix: &'static str,
+    pub(super) condition: String,
+}
+
+impl Carried {
+    fn plain(ty: Type) -> Carried {
+        Carried {
+            ty: Some(ty),
+            ..Carried::default()
+        }
+    }
+
+    fn limited(ty: Type, prefix: &'static str, condition: String) -> Carried {
+        Carried {
+            limit: Some(Limit { prefix, condition }),
+            ..Carried::plain(ty)
+        }
+    }
+
+    fn altered(self, how: &'static str) -> Carried {
+        Carried {
+            altered: Some(how),
+            ..self
+        }
+    }
+}
+
+/// The server's condition for a value that does not fit the usual type, if there can be one.
+pub(super) fn wide_condition(field: &Field) -> Option<String> {
+    let name = ticked(&field.name);
+    match field.base.as_str() {
+        "tinyint" if may_be_boolean(field) => Some(format!("{name} NOT IN (0, 1)")),
+        "bigint" | "bit" if field.is_unsigned() || field.size == 64 => {
+            Some(format!("CAST({name} AS UNSIGNED) > {}", i64::MAX))
+        }
+        "time" => Some(format!(
+            "{name} < TIME '00:00:00' OR {name} > TIME '24:00:00'"
+        )),
+        _ => None,
+    }
+}
+
+fn has_wide_default(field: &Field) -> bool {
+    field
+        .constant()
+        .map(String::from_utf8_lossy)
+        .is_some_and(|text| match field.base.as_str() {
+            "tinyint" => text != "0" && text != "1",
+            "time" => !text
+                .split(':')
+                .next()
+                .unwrap_or_default()
+                .parse()
+                .is_ok_and(|hours: u8| hours < 24),
+            _ => text.parse::<i64>().is_err(),
+        })
+}
+
+fn may_be_boolean(field: &Field) -> bool {
+    field.declared.starts_with("tinyint(1)") && !field.is_linked && !field.is_numbered()
+}
+
+/// `is_wide` tells whether a row meets the [`wide_condition`]. `None` for an unknown type.
+pub(super) fn carried(field: &Field, is_wide: bool) -> Option<Carried> {
+    let is_wide = is_wide || has_wide_default(field);
+    let (name, digits) = (quote(&field.name), Some(field.scale));
+    let length = |ty, function: &str| {
+        Carried::limited(
+            ty,
+            LENGTH_LIMIT,
+            format!("{function}({name}) <= {}", field.size),
+        )
+    };
+    Some(match field.base.as_str() {
+        "tinyint" if may_be_boolean(field) && !is_wide => {
+            Carried::plain(Type::Bool).altered("it becomes boolean, since it has only 0 and 1")
+        }
+        "tinyint" => integer(field, 8, false),
+        "smallint" => integer(field, 16, false),
+        "mediumint" => integer(field, 24, false),
+        "int" => integer(field, 32, false),
+        "bigint" => integer(field, 64, is_wide),
+        "bit" if field.size == 1 => Carried::plain(Type::Bool).altered("it becomes boolean"),
+        "bit" => {
+            integer(field, field.size.clamp(1, 64), is_wide).altered("its bits become a number")
+        }
+        "year" => Carried::limited(
+            Type::Int2,
+            RANGE_LIMIT,
+            format!("{name} = 0 OR {name} BETWEEN 1901 AND 2155"),
+        ),
+        "decimal" => fraction(
+            field,
+            Type::Numeric(Some((field.size.try_into().ok()?, field.scale.into()))),
+        ),
+        "float" => fraction(field, Type::Float4),
+        "double" => fraction(field, Type::Float8),
+        "date" => Carried::plain(Type::Date),
+        "datetime" => Carried::plain(Type::Timestamp(digits)),
+        "timestamp" => Carried::plain(Type::Timestamptz(digits)),
+        "time" if is_wide => Carried::plain(Type::Interval(digits))
+            .altered("it becomes interval, since it has values that are no time of day"),
+        "time" => {
+            Carried::plain(Type::Time(digits)).altered("it takes only times of day from now on")
+        }
+        // The server returns a CHAR without padding.
+        "char" | "varchar" if field.size > 0 => {
+            Carried::plain(Type::Varchar(Some(field.size.try_into().ok()?)))
+        }
+        "tinytext" | "text" | "mediumtext" if field.collation.starts_with("utf8") => {
+            length(Type::Text, "octet_length")
+        }
+        "char" | "varchar" | "tinytext" | "text" | "mediumtext" => length(Type::Text, "length"),
+        "longtext" => Carried::plain(Type::Text),
+        "binary" => length(Type::Bytea, "octet_length")
+            .altered("shorter values are no longer filled with zeros"),
+        "varbinary" | "tinyblob" | "blob" | "mediumblob" => length(Type::Bytea, "octet_length"),
+        "longblob" => Carried::plain(Type::Bytea),
+        "enum" | "set" => labelled(field),
+        "json" => Carried::plain(Type::Json),
+        "uuid" => Carried::plain(Type::Uuid),
+        "inet4" | "inet6" => Carried::plain(Type::Varchar(Some(ADDRESS_CHARACTERS)))
+            .altered("it becomes a text, which is not checked to be an address"),
+        base if SPATIAL.contains(&base) => {
+            Carried::plain(Type::Bytea).altered("it becomes bytea: four bytes of SRID, then WKB")
+        }
+        _ => return None,
+    })
+}
+
+fn integer(field: &Field, bits: u64, is_wide: bool) -> Carried {
+    let is_signed = !field.is_unsigned() && field.base != "bit";
+    let needed = if is_signed { bits } else { bits + 1 };
+    let max = (1_i128 << (needed - 1)) - 1;
+    let min = if is_signed { -max - 1 } else { 0 };
+    let (ty, max) = match needed {
+        ..=16 => (Type::Int2, max),
+        17..=32 => (Type::Int4, max),
+        65 if is_wide => (Type::Numeric(Some((20, 0))), max),
+        _ => (Type::Int8, max.min(i64::MAX.into())),
+    };
+    match is_signed && matches!(bits, 16 | 32 | 64) {
+        true => Carried::plain(ty),
+        false => Carried::limited(
+            ty,
+            RANGE_LIMIT,
+            format!("{} BETWEEN {min} AND {max}", quote(&field.name)),
+        ),
+    }
+}
+
+fn fraction(field: &Field, ty: Type) -> Carried {
+    let carried = match field.is_unsigned() {
+        true => Carried::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name))),
+        false => Carried::plain(ty),
+    };
+    match field.base != "decimal" && field.declared.contains(',') {
+        true => {
+            carried.altered("its values are no longer rounded or limited to a number of digits")
+        }
+        false => carried,
+    }
+}
+
+/// The labels of an enum or set as literals of PostgreSQL.
+pub(super) fn literals(field: &Field) -> String {
+    joined(labels(&field.declared).iter().map(|it| quote_literal(it)))
+}
+
+fn labelled(field: &Field) -> Carried {
+    let (name, literals) = (quote(&field.name), literals(field));
+    let text = |condition| Carried::limited(Type::Text, VALUES_LIMIT, condition);
+    if field.base == "set" {
+        return text(format!("string_to_array({name}, ',') <@ ARRAY[{literals}]"))
+            .altered("it becomes a text with commas, whose members are no longer sorted");
+    }
+    let has_long_label = labels(&field.declared)
+        .iter()
+        .any(|it| it.len() > MAX_NAME_BYTES);
+    match field.is_linked || field.generated.is_some() || has_long_label {
+        true => text(format!("{name} IN ({literals})"))
+            .altered("it becomes a text, and no longer sorts in the order of its labels"),
+        false => Carried::default(),
+    }
+}

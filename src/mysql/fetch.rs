@@ -1,0 +1,288 @@
+//! Finds rows by their values, and reads tables in the order of their keys.
+//!
+//! A condition for the server may select too many rows, but never too few. The rows that it
+//! returns are compared again here.
+
+use std::collections::HashMap;
+
+use pyql_db_server::connection::Result;
+use pyql_db_server::pages::Pages;
+use pyql_types::encode::encode_key;
+use pyql_types::fetch::{Comparison, Condition};
+use pyql_types::name::{joined, quote};
+use pyql_types::value::estimated_bytes;
+use pyql_types::{Row, Value, ordered};
+
+use super::layout::Layout;
+use super::native::Literal;
+use super::rows::hash;
+use super::session::{Record, Session};
+
+/// The number of lists of values in one statement. MariaDB makes a table of 1,000 or more.
+pub(super) const VALUES_MAX: usize = 512;
+
+/// Larger values are left out of conditions.
+const VALUE_BYTES_MAX: usize = 4096;
+
+/// The condition for all rows.
+pub(super) const ALL: &str = "true";
+
+/// A search for the rows that have one of some lists of values in the columns at `places`, and
+/// NULL in those at `nulls`.
+pub(super) struct Matching<'a> {
+    layout: &'a Layout,
+    places: &'a [usize],
+    nulls: &'a [usize],
+    /// The lists by their encoding, each with the number of rows that it still needs.
+    open: HashMap<Vec<u8>, (&'a Row, u64)>,
+}
+
+impl<'a> Matching<'a> {
+    /// If a search has this many rows, they are read in pages.
+    const ROWS_MAX: usize = 4 * VALUES_MAX;
+
+    /// `limit` is the number of rows that are needed for each list.
+    pub(super) fn new(
+        layout: &'a Layout,
+        (places, nulls): (&'a [usize], &'a [usize]),
+        values: &'a [Row],
+        limit: u64,
+    ) -> Matching<'a> {
+        let open = values
+            .iter()
+            .map(|it| (encode_key(it), (it, limit)))
+            .collect();
+        Matching {
+            layout,
+            places,
+            nulls,
+            open,
+        }
+    }
+
+    /// The query whose result [`Matching::finish`] takes.
+    pub(super) fn query(&self) -> String {
+        format!(
+            "{} WHERE {} LIMIT {}",
+            self.layout.select(),
+            self.condition(),
+            Self::ROWS_MAX
+        )
+    }
+
+    /// Returns the rows, after further queries if the first one had too many.
+    pub(super) async fn finish(
+        mut self,
+        session: &mut Session,
+        first: &[Record],
+    ) -> Result<Vec<Row>> {
+        if first.len() < Self::ROWS_MAX {
+            return Ok(self.keep(self.layout.read(first)?));
+        }
+        let (mut found, mut pages) = (Vec::new(), Pages::after(None));
+        while !self.open.is_empty()
+            && let Some(rows) = self
+                .layout
+                .next_page(session, &self.condition(), &mut pages)
+                .await?
+        {
+            found.extend(self.keep(rows));
+        }
+        Ok(found)
+    }
+
+    /// Leaves out the rows that do not match or are not needed.
+    fn keep(&mut self, mut rows: Vec<Row>) -> Vec<Row> {
+        rows.retain(|row| {
+            let values: Row = self
+                .places
+                .iter()
+                .map(|place| row[*place].clone())
+                .collect();
+            let has_nulls = self.nulls.iter().all(|place| row[*place].is_null());
+            let list = self
+                .open
+                .get_mut(&encode_key(&values))
+                .filter(|(_, needed)| has_nulls && *needed > 0);
+            list.map(|(_, needed)| *needed -= 1).is_some()
+        });
+        self.open.retain(|_, (_, needed)| *needed > 0);
+        rows
+    }
+
+    fn condition(&self) -> String {
+        let lists: Vec<&Row> = self.open.values().map(|(values, _)| *values).collect();
+        let nulls = self
+            .nulls
+            .iter()
+            .flat_map(|place| &self.layout.columns[*place]);
+        nulls.fold(self.layout.one_of(self.places, &lists), |all, it| {
+            format!("{all} AND {} IS NULL", it.indexed())
+        })
+    }
+}
+
+impl Layout {
+    /// A condition for the rows that have one of these lists of values.
+    fn one_of(&self, places: &[usize], lists: &[&Row]) -> String {
+        if places == self.key && lists.iter().flat_map(|it| it.iter()).all(is_short) {
+            return any(
+                &self.primary_key(),
+                lists.iter().map(|it| self.key_literals(it)).collect(),
+            );
+        }
+        let usable = places.iter().enumerate().filter_map(|(at, place)| {
+            let (stored, ty) = (
+                self.columns[*place].as_ref()?,
+                &self.table.columns[*place].ty,
+            );
+            let is_comparable =
+                stored.native.keeps_equality(ty) && lists.iter().all(|it| is_short(&it[at]));
+            (stored.is_hashed || is_comparable).then_some((at, stored, ty))
+        });
+        let usable: Vec<_> = usable.collect();
+        let lists = lists.iter().map(|list| {
+            let literals = usable
+                .iter()
+                .map(|(at, stored, ty)| match stored.is_hashed {
+                    true => hash(&list[*at]),
+                    false => stored.native.nearest(&list[*at], ty).0,
+                });
+            literals.collect()
+        });
+        let columns: Vec<String> = usable
+            .iter()
+            .map(|(_, stored, _)| stored.indexed())
+            .collect();
+        any(&columns, lists.collect())
+    }
+
+    /// The statement that deletes the rows with these keys.
+    pub(super) fn delete(&self, keys: &[Row]) -> String {
+        let keys = keys.iter().map(|it| self.key_literals(it)).collect();
+        format!(
+            "DELETE FROM {} WHERE {}",
+            quote(&self.name),
+            any(&self.primary_key(), keys)
+        )
+    }
+
+    /// A condition for the rows that satisfy all of these.
+    pub(super) fn all_of(&self, conditions: &[Condition]) -> String {
+        let terms = conditions.iter().filter_map(|it| {
+            let (stored, ty) = (
+                self.columns[it.place].as_ref()?,
+                &self.table.columns[it.place].ty,
+            );
+            let operator = match it.comparison {
+                Comparison::Equal => {
+                    return Some(self.one_of(&[it.place], &[&vec![it.value.clone()]]));
+                }
+                // Different values may have the same nearest one.
+                Comparison::Less | Comparison::LessOrEqual => "<=",
+                Comparison::Greater | Comparison::GreaterOrEqual => ">=",
+            };
+            let (nearest, _) = stored.native.nearest(&it.value, ty);
+            (stored.native.keeps_order(ty) && is_short(&it.value))
+                .then(|| format!("{} {operator} {nearest}", quote(&stored.name)))
+        });
+        terms.fold(ALL.to_owned(), |all, term| format!("{all} AND {term}"))
+    }
+
+    /// Reads the next rows that satisfy a condition. `None` at the end.
+    pub(super) async fn next_page(
+        &self,
+        session: &mut Session,
+        condition: &str,
+        pages: &mut Pages,
+    ) -> Result<Option<Vec<Row>>> {
+        let Some((after, limit)) = pages.wanted() else {
+            return Ok(None);
+        };
+        let rows = self.page(session, condition, after, limit).await?;
+        pages.advance(&self.table, &rows);
+        Ok(Some(rows))
+    }
+
+    /// Reads at most `limit` rows that satisfy a condition, after the row with a key.
+    pub(super) async fn page(
+        &self,
+        session: &mut Session,
+        condition: &str,
+        after: Option<&Row>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        let key = self.primary_key();
+        let after = after.map(|it| self.key_literals(it)).unwrap_or_default();
+        // For `(a, b) > (1, 2)`, MariaDB would read the table from its beginning.
+        let later = key
+            .iter()
+            .zip(after)
+            .rev()
+            .fold(None, |rest, (name, value)| {
+                Some(match rest {
+                    None => format!("{name} > {value}"),
+                    Some(rest) => format!("({name} > {value} OR {name} = {value} AND {rest})"),
+                })
+            });
+        let index = if condition == ALL {
+            "FORCE INDEX (PRIMARY)"
+        } else {
+            ""
+        };
+        let (select, later, order) = (self.select(), later.as_deref().unwrap_or(ALL), joined(key));
+        let sql = format!(
+            "{select} {index} WHERE {condition} AND {later} ORDER BY {order} LIMIT {limit}"
+        );
+        self.read(&session.fetch(&sql).await?)
+    }
+
+    pub(super) async fn count(&self, session: &mut Session) -> Result<u64> {
+        let sql = format!("SELECT count(*) FROM {}", quote(&self.name));
+        Ok(session.value(&sql).await?.unwrap_or(0))
+    }
+
+    /// The values of the server's primary key for a key of the table.
+    fn key_literals<'a>(&self, key: &'a [Value]) -> Vec<Literal<'a>> {
+        if self.is_ordered {
+            return vec![Literal::Bytes(ordered::encode(key).into())];
+        }
+        let literals = self.key.iter().zip(key).filter_map(|(place, value)| {
+            Some(
+                self.columns[*place]
+                    .as_ref()?
+                    .native
+                    .nearest(value, &self.table.columns[*place].ty)
+                    .0,
+            )
+        });
+        literals.collect()
+    }
+}
+
+/// Whether a statement can have [`VALUES_MAX`] such values. All that fit into an index can.
+fn is_short(value: &Value) -> bool {
+    estimated_bytes(std::slice::from_ref(value)) <= VALUE_BYTES_MAX
+}
+
+/// The condition that columns have one of these lists of values.
+fn any(columns: &[String], lists: Vec<Vec<Literal<'_>>>) -> String {
+    match columns {
+        _ if lists.is_empty() => "false".to_owned(),
+        [] => ALL.to_owned(),
+        [column] => format!(
+            "{column} IN ({})",
+            joined(lists.iter().flatten().map(Literal::to_string))
+        ),
+        _ => {
+            let lists = lists.iter().map(|list| {
+                let terms = columns
+                    .iter()
+                    .zip(list)
+                    .map(|(name, value)| format!("{name} = {value}"));
+                terms.collect::<Vec<_>>().join(" AND ")
+            });
+            format!("({})", lists.collect::<Vec<_>>().join(" OR "))
+        }
+    }
+}

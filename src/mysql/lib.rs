@@ -1,0 +1,72 @@
+//! MariaDB 10.11 or MySQL 8.0.30, or later, as the database of a replica.
+//!
+//! Entries are applied as on all [servers](pyql_db_server). The tables have native types and
+//! can be read by other programs; invisible columns keep what those types cannot ([`layout`]).
+//! pyql's own tables have names that begin with `_pyql_` ([`position`]).
+//!
+//! The server commits at every DDL statement. Schema changes and copies are atomic anyway:
+//! they are prepared beside the tables ([`stage`]), committed with a list of the statements
+//! that are left, and then finished ([`switch`]), after a crash by the next connection.
+//!
+//! Tables of other programs are left alone unless they have the name of one of pyql's; see
+//! [`room`].
+//!
+//! No other crate uses the driver of MySQL. This one knows nothing of nodes or the log.
+
+mod alter;
+mod config;
+mod copy;
+pub mod database;
+mod edits;
+mod entries;
+mod errors;
+pub mod existing;
+mod fetch;
+mod layout;
+mod names;
+mod native;
+mod ordinary;
+mod position;
+mod reading;
+mod release;
+mod requirements;
+pub mod room;
+mod rows;
+pub mod seed;
+pub mod session;
+mod stage;
+mod switch;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+pub use config::Config;
+pub use edits::set_write_to;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_db_server::connection::{Reading, Result, Server, Writing};
+use pyql_types::id::Index;
+pub use requirements::can_guard;
+
+#[async_trait::async_trait]
+impl Server for Config {
+    fn engine(&self) -> EngineKind {
+        EngineKind::Mysql
+    }
+
+    fn place(&self) -> String {
+        format!("MySQL database {} at {}", self.database(), self.address())
+    }
+
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn Reading>> {
+        Ok(Box::new(reading::Reader::connect(self, runtime).await?))
+    }
+
+    async fn writing(&self, runtime: &Runtime, born: Index) -> Result<Box<dyn Writing>> {
+        Ok(Box::new(
+            writing::Writer::connect(self, runtime, born).await?,
+        ))
+    }
+}

@@ -1,0 +1,261 @@
+//! Defines a table as other programs would for MySQL: with keys, defaults and checks, and
+//! without pyql's own columns.
+
+mod contents;
+mod expression;
+mod field;
+
+use std::sync::Arc;
+
+pub(super) use contents::Contents;
+use expression::Expressions;
+pub(super) use field::Field;
+use pyql_catalog::schema::{
+    Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
+};
+use pyql_expression::function::definitions::next_value;
+use pyql_planner::constraints::violation::RANGE_LIMIT;
+use pyql_types::id::ColumnId;
+use pyql_types::name::{joined, quote};
+
+use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
+use super::names::{Names, OWN, unreserved};
+use super::native::Literal;
+
+/// The maximum number of characters in the comment of a column.
+const COMMENT_CHARACTERS_MAX: usize = 1024;
+
+/// A table of a schema with the types that its columns get on the server.
+pub(super) struct Ordinary {
+    pub(super) name: String,
+    pub(super) table: Arc<Table>,
+    /// The columns for which the server has room.
+    pub(super) fields: Vec<Field>,
+    /// The places of the other columns.
+    pub(super) others: Vec<usize>,
+    /// What the parts of the definition that were asked for so far lack.
+    pub(super) left_out: Vec<String>,
+    schema: Arc<Schema>,
+    is_mariadb: bool,
+}
+
+impl Ordinary {
+    pub(super) fn of(
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+        contents: &Contents,
+        is_mariadb: bool,
+    ) -> Ordinary {
+        let layout = Layout::of(table);
+        let (mut fields, mut others, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+        if layout.name.starts_with(OWN) {
+            left_out.push(format!("the name {}", quote(&table.name)));
+        }
+        for (place, column) in table.visible() {
+            let Some(stored) = &layout.columns[place] else {
+                left_out.push(format!("a separate column {}", quote(&column.name)));
+                others.push(place);
+                continue;
+            };
+            let field = Field::of(table, place, stored, contents.of(place), is_mariadb);
+            if field.name != column.name {
+                left_out.push(format!(
+                    "the name {} of column {}",
+                    quote(&column.name),
+                    field.name
+                ));
+            }
+            fields.push(field);
+        }
+        Ordinary {
+            name: unreserved(&layout.name),
+            table: table.clone(),
+            fields,
+            others,
+            left_out,
+            schema: schema.clone(),
+            is_mariadb,
+        }
+    }
+
+    pub(super) fn field(&self, id: ColumnId) -> Option<&Field> {
+        self.fields.iter().find(|it| it.column.id == id)
+    }
+
+    pub(super) fn field_mut(&mut self, id: ColumnId) -> Option<&mut Field> {
+        self.fields.iter_mut().find(|it| it.column.id == id)
+    }
+
+    fn expressions(&self) -> Expressions<'_> {
+        Expressions::new(&self.table, &self.schema, &self.fields, self.is_mariadb)
+    }
+
+    fn names(&self, ids: &[ColumnId]) -> Option<String> {
+        let names = ids.iter().map(|id| Some(quote(&self.field(*id)?.name)));
+        names.collect::<Option<Vec<_>>>().map(joined)
+    }
+
+    /// The complete definition of each of the fields.
+    pub(super) fn columns(&mut self) -> Vec<String> {
+        let (mut all, mut left_out) = (Vec::new(), Vec::new());
+        let counted = self.counted().map(|(field, _)| field.column.id);
+        for field in &self.fields {
+            let (column, mut sql) = (&field.column, field.definition());
+            let mut leave_out =
+                |what: &str| left_out.push(format!("{what} of column {}", quote(&column.name)));
+            if counted == Some(column.id) {
+                sql.push_str(" AUTO_INCREMENT");
+            } else if column.identity.is_some() {
+                leave_out("the numbering");
+            } else if let Some(text) = &column.default {
+                match self.expressions().default(text, field) {
+                    Some(default) => sql.push_str(&format!(" DEFAULT {default}")),
+                    None => leave_out(&format!("the default {text}")),
+                }
+            }
+            if let Some(text) = &column.generated {
+                leave_out(&format!("the expression {text}"));
+            }
+            if let Some(domain) = &column.domain {
+                leave_out(&format!("the domain {domain}"));
+            }
+            match self
+                .schema
+                .comments
+                .get(&CommentTarget::Column(self.table.id, column.id))
+            {
+                Some(text) if text.chars().count() > COMMENT_CHARACTERS_MAX => {
+                    leave_out("the comment")
+                }
+                Some(text) => sql.push_str(&format!(" COMMENT {}", Literal::text(text))),
+                None => {}
+            }
+            all.push(sql);
+        }
+        self.left_out.extend(left_out);
+        all
+    }
+
+    /// The one column that can have AUTO_INCREMENT, if possible of the primary key, and its sequence.
+    pub(super) fn counted(&self) -> Option<(&Field, &Sequence)> {
+        let key = self.table.primary_key().unwrap_or_default();
+        let integers = self
+            .fields
+            .iter()
+            .filter(|it| it.column.ty.is_integer() && it.column.not_null);
+        let counted = integers.filter_map(|it| Some((it, sequence_of(&it.column, &self.schema)?)));
+        counted
+            .filter(|(_, sequence)| sequence.increment > 0)
+            .min_by_key(|(it, _)| !key.contains(&it.column.id))
+    }
+
+    /// The index that AUTO_INCREMENT needs, unless its column is the primary key.
+    pub(super) fn counter_index(&self) -> Option<String> {
+        let (field, _) = self.counted()?;
+        (self.table.primary_key() != Some(vec![field.column.id]))
+            .then(|| format!("INDEX ({})", quote(&field.name)))
+    }
+
+    pub(super) fn primary_key(&mut self) -> Option<String> {
+        let names = self.names(&self.table.primary_key()?);
+        self.left_out
+            .extend(names.is_none().then(|| "the primary key".to_owned()));
+        Some(format!("PRIMARY KEY ({})", names?))
+    }
+
+    pub(super) fn indexes(&mut self) -> Vec<String> {
+        let (mut all, mut names) = (Vec::new(), Names::of_indexes());
+        for index in self.table.indexes.iter().filter(|it| !it.options.primary) {
+            let name = quote(&unreserved(&names.take(&index.name, index.id.0)));
+            match self.index_parts(index) {
+                Some(parts) if index.unique => all.push(format!("UNIQUE {name} ({parts})")),
+                Some(parts) => all.push(format!("INDEX {name} ({parts})")),
+                None => self.left_out.push(format!("index {name}")),
+            }
+            if index.nulls_not_distinct {
+                self.left_out
+                    .push(format!("NULLS NOT DISTINCT of index {name}"));
+            }
+        }
+        all
+    }
+
+    fn index_parts(&self, index: &Index) -> Option<String> {
+        if index.unique && index.predicate.is_some() || index.is_exclusion() || !index.is_built() {
+            return None;
+        }
+        let share = KEY_BYTES_MAX.checked_div(index.columns.len())?;
+        let parts = index.columns.iter().map(|part| {
+            let order = if part.descending { " DESC" } else { "" };
+            let field = match &part.key {
+                IndexKey::Column(id) => self.field(*id)?,
+                IndexKey::Expression(text, _) => {
+                    return Some(self.expressions().prefix(text)? + order);
+                }
+            };
+            let name = quote(&field.name);
+            let is_whole = index.unique || field.bytes.is_some_and(|bytes| bytes <= share);
+            Some(match is_whole {
+                true => format!("{name}{order}"),
+                false => format!("{name}({}){order}", PREFIX_CHARACTERS.min(share / 4)),
+            })
+        });
+        parts.collect::<Option<Vec<_>>>().map(joined)
+    }
+
+    /// All checks but the range that a join has given to the column with AUTO_INCREMENT, on
+    /// which the server allows none.
+    pub(super) fn checks(&self) -> impl Iterator<Item = &Check> {
+        let range = self
+            .counted()
+            .map(|(field, _)| format!("{RANGE_LIMIT}{}", field.column.name));
+        let checks = self.table.checks.iter();
+        checks.filter(move |it| Some(&it.name) != range.as_ref())
+    }
+
+    /// `None` if the server cannot express the condition.
+    pub(super) fn check(&self, check: &Check) -> Option<String> {
+        Some(format!(
+            "CHECK ({})",
+            self.expressions().condition(&check.expression)?
+        ))
+    }
+
+    /// The parent is called `name` for now. `None` if the server cannot have the key: it compares
+    /// the stored bytes of both sides, and has no SET DEFAULT.
+    pub(super) fn foreign_key(
+        &self,
+        key: &ForeignKey,
+        parent: &Ordinary,
+        name: &str,
+    ) -> Option<String> {
+        if key.to_partitions || !key.delete_columns.is_empty() {
+            return None;
+        }
+        for (own, other) in key.columns.iter().zip(&key.parent_columns) {
+            let (own, other) = (self.field(*own)?, parent.field(*other)?);
+            if own.declared != other.declared && !(own.is_string() && other.is_string()) {
+                return None;
+            }
+        }
+        let words = |action: Action| (action != Action::SetDefault).then(|| action.words());
+        Some(format!(
+            "FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {} ON UPDATE {}",
+            self.names(&key.columns)?,
+            quote(name),
+            parent.names(&key.parent_columns)?,
+            words(key.on_delete)?,
+            words(key.on_update)?
+        ))
+    }
+}
+
+/// The sequence whose next value is the default of a column.
+fn sequence_of<'a>(column: &Column, schema: &'a Schema) -> Option<&'a Sequence> {
+    if let Some(identity) = &column.identity {
+        return schema.sequences.get(&identity.sequence).map(Arc::as_ref);
+    }
+    let default = column.default.as_ref()?;
+    let is_drawn = |it: &&Sequence| default.strip_prefix(&next_value(it)) == Some("::regclass)");
+    schema.sequences.values().map(Arc::as_ref).find(is_drawn)
+}

@@ -1,0 +1,329 @@
+//! Writes defaults and checks for the server, if they mean the same there.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::context::{Context, constant_context};
+use pyql_expression::evaluate::{NoScope, evaluate};
+use pyql_expression::expression::{Expression, ExpressionKind as Kind};
+use pyql_expression::function::{FunctionRef, Volatility};
+use pyql_planner::bind::{Binding, table_expression};
+use pyql_sqlite::apply::Conversion;
+use pyql_types::name::{joined, quote};
+use pyql_types::{Numeric, Type, Value};
+
+use super::field::Field;
+use crate::native::{Literal, Native};
+
+/// The functions that return the present time.
+const CLOCKS: [&str; 6] = [
+    "now",
+    "current_timestamp",
+    "localtimestamp",
+    "transaction_timestamp",
+    "statement_timestamp",
+    "clock_timestamp",
+];
+
+const UUIDS: [&str; 3] = ["gen_random_uuid", "uuid_generate_v1", "uuid_generate_v4"];
+
+/// Translates the stored expressions of a table. `None` means that the server has no equivalent.
+pub(super) struct Expressions<'a> {
+    table: &'a Arc<Table>,
+    fields: &'a [Field],
+    is_mariadb: bool,
+    context: Context,
+}
+
+impl<'a> Expressions<'a> {
+    pub(super) fn new(
+        table: &'a Arc<Table>,
+        schema: &Arc<Schema>,
+        fields: &'a [Field],
+        is_mariadb: bool,
+    ) -> Expressions<'a> {
+        Expressions {
+            table,
+            fields,
+            is_mariadb,
+            context: constant_context(schema),
+        }
+    }
+
+    fn bind(&self, text: &str) -> Option<Expression> {
+        let context = &self.context;
+        let binding = Binding {
+            schema: &context.schema,
+            system: &context.system,
+            context,
+        };
+        Some(table_expression(text, self.table, &binding).ok()?.0)
+    }
+
+    pub(super) fn default(&self, text: &str, field: &Field) -> Option<String> {
+        let bound = self.bind(text)?;
+        if is_constant(&bound) {
+            let conversion =
+                Conversion::parse(text, self.table, &self.context.schema, &field.column.ty);
+            let value = conversion.and_then(|it| it.of(&[])).ok()?;
+            let literal = field.literal(&value)?;
+            // In MySQL, only an expression can be the default of a long column.
+            return match field.bytes {
+                Some(_) => Some(literal.to_string()),
+                None => Some(format!("({})", self.stored(&literal)?)),
+            };
+        }
+        let mut is_date = field.column.ty == Type::Date;
+        let is = |it: &Expression, words: [&str; 2]| matches!(self.value(it), Some(Value::Text(text)) if words.contains(&&*text));
+        let (mut inner, mut names_utc) = (&bound, false);
+        // The clocks of tables that came from MySQL are cut to the digits of their columns.
+        let function = loop {
+            is_date |= inner.ty == Type::Date;
+            inner = match &inner.kind {
+                Kind::Cast { operand, .. } => &**operand,
+                Kind::Call {
+                    function,
+                    arguments,
+                    ..
+                } => match (function.name, &arguments[..]) {
+                    ("date_trunc", [unit, time]) if is(unit, ["second", "milliseconds"]) => time,
+                    ("timezone", [zone, time])
+                        if is(zone, ["UTC", "utc"])
+                            && !is_date
+                            && matches!(field.column.ty, Type::Timestamp(_)) =>
+                    {
+                        names_utc = true;
+                        time
+                    }
+                    _ => break function,
+                },
+                _ => return None,
+            };
+        };
+        match (function.name, field.native) {
+            (name, _) if UUIDS.contains(&name) => Some("(uuid())".to_owned()),
+            (name, _) if name == "current_date" || is_date && CLOCKS.contains(&name) => {
+                Some("(curdate())".to_owned())
+            }
+            (name, Native::Time(digits)) if name == "localtime" || CLOCKS.contains(&name) => {
+                Some(format!("(curtime({digits}))"))
+            }
+            (name, Native::Datetime(digits)) if CLOCKS.contains(&name) => {
+                let is_in_utc = matches!(field.column.ty, Type::Timestamptz(_))
+                    && field.declared.starts_with("DATETIME");
+                Some(if is_in_utc || names_utc {
+                    format!("(utc_timestamp({digits}))")
+                } else {
+                    format!("CURRENT_TIMESTAMP({digits})")
+                })
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn condition(&self, text: &str) -> Option<String> {
+        self.truth(&self.bind(text)?)
+    }
+
+    /// The part of an index for an expression that returns the beginning of a column.
+    pub(super) fn prefix(&self, text: &str) -> Option<String> {
+        let bound = self.bind(text)?;
+        let Kind::Call {
+            function,
+            arguments,
+        } = &bound.kind
+        else {
+            return None;
+        };
+        let integer = |it: &Expression| match self.value(it)? {
+            Value::Int(number) => u32::try_from(number).ok(),
+            _ => None,
+        };
+        let (whole, length) = match (function.name, &arguments[..]) {
+            ("left", [whole, length]) => (whole, length),
+            ("substr" | "substring", [whole, start, length]) if integer(start) == Some(1) => {
+                (whole, length)
+            }
+            _ => return None,
+        };
+        let field = match &whole.kind {
+            Kind::Cast { operand, .. } if whole.ty == Type::Text && operand.ty.is_string() => {
+                self.field(operand)?
+            }
+            _ => self.field(whole)?,
+        };
+        let length = match field.native {
+            Native::Varchar(limit) => integer(length)?.min(limit),
+            _ => integer(length)?,
+        };
+        Some(format!("{}({length})", quote(&field.name)))
+    }
+
+    /// MySQL does not take a bare column as a condition.
+    fn truth(&self, expression: &Expression) -> Option<String> {
+        let sql = self.write(expression)?;
+        Some(if matches!(expression.kind, Kind::Column { .. }) {
+            format!("({sql} = true)")
+        } else {
+            sql
+        })
+    }
+
+    fn write(&self, expression: &Expression) -> Option<String> {
+        if is_constant(expression) {
+            return self.constant(&self.value(expression)?, &expression.ty);
+        }
+        let not = |negated: &bool| if *negated { "NOT " } else { "" };
+        let truths = |all: &[Expression]| {
+            all.iter()
+                .map(|it| self.truth(it))
+                .collect::<Option<Vec<_>>>()
+        };
+        Some(match &expression.kind {
+            Kind::Column { .. } => {
+                let (field, ty) = (self.field(expression)?, &expression.ty);
+                (field.native.keeps_equality(ty) || ty.is_citext()).then(|| quote(&field.name))?
+            }
+            Kind::Cast { operand, .. } if keeps_value(&operand.ty, &expression.ty) => {
+                self.write(operand)?
+            }
+            Kind::And(all) => format!("({})", truths(all)?.join(" AND ")),
+            Kind::Or(all) => format!("({})", truths(all)?.join(" OR ")),
+            Kind::Not(operand) => format!("(NOT {})", self.truth(operand)?),
+            Kind::IsNull { operand, negated } if !operand.ty.is_composite() => {
+                let name = self.field(operand).map(|it| quote(&it.name));
+                format!(
+                    "({} IS {}NULL)",
+                    name.or_else(|| self.write(operand))?,
+                    not(negated)
+                )
+            }
+            Kind::Coalesce(all) => format!("coalesce({})", joined(self.list(all)?)),
+            Kind::InList {
+                operand,
+                list,
+                negated,
+                ..
+            } => format!(
+                "({} {}IN ({}))",
+                self.write(operand)?,
+                not(negated),
+                joined(self.list(list)?)
+            ),
+            Kind::AnyArray {
+                operand,
+                array,
+                operator,
+                all,
+            } if operator.operator == Some(if *all { "<>" } else { "=" }) => {
+                let Value::Array(array) = self.value(array)? else {
+                    return None;
+                };
+                let list: Option<Vec<_>> = array
+                    .values
+                    .iter()
+                    .map(|it| self.constant(it, &operand.ty))
+                    .collect();
+                format!(
+                    "({} {}IN ({}))",
+                    self.write(operand)?,
+                    not(all),
+                    joined(list?)
+                )
+            }
+            Kind::Call {
+                function,
+                arguments,
+            } => self.call(*function, arguments)?,
+            _ => return None,
+        })
+    }
+
+    fn call(&self, function: FunctionRef, arguments: &[Expression]) -> Option<String> {
+        let all = |is: fn(&Type) -> bool| arguments.iter().all(|it| is(&it.ty));
+        let name = function.operator.unwrap_or(function.name);
+        Some(match (name, self.list(arguments)?.as_slice()) {
+            ("=" | "<>", [left, right]) => format!("({left} {name} {right})"),
+            ("<" | "<=" | ">" | ">=", [left, right]) if all(|it| it.shape().is_none()) => {
+                format!("({left} {name} {right})")
+            }
+            ("+" | "-" | "*" | "%", [left, right]) if all(Type::is_number) => {
+                format!("({left} {name} {right})")
+            }
+            ("~~", [left, right]) => format!("({left} LIKE {right})"),
+            ("!~~", [left, right]) => format!("({left} NOT LIKE {right})"),
+            ("-" | "abs", [only]) if all(Type::is_number) => format!("{name}({only})"),
+            ("length" | "char_length" | "character_length", [only]) => {
+                format!("char_length({only})")
+            }
+            ("octet_length" | "ltrim" | "rtrim", [only]) => format!("{name}({only})"),
+            ("btrim", [only]) => format!("trim({only})"),
+            _ => return None,
+        })
+    }
+
+    fn list(&self, all: &[Expression]) -> Option<Vec<String>> {
+        all.iter().map(|it| self.write(it)).collect()
+    }
+
+    fn field(&self, expression: &Expression) -> Option<&Field> {
+        let Kind::Column { column, .. } = expression.kind else {
+            return None;
+        };
+        self.fields.iter().find(|it| it.place == column)
+    }
+
+    fn value(&self, expression: &Expression) -> Option<Value> {
+        is_constant(expression).then(|| evaluate(expression, &NoScope, &self.context).ok())?
+    }
+
+    fn constant(&self, value: &Value, ty: &Type) -> Option<String> {
+        match value {
+            Value::Numeric(number @ Numeric::Finite { .. }) => Some(number.to_string()),
+            Value::Bool(truth) => Some(truth.to_string()),
+            // A time would be read in the zone of each session.
+            Value::Numeric(_) | Value::Timestamptz(_) => None,
+            _ => match Native::of(&ty.without_modifier()).nearest(value, ty) {
+                (literal, true) => self.stored(&literal),
+                (_, false) => None,
+            },
+        }
+    }
+
+    /// The servers store expressions as text, and read some characters back as others.
+    fn stored(&self, literal: &Literal<'_>) -> Option<String> {
+        let is_kept = |it: char| {
+            it != '\\' && !it.is_control() && (self.is_mariadb || it != '\'' && it.len_utf8() < 4)
+        };
+        match literal {
+            Literal::Text(text) if !text.chars().all(is_kept) => None,
+            _ => Some(literal.to_string()),
+        }
+    }
+}
+
+fn is_constant(expression: &Expression) -> bool {
+    match &expression.kind {
+        Kind::Constant(_) => true,
+        Kind::Cast { operand, .. } | Kind::Checked { operand, .. } => is_constant(operand),
+        Kind::Array(all) | Kind::Record(all) => all.iter().all(is_constant),
+        Kind::Call {
+            function,
+            arguments,
+        } => {
+            matches!(function.volatility, Volatility::Immutable)
+                && arguments.iter().all(is_constant)
+        }
+        _ => false,
+    }
+}
+
+/// Whether the server needs no cast between these types.
+fn keeps_value(from: &Type, to: &Type) -> bool {
+    match to {
+        Type::Text | Type::Varchar(None) => from.is_string() || from.is_enum(),
+        Type::Int4 | Type::Int8 => from.is_integer() || *from == Type::Bool,
+        Type::Numeric(None) | Type::Float8 => from.is_number(),
+        _ => from.without_modifier() == *to,
+    }
+}

@@ -1,0 +1,237 @@
+//! A connection that reads a replica's database.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use futures::stream::{BoxStream, try_unfold};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{
+    LOOK_UP_ROWS_MAX, LookUp, Outcomes, Reading, Result, SMALL_BYTES,
+};
+use pyql_db_server::pages::Pages;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::LogPosition;
+use pyql_types::Row;
+use pyql_types::fetch::Condition;
+use pyql_types::id::{Index, ObjectId, SchemaVersion};
+use pyql_types::name::quote;
+
+use super::config::Config;
+use super::entries;
+use super::fetch::{ALL, Matching};
+use super::layout::{Layout, Layouts};
+use super::native::Literal;
+use super::position::{self, STATE, State};
+use super::session::Session;
+
+/// A table with more rows is not small, whatever the server's statistics say. They may be old.
+const SMALL_ROWS: u64 = 8192;
+
+pub(super) struct Reader {
+    session: Session,
+    layouts: Layouts,
+    /// The schema of the last snapshot.
+    version: SchemaVersion,
+    /// How far the rows that satisfy conditions were read.
+    pages: Option<Pages>,
+}
+
+impl Reader {
+    pub(super) async fn connect(config: &Config, runtime: &Runtime) -> Result<Reader> {
+        Ok(Reader {
+            session: Session::connect(config, runtime).await?,
+            layouts: Layouts::default(),
+            version: SchemaVersion(0),
+            pages: None,
+        })
+    }
+
+    fn forget_snapshot(&mut self) {
+        self.pages = None;
+        self.session
+            .config
+            .shared
+            .snapshots
+            .lock()
+            .remove(&self.session.name);
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.forget_snapshot();
+    }
+}
+
+#[async_trait]
+impl Reading for Reader {
+    fn is_closed(&self) -> bool {
+        self.session.is_closed()
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        self.session.run("DO 0").await
+    }
+
+    async fn open_snapshot(&mut self) -> Result<LogPosition> {
+        let (shared, session) = (self.session.config.shared.clone(), &mut self.session);
+        let _unchanged = shared.tables.read().await;
+        shared.snapshots.lock().insert(session.name);
+        session
+            .queue("START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT")
+            .await?;
+        let state = State::load(session).await?;
+        if state.is_switching {
+            return Err(StorageError::failed(
+                "a change of the tables is not finished",
+            ));
+        }
+        self.version = state.position.schema;
+        state.expect(session, Index(0)).await
+    }
+
+    async fn close_snapshot(&mut self) -> Result<()> {
+        self.session.run("COMMIT").await?;
+        self.forget_snapshot();
+        Ok(())
+    }
+
+    async fn load_schema(&mut self) -> Result<Arc<Schema>> {
+        self.layouts = Layouts::default();
+        position::load_schema(&mut self.session).await
+    }
+
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>> {
+        let layouts: Vec<_> = all.iter().map(|it| self.layouts.of(it.table)).collect();
+        let searches: Vec<_> = all
+            .iter()
+            .zip(&layouts)
+            .map(|(it, layout)| matching(layout, *it, u64::MAX))
+            .collect();
+        for search in &searches {
+            self.session.queue(&search.query()).await?;
+        }
+        // It comes last, so that it shows whatever has changed the rows.
+        self.session.queue(STATE).await?;
+        let mut results = self.session.send().await?;
+        let State {
+            position,
+            edited,
+            is_switching,
+        } = State::read(&results.pop().unwrap_or_default())?;
+        let is_current = position.applied >= applied && position.schema == self.version;
+        if !is_current
+            || is_switching
+            || edited.is_some()
+            || results.iter().any(|it| it.len() >= LOOK_UP_ROWS_MAX)
+        {
+            return Ok(None);
+        }
+        let mut found = Vec::new();
+        for (search, first) in searches.into_iter().zip(results) {
+            found.push(search.finish(&mut self.session, &first).await?);
+        }
+        Ok(Some(found))
+    }
+
+    async fn rows_with(&mut self, look_up: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
+        let layout = self.layouts.of(look_up.table);
+        let search = matching(&layout, look_up, limit);
+        let first = self.session.fetch(&search.query()).await?;
+        search.finish(&mut self.session, &first).await
+    }
+
+    async fn rows_where(
+        &mut self,
+        table: &Arc<Table>,
+        conditions: &[Condition],
+    ) -> Result<Option<Vec<Row>>> {
+        let layout = self.layouts.of(table);
+        let mut pages = self.pages.take().unwrap_or_else(|| Pages::after(None));
+        let mut page = layout
+            .next_page(&mut self.session, &layout.all_of(conditions), &mut pages)
+            .await?;
+        if let Some(rows) = &mut page {
+            rows.retain(|row| conditions.iter().all(|it| it.holds(row)));
+            self.pages = Some(pages);
+        }
+        Ok(page)
+    }
+
+    async fn page(
+        &mut self,
+        table: &Arc<Table>,
+        after: Option<&Row>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        self.layouts
+            .of(table)
+            .page(&mut self.session, ALL, after, limit)
+            .await
+    }
+
+    async fn scan<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        after: Option<Row>,
+        limit: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
+        let first = (
+            self,
+            Pages::after(after),
+            usize::try_from(limit).unwrap_or(usize::MAX),
+        );
+        let pages = try_unfold(first, move |(reader, mut pages, left)| async move {
+            let Some((after, limit)) = pages.wanted().filter(|_| left > 0) else {
+                return Ok(None);
+            };
+            let rows = reader.page(table, after, limit.min(left)).await?;
+            pages.advance(table, &rows);
+            let left = left.saturating_sub(rows.len());
+            Ok(Some((rows, (reader, pages, left))))
+        });
+        Ok(pages.boxed())
+    }
+
+    async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {
+        for table in tables {
+            let name = &self.layouts.of(table).name;
+            let sql = format!(
+                "SELECT 1 FROM information_schema.tables WHERE table_schema = database() AND table_name = {} \
+                 AND data_length <= {SMALL_BYTES} AND (SELECT 1 FROM {} LIMIT {SMALL_ROWS}, 1) IS NULL",
+                Literal::text(name),
+                quote(name)
+            );
+            self.session.queue(&sql).await?;
+        }
+        Ok(self
+            .session
+            .send()
+            .await?
+            .iter()
+            .map(|rows| !rows.is_empty())
+            .collect())
+    }
+
+    async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
+        self.layouts.of(table).count(&mut self.session).await
+    }
+
+    async fn count_entries(&mut self, index: ObjectId) -> Result<u64> {
+        entries::count(&mut self.session, index).await
+    }
+
+    async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes> {
+        position::load_outcomes(&mut self.session, after, limit).await
+    }
+}
+
+fn matching<'a>(layout: &'a Layout, look_up: LookUp<'a>, limit: u64) -> Matching<'a> {
+    Matching::new(layout, (look_up.places, &[]), look_up.values, limit)
+}

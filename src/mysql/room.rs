@@ -1,0 +1,120 @@
+//! The tables of other programs in a replica's database.
+//!
+//! One that has the name of a table of the data cluster gets [`KEPT`] before its name, so that
+//! nothing is lost and no schema change fails.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::{Result, unless_damaged};
+use pyql_types::id::ClusterId;
+
+use super::config::Config;
+use super::names::{NAME_CHARACTERS_MAX, OWN, folded, is_table_name, table_name};
+use super::session::Session;
+use super::{position, requirements};
+
+/// The beginning of the names of tables that were in the way.
+pub const KEPT: &str = "_pyql_kept_";
+
+/// The names of all tables and views.
+pub(super) async fn tables(session: &mut Session) -> Result<Vec<String>> {
+    session
+        .fetch("SHOW TABLES")
+        .await?
+        .iter()
+        .map(|row| row.parsed(0))
+        .collect()
+}
+
+/// The bytes of the tables with these names, with their indexes, by the server's statistics.
+pub async fn sizes(session: &mut Session, names: &[String]) -> Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    if names.is_empty() {
+        return Ok(sizes);
+    }
+    let sql = "SELECT table_name, data_length + index_length FROM information_schema.tables \
+               WHERE table_schema = database()";
+    for record in session.fetch(sql).await? {
+        // Views have no size.
+        sizes.insert(record.parsed(0)?, record.parsed(1).unwrap_or(0));
+    }
+    sizes.retain(|name, _| names.contains(name));
+    Ok(sizes)
+}
+
+/// The name for a table that is in the way for the first, second or a later time.
+fn numbered(name: &str, number: u64) -> String {
+    let mut kept = if number == 1 {
+        format!("{KEPT}{name}")
+    } else {
+        format!("{KEPT}{number}_{name}")
+    };
+    // The server renames constraints that it has named after the table.
+    while !is_table_name(&kept) || kept.chars().count() + "_ibfk_999".len() > NAME_CHARACTERS_MAX {
+        kept.pop();
+    }
+    kept
+}
+
+/// Whether a table has a name that [`kept_name`] gives for the other.
+pub(super) fn is_kept_name(kept: &str, name: &str) -> bool {
+    kept.strip_prefix(KEPT).is_some_and(|rest| {
+        let number = rest.split('_').next().and_then(|it| it.parse().ok());
+        number
+            .into_iter()
+            .chain([1])
+            .any(|number| numbered(name, number) == kept)
+    })
+}
+
+/// Returns a new name for a table that is in the way, and adds it to those that are `taken`.
+pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
+    let names = (1_u64..).map(|number| numbered(name, number));
+    let is_free = |kept: &String| {
+        !taken
+            .iter()
+            .any(|it| it.starts_with(KEPT) && folded(it) == folded(kept))
+    };
+    let kept = { names }.find(is_free).unwrap_or_default();
+    taken.push(kept.clone());
+    kept
+}
+
+/// The data cluster whose rows a database has, and its schema there; `None` if it is no replica.
+pub async fn replica(session: &mut Session) -> Result<Option<(ClusterId, Arc<Schema>)>> {
+    let all = tables(session).await?;
+    let has = |name: &str| all.iter().any(|it| it == name);
+    if !has("_pyql_position") {
+        return Ok(None);
+    }
+    // The program must start, so that a damaged replica can be repaired.
+    let schema = match has("_pyql_schema") {
+        true => unless_damaged(position::load_schema(session).await)?,
+        false => None,
+    };
+    Ok(position::load_cluster(session)
+        .await?
+        .map(|cluster| (cluster, schema.unwrap_or_default())))
+}
+
+/// The data cluster whose rows a database has, and the tables of other programs. Fails if it
+/// cannot become a replica.
+pub async fn describe(
+    config: &Config,
+    runtime: &Runtime,
+) -> Result<(Option<ClusterId>, Vec<String>)> {
+    let mut session = Session::connect(config, runtime).await?;
+    let (cluster, schema) = replica(&mut session).await?.unzip();
+    // A replica must be recognized whatever has become of its server.
+    if cluster.is_none() {
+        requirements::check(&mut session).await?;
+    }
+    let own = schema.iter().flat_map(|schema| schema.tables.values());
+    let own: Vec<String> = own.map(|table| folded(&table_name(table))).collect();
+    let mut others = tables(&mut session).await?;
+    others.retain(|name| !name.starts_with(OWN) && !own.contains(&folded(name)));
+    Ok((cluster, others))
+}

@@ -1,0 +1,369 @@
+//! A connection to the server.
+//!
+//! Statements are queued and sent as one text, so that a batch takes two round trips: one that
+//! begins the transaction and fetches rows, and one that writes and commits. The server stops
+//! at the first that fails. Names are in double quotes, and backslashes have no meaning.
+//!
+//! While an answer is late, another connection asks the server whether it is working on one.
+//! A call that is abandoned closes the connection.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Value};
+use pyql_base::limits::network::transfer_max;
+use pyql_base::runtime::Runtime;
+use pyql_db_server::connection::Result;
+use pyql_sqlite::StorageError;
+use tokio::sync::mpsc;
+
+use super::config::{Config, SessionName};
+use crate::errors::storage_error;
+
+/// The oldest supported versions, which change tables atomically and tell what is on disk.
+const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
+const MYSQL_MIN: (u16, u16, u16) = (8, 0, 30);
+
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+/// The time for a short message to arrive, and the interval at which the server is asked
+/// about a late answer.
+const TRAVEL_MAX: Duration = Duration::from_secs(4);
+
+/// The number of times in a row that the server may fail to say whether an answer will come.
+const UNANSWERED_MAX: u32 = 4;
+
+/// About so many bytes may be on their way when the server has sent its last row.
+const SOCKET_BYTES: usize = 1 << 20;
+
+/// Queued statements of this size are sent before more are added.
+pub(super) const QUEUE_BYTES: usize = 256 << 10;
+
+/// The maximum number of rows, and about the number of bytes, in a page of a long result.
+const PAGE_ROWS: usize = 4096;
+const PAGE_BYTES: usize = 4 << 20;
+
+/// Settings of every session. Locks are waited for two seconds.
+const SETTINGS: &str = "SET NAMES utf8mb4; SET \
+    sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_BACKSLASH_ESCAPES,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
+    time_zone = '+00:00', autocommit = 1, completion_type = 'NO_CHAIN', sql_auto_is_null = 0, \
+    sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
+    max_sort_length = 8192, sort_buffer_size = 2097152, \
+    lock_wait_timeout = 2, innodb_lock_wait_timeout = 2; \
+    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
+/// The server ends a session that is idle for so many seconds, and so releases the locks of a
+/// program that has disappeared.
+pub(super) const SHORT_IDLE: &str = "SET wait_timeout = 120";
+
+/// The same while pyql may work on many rows between two statements.
+pub(super) const LONG_IDLE: &str = "SET wait_timeout = 28800";
+
+/// The server's error for a session that has ended.
+const NO_SUCH_SESSION: u16 = 1094;
+
+/// A connection with its queued statements.
+pub struct Session {
+    /// `None` if it is lost.
+    connection: Option<Conn>,
+    pub(super) config: Config,
+    pub(super) runtime: Runtime,
+    pub(super) name: SessionName,
+    pub(super) is_mariadb: bool,
+    queue: String,
+    /// The rows of queued queries that had to be sent early.
+    results: Vec<Vec<Record>>,
+}
+
+/// A row of a result. All values are text or bytes.
+pub(super) struct Record(mysql_async::Row);
+
+impl Session {
+    pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session> {
+        let name = SessionName(runtime.random_u64());
+        let opened = runtime.timeout(CONNECT_MAX, open(config, name)).await;
+        let (connection, is_mariadb) =
+            opened.map_err(|_| StorageError::failed("MySQL does not answer"))??;
+        Ok(Session {
+            connection: Some(connection),
+            config: config.clone(),
+            runtime: runtime.clone(),
+            name,
+            is_mariadb,
+            queue: String::new(),
+            results: Vec::new(),
+        })
+    }
+
+    /// Whether the connection is known to be lost.
+    pub fn is_closed(&self) -> bool {
+        self.connection.is_none()
+    }
+
+    /// The collation that compares by code points, and in which trailing blanks count.
+    pub(super) fn collation(&self) -> &'static str {
+        if self.is_mariadb {
+            "utf8mb4_nopad_bin"
+        } else {
+            "utf8mb4_0900_bin"
+        }
+    }
+
+    /// What follows the columns in CREATE TABLE.
+    pub(super) fn table_options(&self) -> String {
+        let collation = self.collation();
+        format!("ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE {collation}")
+    }
+
+    /// The connection itself, for a caller with its own time limit.
+    pub(super) fn connection(&mut self) -> Result<&mut Conn> {
+        self.connection.as_mut().ok_or_else(closed)
+    }
+
+    /// Adds statements to those that are sent together.
+    pub(super) async fn queue(&mut self, sql: &str) -> Result<()> {
+        if self.queue.len() >= QUEUE_BYTES {
+            self.results = self.send().await?;
+        }
+        if !self.queue.is_empty() {
+            self.queue.push(';');
+        }
+        self.queue.push_str(sql);
+        Ok(())
+    }
+
+    /// Runs the queued statements, and returns the rows of each query among them.
+    pub(super) async fn send(&mut self) -> Result<Vec<Vec<Record>>> {
+        let (sql, mut results) = (
+            std::mem::take(&mut self.queue),
+            std::mem::take(&mut self.results),
+        );
+        if !sql.is_empty() {
+            let mut connection = self.connection.take().ok_or_else(closed)?;
+            let answer = self
+                .wait(sql.len(), query(&mut connection, &sql, &mut results))
+                .await?;
+            self.keep(connection, answer)?;
+        }
+        Ok(results)
+    }
+
+    /// Runs statements after the queued ones.
+    pub(super) async fn run(&mut self, sql: &str) -> Result<()> {
+        self.fetch(sql).await.map(drop)
+    }
+
+    /// Runs a query after the queued statements, and returns its rows.
+    pub(super) async fn fetch(&mut self, sql: &str) -> Result<Vec<Record>> {
+        self.queue(sql).await?;
+        Ok(self.send().await?.pop().unwrap_or_default())
+    }
+
+    /// Runs a query, and passes its rows on in pages as they are received. The rest is skipped
+    /// if the receiver is dropped. An error closes the connection.
+    pub(super) async fn stream(
+        &mut self,
+        sql: &str,
+        pages: mpsc::Sender<Vec<Record>>,
+    ) -> Result<()> {
+        self.send().await?;
+        let mut connection = self.connection.take().ok_or_else(closed)?;
+        let mut answer = self
+            .wait(sql.len(), connection.query_iter(sql))
+            .await?
+            .map_err(storage_error)?;
+        loop {
+            let reading = async {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                while page.len() < PAGE_ROWS
+                    && bytes < PAGE_BYTES
+                    && let Some(row) = answer.next().await?.map(Record)
+                {
+                    bytes += (0..row.0.len())
+                        .filter_map(|it| row.bytes(it))
+                        .map(<[u8]>::len)
+                        .sum::<usize>();
+                    page.push(row);
+                }
+                mysql_async::Result::Ok(page)
+            };
+            let page = self
+                .wait(PAGE_BYTES, reading)
+                .await?
+                .map_err(storage_error)?;
+            if page.is_empty() {
+                break;
+            }
+            let _ = pages.send(page).await;
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// Returns the first value of a query; `None` if it has no row or the value is NULL.
+    pub(super) async fn value<T: FromStr>(&mut self, sql: &str) -> Result<Option<T>> {
+        let rows = self.fetch(sql).await?;
+        rows.first()
+            .filter(|row| row.bytes(0).is_some())
+            .map(|row| row.parsed(0))
+            .transpose()
+    }
+
+    /// Runs a statement with parameters after the queued ones. Large values must be sent
+    /// like this, since their literals could exceed `max_allowed_packet`.
+    pub(super) async fn execute(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Option<Vec<u8>>>,
+    ) -> Result<()> {
+        self.send().await?;
+        let bytes = parameters.iter().flatten().map(Vec::len).sum();
+        let parameters: Vec<Value> = parameters.into_iter().map(Value::from).collect();
+        let mut connection = self.connection.take().ok_or_else(closed)?;
+        let answer = self
+            .wait(bytes, connection.exec_drop(sql, parameters))
+            .await?;
+        self.keep(connection, answer)
+    }
+
+    /// Ends another session of this program, if the server still has it. With `idle`, only if
+    /// it has had nothing to do for this time.
+    pub(super) async fn end(&mut self, other: SessionName, idle: Option<Duration>) -> Result<()> {
+        let mut connection = self.connection.take().ok_or_else(closed)?;
+        let answer = self.wait(0, end(&mut connection, other, idle)).await?;
+        self.keep(connection, answer).map(drop)
+    }
+
+    /// Discards the queued statements.
+    pub(super) fn clear_queue(&mut self) {
+        self.queue.clear();
+        self.results.clear();
+    }
+
+    /// Takes the connection back, unless the answer says that it is lost.
+    fn keep<T>(&mut self, connection: Conn, answer: mysql_async::Result<T>) -> Result<T> {
+        if !answer.as_ref().is_err_and(mysql_async::Error::is_fatal) {
+            self.connection = Some(connection);
+        }
+        answer.map_err(storage_error)
+    }
+
+    /// Waits for the answer to a request of so many bytes, unless it will not come.
+    async fn wait<T>(&self, bytes: usize, answer: impl Future<Output = T>) -> Result<T> {
+        let travel = TRAVEL_MAX + transfer_max(bytes.max(SOCKET_BYTES));
+        let lost = async {
+            let mut unanswered = 0;
+            while unanswered < UNANSWERED_MAX {
+                self.runtime.sleep(travel).await;
+                let asked = Box::pin(async {
+                    let mut other = self.config.connect().await?;
+                    end(&mut other, self.name, Some(travel)).await
+                });
+                unanswered = match self.runtime.timeout(TRAVEL_MAX, asked).await {
+                    Ok(Ok(true)) => return,
+                    // A server that refuses further connections may well be working.
+                    Ok(Ok(false) | Err(mysql_async::Error::Server(_))) => 0,
+                    _ => unanswered + 1,
+                };
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            () = lost => Err(StorageError::failed("the connection to MySQL is silent")),
+        }
+    }
+}
+
+impl Record {
+    /// `None` for NULL.
+    pub(super) fn bytes(&self, place: usize) -> Option<&[u8]> {
+        match self.0.as_ref(place)? {
+            Value::Bytes(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// `None` for NULL, and for bytes that are no text.
+    pub(super) fn text(&self, place: usize) -> Option<&str> {
+        std::str::from_utf8(self.bytes(place)?).ok()
+    }
+
+    pub(super) fn parsed<T: FromStr>(&self, place: usize) -> Result<T> {
+        let parsed = self.text(place).and_then(|text| text.parse().ok());
+        parsed.ok_or_else(|| StorageError::Unreadable("MySQL sent an unexpected value".to_owned()))
+    }
+}
+
+/// Opens a connection. Also returns whether the server is MariaDB.
+async fn open(config: &Config, name: SessionName) -> Result<(Conn, bool)> {
+    let mut connection = config.connect().await.map_err(storage_error)?;
+    let found = connection
+        .query_first("SELECT version()")
+        .await
+        .map_err(storage_error)?
+        .map(Record);
+    let version = found.as_ref().and_then(|it| it.text(0)).unwrap_or_default();
+    let is_mariadb = version.contains("MariaDB");
+    let (oldest, time_limit) = match is_mariadb {
+        true => (MARIADB_MIN, "max_statement_time"),
+        false => (MYSQL_MIN, "max_execution_time"),
+    };
+    if connection.server_version() < oldest {
+        return Err(StorageError::failed(format!(
+            "MariaDB 10.11 or MySQL 8.0.30 or later is needed, this is {version}"
+        )));
+    }
+    let settings = format!(
+        "{SETTINGS}; {SHORT_IDLE}; SET {time_limit} = 0; DO get_lock({}, 0)",
+        name.lock()
+    );
+    query(&mut connection, &settings, &mut Vec::new())
+        .await
+        .map_err(storage_error)?;
+    Ok((connection, is_mariadb))
+}
+
+/// Runs statements, and adds the rows of each query among them to `results`.
+async fn query(
+    connection: &mut Conn,
+    sql: &str,
+    results: &mut Vec<Vec<Record>>,
+) -> mysql_async::Result<()> {
+    let mut answer = connection.query_iter(sql).await?;
+    while let Some(columns) = answer.columns() {
+        let rows = answer.map(Record).await?;
+        results.extend((!columns.is_empty()).then_some(rows));
+    }
+    // This returns the error of a later statement.
+    answer.drop_result().await
+}
+
+/// See [`Session::end`]. Returns whether the session is gone.
+async fn end(
+    connection: &mut Conn,
+    other: SessionName,
+    idle: Option<Duration>,
+) -> mysql_async::Result<bool> {
+    let is_due = idle.map_or("true".to_owned(), |it| {
+        format!("command = 'Sleep' AND time >= {}", it.as_secs())
+    });
+    let sql = format!(
+        "SELECT id, {is_due} FROM information_schema.processlist WHERE id = is_used_lock({})",
+        other.lock()
+    );
+    let found = connection.query_first(sql).await?.map(Record);
+    let Some(found) = found else { return Ok(true) };
+    let (Ok(id), Some("1")) = (found.parsed::<u64>(0), found.text(1)) else {
+        return Ok(false);
+    };
+    match connection.query_drop(format!("KILL {id}")).await {
+        Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_SESSION => Ok(true),
+        ended => ended.map(|()| true),
+    }
+}
+
+fn closed() -> StorageError {
+    StorageError::failed("the connection to MySQL is closed")
+}

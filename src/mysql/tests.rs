@@ -1,0 +1,187 @@
+//! Tests of what only MySQL has. The others are those of all servers.
+
+use pyql_base::runtime::Runtime;
+use pyql_db_server::conformance::{Running, insert};
+use pyql_db_server::writer::Writer;
+use pyql_sqlite::StorageError;
+use pyql_types::id::Index;
+
+use super::room;
+use super::testing::{Server, session};
+
+type Pair = pyql_db_server::conformance::Pair<Server>;
+
+pyql_db_server::conformance_tests!(Server);
+
+/// Inserts a row into both replicas, and returns whether they accept it.
+async fn add(pair: &mut Pair, table: &str, row: &[&str]) -> bool {
+    let write = insert(&pair.table(table), row);
+    let transactions = [pair.transaction(vec![write])];
+    pair.apply(&transactions).await[0].result.is_ok()
+}
+
+#[tokio::test]
+async fn other_programs_read_native_values() {
+    let mut pair = Pair::new("CREATE TABLE t (id text PRIMARY KEY, at timestamptz(0), day date, price numeric(5,2), ok bool, tags int[])").await;
+    assert!(
+        add(
+            &mut pair,
+            "t",
+            &["a", "2024-02-29 13:00+01", "0001-01-01", "1.5", "t", "{1}"]
+        )
+        .await
+    );
+    assert!(
+        add(
+            &mut pair,
+            "t",
+            &["a ", "infinity", "-infinity", "NaN", "f", "{}"]
+        )
+        .await
+    );
+    let rows = session(&pair.config)
+        .await
+        .fetch("SELECT * FROM t")
+        .await
+        .unwrap();
+    let rows: Vec<String> = rows
+        .iter()
+        .map(|row| {
+            (0..9)
+                .filter_map(|it| row.text(it))
+                .collect::<Vec<_>>()
+                .join("|")
+        })
+        .collect();
+    assert_eq!(
+        rows,
+        [
+            "a|2024-02-29 12:00:00|0001-01-01|1.50|1|{1}",
+            "a |9999-12-31 23:59:59|0001-01-01|999.99|0|{}"
+        ]
+    );
+    pair.compare("two rows").await;
+}
+
+/// The server has less room for columns, indexes and names than PostgreSQL.
+#[tokio::test]
+async fn tables_may_exceed_the_limits_of_the_server() {
+    let mut pair = Pair::new("").await;
+    let (short, wide) = ("x".repeat(39), "\u{1f600}".repeat(63));
+    for (ty, count, value) in [
+        ("text", 300, &*short),
+        ("varchar(63)", 200, &wide),
+        ("varchar(9000)", 20, "x"),
+        ("bool", 1200, "t"),
+    ] {
+        let columns: String = (0..count).map(|it| format!(", c{it} {ty}")).collect();
+        let indexed: Vec<String> = (0..if value == wide { 9 } else { 20 })
+            .map(|it| format!("c{it}"))
+            .collect();
+        pair.define(&format!(
+            "CREATE TABLE t (id text PRIMARY KEY {columns} UNIQUE); CREATE INDEX ON t ({}, c0)",
+            indexed.join(",")
+        ))
+        .await;
+        for (key, is_new) in [("a", true), ("b", false)] {
+            let key = key.repeat(2600);
+            let row = [vec![key.as_str()], vec![value; count]].concat();
+            assert_eq!(add(&mut pair, "t", &row).await, is_new);
+        }
+        pair.define("ALTER TABLE t ADD last int DEFAULT 7; ALTER TABLE t DROP c1; DROP TABLE t")
+            .await;
+    }
+    let name = "\u{1f600} ";
+    pair.define(&format!(r#"CREATE TABLE "{name}" (db_row_id int PRIMARY KEY, "ä" int, "Ä" int, a int, "b " int, "`\" int CONSTRAINT "primary" UNIQUE)"#)).await;
+    assert!(add(&mut pair, name, &["1", "2", "3", "4", "5", "6"]).await);
+    pair.define(&format!(
+        r#"ALTER TABLE "{name}" DROP "ä"; ALTER TABLE "{name}" RENAME TO "a/.b""#
+    ))
+    .await;
+}
+
+/// As literals, these values would exceed `max_allowed_packet`.
+#[tokio::test]
+async fn large_values_are_stored() {
+    let mut pair =
+        Pair::new("CREATE TABLE t (id numeric PRIMARY KEY, f float4, t text, b bytea, a text[])")
+            .await;
+    let (quotes, array) = ("'".repeat(8 << 20), format!("{{{}}}", "x".repeat(1 << 20)));
+    assert!(add(&mut pair, "t", &["-1", "0.1", &quotes, "\\xff00", &array]).await);
+    assert_eq!(pair.compare("a large row").await, 1);
+}
+
+#[tokio::test]
+async fn edits_and_other_writers_are_noticed() {
+    let mut pair =
+        Pair::new("CREATE TABLE t (id int PRIMARY KEY, n int); ALTER TABLE t ALTER n TYPE int8")
+            .await;
+    pair.server
+        .run(&pair.config, "UPDATE _pyql_guard SET refuses = false")
+        .await;
+    for edit in [
+        "INSERT INTO t VALUES (1, 1)",
+        "UPDATE t SET n = 2",
+        "DELETE FROM t",
+    ] {
+        assert_eq!(pair.writer.check().await, Ok(()));
+        pair.server.run(&pair.config, edit).await;
+        let expected =
+            StorageError::Tampered("another program has written to table \"t\"".to_owned());
+        assert_eq!(pair.writer.check().await, Err(expected));
+        pair.writer.forget_edits().await.unwrap();
+    }
+    let other = Writer::open(
+        &pair.server.config(pair.config.database()),
+        &Runtime::real(),
+        Index(0),
+    )
+    .await;
+    assert_eq!(
+        other.err(),
+        Some(StorageError::failed(
+            "another endpoint writes to the database"
+        ))
+    );
+}
+
+#[tokio::test]
+async fn tables_of_other_programs_are_kept() {
+    let mut pair = Pair::new("").await;
+    for _ in 0..2 {
+        pair.server
+            .run(&pair.config, "CREATE TABLE t AS SELECT 1 AS mine")
+            .await;
+        pair.define("CREATE TABLE t (id int); ALTER TABLE t ADD b int; DROP TABLE t")
+            .await;
+    }
+    let mut names = room::tables(&mut session(&pair.config).await)
+        .await
+        .unwrap();
+    names.retain(|name| !super::position::TABLES.iter().any(|(own, _)| own == name));
+    assert_eq!(names, ["_pyql_kept_2_t", "_pyql_kept_t"]);
+}
+
+/// An empty copy of the table has neither the dropped columns nor the foreign key.
+#[tokio::test]
+async fn committed_changes_are_finished() {
+    let mut pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE)").await;
+    assert!(add(&mut pair, "t", &["1", "1"]).await);
+    pair.define(&"ALTER TABLE t ADD c varchar(60); ALTER TABLE t DROP c;".repeat(36))
+        .await;
+    pair.server
+        .run(
+            &pair.config,
+            "CREATE TABLE mine (u int, FOREIGN KEY (u) REFERENCES t (u))",
+        )
+        .await;
+    pair.define("ALTER TABLE t DROP u").await;
+}
+
+#[tokio::test]
+async fn rows_may_exceed_a_packet() {
+    let mut pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY, a text, b text)").await;
+    let long = "x".repeat(9 << 20);
+    assert!(add(&mut pair, "t", &["1", &long, &long]).await);
+    assert!(!add(&mut pair, "t", &["1", "", ""]).await);
+}

@@ -1,0 +1,374 @@
+//! A node: starts all components and stops them in the reverse order.
+//!
+//! Whoever leads, a node has its log, its replicas and its front ends. When it
+//! is elected, `dispatch::serving` begins a term, in which it serves clients.
+//!
+//! It only connects the other crates, and never handles a statement.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod config;
+mod directory;
+mod group;
+mod kept;
+mod kubernetes;
+mod peer_port;
+mod places;
+mod pod;
+pub mod recover;
+mod roster;
+pub mod sandbox;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::refused_certificate;
+pub use config::{GroupConfig, Joining, NodeConfig};
+use directory::{check_citext, open_directory, raise_format};
+use futures::future::{OptionFuture, join};
+use group::Membership;
+use places::Places;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::NodeLimits;
+use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
+use pyql_base::tls::{ListenerTls, TlsError};
+use pyql_catalog::TokenKey;
+use pyql_dispatch::restoring::restores_in;
+use pyql_dispatch::serving::Serving;
+use pyql_dispatch::{Dispatch, NodeParts};
+use pyql_endpoint::embedded::found;
+use pyql_executor::{memory, options};
+use pyql_frontend::logins::Logins;
+use pyql_frontend_http as http;
+use pyql_frontend_pg as pg;
+use pyql_host::Host;
+use pyql_leader::cluster::{Space, TransactionIds};
+use pyql_log::command::Command;
+use pyql_log::{Log, LogConfig};
+use pyql_sqlite::scratch::Scratch;
+use pyql_types::id::{ClusterId, NodeId};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::peer_port as peer;
+
+/// The time limit for the front ends to finish their clients at shutdown.
+const DRAIN_MAX: Duration = Duration::from_secs(12);
+
+/// The time limit for the tasks of a node to end.
+const TASKS_MAX: Duration = Duration::from_secs(5);
+
+/// The default of `max_connections`.
+pub const SESSIONS_MAX: usize = 2048;
+
+/// The default of `authentication_timeout`, as in PostgreSQL.
+pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A running node.
+pub struct Node {
+    pub serving: Arc<Serving>,
+    pub pg: SocketAddr,
+    pub http: SocketAddr,
+    pub tls: Arc<ListenerTls>,
+    parts: Arc<NodeParts>,
+    membership: Arc<Membership>,
+    /// The front ends, which end before the rest.
+    clients: TaskSet,
+    tasks: TaskSet,
+    /// Prevents other processes from opening the same data directory.
+    _lock: DirectoryLock,
+}
+
+impl Node {
+    /// Starts a node. If it works alone, or has just founded a group, it serves
+    /// clients when this returns. Otherwise it may still have to find the leader; see
+    /// [`Serving::leader`].
+    pub async fn start(config: &NodeConfig, runtime: &Runtime) -> Result<Node> {
+        memory::install();
+        options::check();
+        runtime.disk().fail_at_size_limit();
+        let lock = open_directory(&config.data, runtime)?;
+        let places = Places::of(config, runtime)?;
+        let (pg_listener, pg) = listen(config.pg).await?;
+        let (http_listener, http) = listen(config.http).await?;
+        let peer_listener = match &config.group {
+            Some(group) => Some(listen(group.listen).await?),
+            None => None,
+        };
+        let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
+        let peer = peer_listener.as_ref().map(|(_, address)| *address);
+        let membership =
+            Arc::new(Membership::find(config, runtime, (&http_listener, http), peer).await?);
+        let log = open_log(config, runtime, &membership).await;
+        let log = log.map_err(|error| membership.refuse_log(runtime, error))?;
+        if let Err(error) = check_citext(&log.state().catalog, log.node()) {
+            log.shutdown().await;
+            return Err(error);
+        }
+        membership.learn(&log.state().catalog);
+        let (tasks, clients) = (TaskSet::new(runtime), TaskSet::new(runtime));
+        let parts = Arc::new(parts(config, runtime, log, &membership, &tasks));
+        *parts.metrics.certificate_ends.lock() = tls.ends();
+        let serving = Serving::new(parts.clone());
+        parts.host.limit_memory(&parts.space.limits);
+        let node = Node {
+            serving: serving.clone(),
+            pg,
+            http,
+            tls: tls.clone(),
+            parts: parts.clone(),
+            membership: membership.clone(),
+            clients,
+            tasks,
+            _lock: lock,
+        };
+        let logins = Arc::new(Logins::default());
+        let rest = http::Front::new(serving.clone(), logins.clone());
+        let sessions = pg::Server::new(serving.clone(), tls.clone(), logins, places.pg);
+        if let Some((listener, _)) = peer_listener {
+            node.serve_peers(listener, &rest, &sessions)?;
+        }
+        node.follow_elections(&membership);
+        if let Err(error) = node.begin_alone(&membership).await {
+            node.stop().await;
+            return Err(error);
+        }
+        node.clients.spawn("pg", pg::serve(pg_listener, sessions));
+        let served = http::serve(http_listener, rest, tls, places.http);
+        node.clients.spawn("http", served);
+        Ok(node)
+    }
+
+    fn serve_peers(
+        &self,
+        listener: TcpListener,
+        http: &Arc<http::Front>,
+        pg: &Arc<pg::Server>,
+    ) -> Result<()> {
+        let Some(peers) = &self.parts.peers else {
+            return Ok(());
+        };
+        let server = Arc::new(peer::Server {
+            parts: self.parts.clone(),
+            http: http.clone(),
+            pg: pg.clone(),
+            statements: Threads::current(),
+        });
+        let acceptor = peers.acceptor().map_err(refused_certificate)?;
+        let served = peer::serve(listener, acceptor, server);
+        let served = threads_of_nodes()?.spawn("peers", served);
+        self.tasks.spawn("peers", async move { drop(served.await) });
+        Ok(())
+    }
+
+    /// Waits until this node serves clients, if it is the only one of its group.
+    async fn begin_alone(&self, membership: &Membership) -> Result<()> {
+        let voters = self.parts.log.voters();
+        if voters.len() != 1 || !voters.contains_key(&self.id()) {
+            return Ok(());
+        }
+        self.serving.begun().await?;
+        let catalog = self.parts.log.state().catalog.clone();
+        raise_format(
+            &membership.data,
+            &self.parts.runtime,
+            catalog.common_format(),
+        )?;
+        match catalog.nodes.get(&self.id()) {
+            Some(own) => membership.keep_name(&self.parts.runtime, own),
+            None => Ok(()),
+        }
+    }
+
+    fn follow_elections(&self, membership: &Arc<Membership>) {
+        let (serving, member) = (self.serving.clone(), membership.clone());
+        self.tasks.spawn("follow elections", async move {
+            let prepare = |dispatch| prepare(dispatch, member.clone());
+            serving.follow(prepare).await;
+        });
+        if membership.peers.is_some() {
+            let (serving, member) = (self.serving.clone(), membership.clone());
+            let known = async move {
+                let watching =
+                    OptionFuture::from(member.pod.as_ref().map(|it| it.watch_others(&serving)));
+                let both = join(member.keep_known(serving.parts()), watching);
+                serving.parts().stopped.run_until_cancelled(both).await;
+            };
+            self.tasks.spawn("keep the nodes' addresses", known);
+        }
+    }
+
+    /// See [`ListenerTls::reload`].
+    pub fn reload_certificate(&self) -> Result<bool, TlsError> {
+        let is_reloaded = self.tls.reload()?;
+        *self.parts.metrics.certificate_ends.lock() = self.tls.ends();
+        Ok(is_reloaded)
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.parts.log.node()
+    }
+
+    /// The services of this node. Fails if another node leads.
+    pub fn dispatch(&self) -> Result<Arc<Dispatch>> {
+        let dispatch = self.serving.dispatch();
+        dispatch.ok_or_else(|| Error::unavailable("another node leads"))
+    }
+
+    /// Waits until the log has failed, and returns the error. The node can then
+    /// neither write nor read, and has to be stopped. So has a pod that was removed: at its next
+    /// start it joins afresh.
+    pub async fn failed(&self) -> Error {
+        let log = &self.parts.log;
+        tokio::select! {
+            error = log.failed() => error,
+            () = log.removed().cancelled(), if self.membership.pod.is_some() => {
+                Error::unavailable("this pod was removed: at its next start it joins as a new node")
+            }
+        }
+    }
+
+    /// Waits for clients to finish, hands the lead over, and then stops everything. The log is
+    /// stopped last.
+    pub async fn stop(&self) {
+        let log = &self.parts.log;
+        if let Some(pod) = &self.membership.pod {
+            tokio::select! {
+                biased;
+                _ = self.failed() => {}
+                () = pod.wait_for_others(log) => {}
+            }
+        }
+        self.parts.shutdown.cancel();
+        log.retire();
+        if self.parts.peers.is_none() {
+            self.parts.stopped.cancel();
+        }
+        if let Some(dispatch) = self.serving.dispatch() {
+            dispatch.leaving(true).cancel();
+        }
+        // Meanwhile it serves the clients of other nodes as before.
+        self.clients.shutdown(DRAIN_MAX).await;
+        let leaves = match &self.membership.pod {
+            Some(pod) => pod.is_surplus().await,
+            None => false,
+        };
+        if let Some(dispatch) = self
+            .serving
+            .dispatch()
+            .filter(|_| leaves || log.is_dispensable())
+        {
+            dispatch.hand_over().await;
+        }
+        if leaves {
+            self.membership.leave(&self.parts).await;
+        }
+        self.parts.stopped.cancel();
+        self.tasks.shutdown(TASKS_MAX).await;
+        if let Some(dispatch) = self.serving.dispatch() {
+            dispatch.end().await;
+        }
+        self.parts.host.close().await;
+        self.parts.log.shutdown().await;
+    }
+}
+
+async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
+    let refused = |error: std::io::Error| {
+        let message = format!("cannot listen on {address}: {error}");
+        Error::new(SqlState::IO_ERROR, message)
+    };
+    let listener = TcpListener::bind(address).await.map_err(refused)?;
+    let address = listener.local_addr().map_err(refused)?;
+    Ok((listener, address))
+}
+
+/// Opens the log. In a group it has threads of its own.
+async fn open_log(
+    config: &NodeConfig,
+    runtime: &Runtime,
+    membership: &Membership,
+) -> Result<Arc<Log>> {
+    let log_config = log_config(config, runtime, membership).await;
+    let opening = Log::open(log_config, runtime.clone());
+    if membership.peers.is_none() {
+        return opening.await;
+    }
+    let opened = threads_of_nodes()?.spawn("open the log", opening).await;
+    opened.map_err(|error| Error::internal(error.to_string()))?
+}
+
+fn parts(
+    config: &NodeConfig,
+    runtime: &Runtime,
+    log: Arc<Log>,
+    membership: &Membership,
+    tasks: &TaskSet,
+) -> NodeParts {
+    let scratch = config.data.join("scratch");
+    Scratch::clear(&scratch);
+    let _ = runtime.disk().remove_directory(&restores_in(&scratch));
+    let replicas = config.data.join("replicas");
+    let mut limits = NodeLimits::new(config.memory_bytes, &config.data);
+    limits.slow_statement = config.slow_statement;
+    limits.log_statement.clone_from(&config.log_statement);
+    NodeParts {
+        runtime: runtime.clone(),
+        host: Host::start(runtime, log.clone(), replicas, tasks),
+        peers: membership.peers.clone(),
+        space: Arc::new(Space {
+            directory: scratch,
+            transaction_bytes: config.transaction_bytes,
+            limits: Arc::new(limits),
+        }),
+        kept_log: config.kept_log,
+        metrics: Arc::default(),
+        ids: Arc::new(TransactionIds::new(log.node(), log.boot())),
+        shutdown: CancellationToken::new(),
+        stopped: CancellationToken::new(),
+        log,
+    }
+}
+
+fn threads_of_nodes() -> Result<Threads> {
+    let failed = |error| Error::new(SqlState::IO_ERROR, format!("no threads: {error}"));
+    Threads::of_nodes().map_err(failed)
+}
+
+/// Returns the configuration of the log. It must not end before an entry that
+/// most replicas of a data cluster have applied.
+async fn log_config(config: &NodeConfig, runtime: &Runtime, membership: &Membership) -> LogConfig {
+    let replicas = config.data.join("replicas");
+    let at_least = runtime.blocking(move || found::applied_by_most(&replicas));
+    LogConfig {
+        directory: config.data.join("log"),
+        node: membership.node,
+        address: membership.record.address.clone(),
+        at_least: at_least.await,
+        single_voter_init: membership.founds,
+        group: membership.group,
+        transport: membership.transport(),
+    }
+}
+
+/// Registers this node, and creates what each new group needs once: the key for
+/// signing tokens and the id of the system cluster.
+async fn prepare(dispatch: Arc<Dispatch>, membership: Arc<Membership>) -> Result<()> {
+    dispatch
+        .register(membership.node, &membership.record)
+        .await?;
+    let catalog = dispatch.catalog();
+    let runtime = dispatch.runtime();
+    if catalog.token_key.is_none() {
+        let mut key = vec![0; 32];
+        runtime.random_bytes(&mut key);
+        dispatch.agree(Command::SetTokenKey(TokenKey(key))).await?;
+    }
+    if catalog.system_cluster.is_none() {
+        let id = ClusterId(runtime.random_uuid());
+        dispatch.agree(Command::SetSystemCluster(id)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,263 @@
+//! The front end for the other nodes of the group.
+//!
+//! Over one port, and with TLS for both ends, a node receives the calls of the
+//! log and of the leader to its replicas, and what other nodes pass on to the
+//! leader: requests of REST clients and sessions of PostgreSQL clients.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use pyql_base::error::Error;
+use pyql_base::runtime::Threads;
+use pyql_dispatch::NodeParts;
+use pyql_dispatch::detour::DETOUR;
+use pyql_dispatch::members::NodeRecord;
+use pyql_frontend::Limits;
+use pyql_frontend::waiting::Place;
+use pyql_frontend_http as http;
+use pyql_frontend_http::error::Failure;
+use pyql_frontend_http::server::until_shutdown;
+use pyql_frontend_pg as pg;
+use pyql_host::PATH;
+use pyql_leader::successor::Question;
+use pyql_peer::multiplex::{Multiplexer, Side};
+use pyql_peer::{LEAVE, LOG, NODE, OUTCOME, Protocol, READS};
+use pyql_types::id::NodeId;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+/// The maximum number of connections from other nodes without a session.
+const CONNECTIONS_MAX: usize = 1024;
+
+/// The time limit for the TLS handshake.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+
+/// The time limit for running calls after the signal to stop.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
+
+/// The maximum size of a call. The log sends the largest: a part of a snapshot,
+/// or an entry with its envelope.
+const CALL_BYTES_MAX: usize = 64 << 20;
+
+/// What other nodes can reach on this one.
+pub(crate) struct Server {
+    pub parts: Arc<NodeParts>,
+    pub http: Arc<http::Front>,
+    pub pg: Arc<pg::Server>,
+    /// The threads for the requests and sessions of clients.
+    pub statements: Threads,
+}
+
+/// Serves the other nodes until this one stops.
+pub(crate) async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<Server>) {
+    let limits = Limits {
+        connections: CONNECTIONS_MAX,
+        drain: DRAIN_MAX,
+    };
+    let shutdown = server.parts.stopped.clone();
+    pyql_frontend::serve(listener, limits, shutdown, |stream, peer, place| {
+        server.clone().connection(tls.clone(), stream, peer, place)
+    })
+    .await;
+}
+
+impl Server {
+    async fn connection(
+        self: Arc<Self>,
+        tls: TlsAcceptor,
+        stream: TcpStream,
+        peer: SocketAddr,
+        place: Arc<Place>,
+    ) {
+        let stream = match tokio::time::timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => return tracing::debug!(%peer, %error, "a node was refused"),
+            Err(_) => return,
+        };
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(|chain| chain.first());
+        let Some(peers) = self.parts.peers.clone() else {
+            return;
+        };
+        let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
+            return;
+        };
+        let agreed = |it: Protocol| stream.get_ref().1.alpn_protocol() == Some(it.name());
+        let is_shared = agreed(Protocol::Sessions);
+        if !is_shared && !agreed(Protocol::Postgresql) {
+            return self.calls(stream, caller, peer, &place).await;
+        }
+        let (server, mut stream) = (self.clone(), Box::new(stream));
+        let serving = async move {
+            if let Err(error) = move_to_current_threads(stream.get_mut().0) {
+                tracing::debug!(%peer, %error, "sessions stay on the threads of the log");
+            }
+            let served = async {
+                match is_shared {
+                    true => server.sessions(stream, peer, place).await,
+                    false => {
+                        drop(place);
+                        server.pg.clone().relayed(Either::Right(stream), peer).await
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = peers.removal(caller) => {}
+                () = served => {}
+            }
+        };
+        let _ = self.statements.spawn("relayed sessions", serving).await;
+    }
+
+    /// Serves the sessions of a connection until all have ended.
+    async fn sessions(
+        &self,
+        stream: Box<TlsStream<TcpStream>>,
+        peer: SocketAddr,
+        place: Arc<Place>,
+    ) {
+        let (shared, mut sessions, _busy) = (Multiplexer::default(), JoinSet::new(), place.busy());
+        let accept = |stream| {
+            std::iter::from_fn(|| sessions.try_join_next()).for_each(pyql_frontend::report);
+            sessions.spawn(self.pg.clone().relayed(Either::Left(stream), peer));
+        };
+        let stopping = async {
+            self.parts.stopped.cancelled().await;
+            shared.end_when_unused();
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = shared.run(stream, Side::Accepts, accept) => {}
+            () = stopping => {}
+        }
+        // A session that commits must not be cut off: its successor waits for its end.
+        while let Some(ended) = sessions.join_next().await {
+            pyql_frontend::report(ended);
+        }
+    }
+
+    async fn calls(
+        self: Arc<Self>,
+        stream: TlsStream<TcpStream>,
+        caller: NodeId,
+        peer: SocketAddr,
+        place: &Arc<Place>,
+    ) {
+        let shutdown = self.parts.stopped.clone();
+        let service = service_fn(|request| {
+            let (server, busy) = (self.clone(), place.busy());
+            async move {
+                let answer = server.answer(request, caller).await;
+                drop(busy);
+                Ok::<_, Infallible>(answer)
+            }
+        });
+        let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        until_shutdown(connection, (peer, place), &shutdown).await;
+    }
+
+    /// Answers a call of a node. One that was removed is only told so.
+    async fn answer(&self, request: Request<Incoming>, caller: NodeId) -> Response {
+        let path = request.uri().path().to_owned();
+        let is_call = http::Front::is_call(&path);
+        if self
+            .parts
+            .peers
+            .as_ref()
+            .is_some_and(|it| it.is_removed(caller))
+        {
+            let error = Error::unavailable(format!("node {caller} was removed from its group"));
+            return match is_call {
+                true => StatusCode::GONE.into_response(),
+                false => Failure::read(&error).into_response(),
+            };
+        }
+        if !is_call {
+            let http = self.http.clone();
+            let answering = async move { http.answer_node(request).await };
+            let answered = self.statements.spawn("relayed request", answering).await;
+            let panicked = |_| StatusCode::INTERNAL_SERVER_ERROR.into_response();
+            return answered.unwrap_or_else(panicked);
+        }
+        let body = Limited::new(request.into_body(), CALL_BYTES_MAX).collect();
+        let Ok(body) = body.await else {
+            return StatusCode::BAD_REQUEST.into_response();
+        };
+        let bytes = body.to_bytes();
+        let answer = match path.as_str() {
+            DETOUR => self.http.following().pass_to_program(&bytes).await,
+            READS => self.http.following().answer_about_reads(&bytes),
+            LOG => self.parts.log.receive(&bytes).await,
+            PATH => self.parts.host.receive(&bytes).await,
+            LEAVE => self.dismiss(caller).await,
+            OUTCOME => self.outcome(&bytes).await,
+            _ => self.register(&bytes, caller, path == NODE).await,
+        };
+        match answer {
+            Some(answer) => Response::new(Body::from(answer)),
+            None => StatusCode::BAD_REQUEST.into_response(),
+        }
+    }
+
+    /// Registers what has changed about a node, which only the node itself may
+    /// tell. Returns the roster.
+    async fn register(&self, bytes: &[u8], caller: NodeId, must_lead: bool) -> Option<Vec<u8>> {
+        let record: NodeRecord = serde_json::from_slice(bytes).ok()?;
+        let peers = self.parts.peers.as_ref()?;
+        let own = record
+            .peer
+            .as_ref()
+            .filter(|it| peers.owner(&it.certificate) == Some(caller))?;
+        peers.moved(caller, &own.address);
+        match self.http.dispatch() {
+            Some(dispatch) => drop(dispatch.admit_from(Some(caller), &record).await.ok()?),
+            None if must_lead => return None,
+            None => {}
+        }
+        let mut roster = peers.roster();
+        roster.nodes.retain(|it| !roster.removed.contains(&it.id));
+        serde_json::to_vec(&roster).ok()
+    }
+
+    /// Tells a former leader what has become of a transaction.
+    async fn outcome(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let question: Question = rmp_serde::from_slice(bytes).ok()?;
+        let cluster = self.http.dispatch()?.cluster(question.cluster).ok()?;
+        let stored = cluster
+            .replicas
+            .outcome_of(question.index, question.transaction);
+        rmp_serde::to_vec_named(&stored.await.ok()?).ok()
+    }
+
+    /// Begins the removal of a node that asks for it. Returns why not, or nothing.
+    async fn dismiss(&self, caller: NodeId) -> Option<Vec<u8>> {
+        let refused = self.http.dispatch()?.dismiss(caller).await.err();
+        Some(refused.map(|it| it.message().into()).unwrap_or_default())
+    }
+}
+
+/// Lets the threads of the calling task wait for a socket. Otherwise each message would
+/// first wake one of those that have accepted it.
+fn move_to_current_threads(socket: &mut TcpStream) -> std::io::Result<()> {
+    *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
+}

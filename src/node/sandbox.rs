@@ -1,0 +1,63 @@
+//! The sandbox: a node with embedded replicas, predefined users and sample
+//! data.
+//!
+//! Its passwords are public, so it only listens on the loopback interface by
+//! default.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::UserKind;
+use pyql_dispatch::Dispatch;
+use pyql_session::{Reply, Session};
+use pyql_types::id::SchemaVersion;
+
+/// The name and password of the sandbox's administrator.
+pub const ADMIN: (&str, &str) = ("admin", "abcd1234");
+
+/// The name and password of the sandbox's user, who owns the data cluster
+/// [`CLUSTER`].
+pub const DEMO: (&str, &str) = ("demo", "demo1234");
+pub const CLUSTER: &str = "company";
+
+/// The tables from the README of the original PYQL.
+pub const TABLES: &str = include_str!("sandbox/tables.sql");
+
+/// The sample rows, which the recorded REST responses of the original contain.
+pub const ROWS: &str = include_str!("sandbox/rows.sql");
+
+/// Creates the users, the data cluster and the sample data unless they exist.
+pub async fn prepare(dispatch: &Arc<Dispatch>) -> Result<()> {
+    let user = |name: &str| dispatch.catalog().user_named(name).cloned();
+    let password = |password: &str| Some(dispatch.verifier(password));
+    if user(ADMIN.0).is_none() {
+        let email = Some("admin@pyql.example");
+        dispatch
+            .create_user(ADMIN.0, email, UserKind::Admin, password(ADMIN.1), None)
+            .await?;
+    }
+    if user(DEMO.0).is_none() {
+        let email = Some("demo@pyql.example");
+        dispatch
+            .create_user(DEMO.0, email, UserKind::User, password(DEMO.1), None)
+            .await?;
+    }
+    let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
+    if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
+        dispatch.create_cluster(CLUSTER, demo.id, None).await?;
+    }
+    let mut session = Session::open(dispatch.clone(), demo, CLUSTER, &[])?;
+    // This is one transaction: if the sandbox is killed here, it has no sample
+    // data and creates them at the next start. If a user has dropped the
+    // tables, they are not created again.
+    if session.definition()?.schema.version == SchemaVersion(0) {
+        for statement in session.split(&format!("BEGIN; {TABLES} {ROWS} COMMIT"))? {
+            let plan = session.plan(&statement, &[])?;
+            if let Reply::CopyIn(_) = session.execute(&plan, Vec::new()).await? {
+                return Err(Error::internal("the sample data holds no COPY"));
+            }
+        }
+    }
+    session.close().await;
+    Ok(())
+}

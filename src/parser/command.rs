@@ -1,0 +1,207 @@
+//! Statements about transactions and sessions. They are run as they were parsed, so the syntax
+//! tree and the plan share them.
+
+use pyql_types::id::TableId;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionStatement {
+    Begin(TransactionModes),
+    /// START TRANSACTION. It differs from BEGIN only in its command tag.
+    Start(TransactionModes),
+    /// If `and_chain` is set, a new transaction with the same modes starts
+    /// immediately.
+    Commit {
+        and_chain: bool,
+    },
+    Rollback {
+        and_chain: bool,
+    },
+    /// PREPARE TRANSACTION with its identifier.
+    Prepare(String),
+    /// COMMIT PREPARED or ROLLBACK PREPARED.
+    Finish {
+        name: String,
+        commits: bool,
+    },
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+    /// SET TRANSACTION.
+    Modes(TransactionModes),
+    /// SET SESSION CHARACTERISTICS AS TRANSACTION.
+    SessionModes(TransactionModes),
+    /// SET CONSTRAINTS for all or the named constraints; true stands for
+    /// DEFERRED.
+    Constraints {
+        /// Each name follows that of its schema, if it is given.
+        names: Option<Vec<(Option<String>, String)>>,
+        deferred: bool,
+    },
+    /// LOCK TABLE, which claims whole tables.
+    Lock {
+        tables: Vec<TableId>,
+        mode: LockMode,
+        no_wait: bool,
+    },
+}
+
+/// The modes of LOCK TABLE, by whom they make wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockMode {
+    /// ACCESS SHARE: schema changes and exclusive locks.
+    AccessShare,
+    /// ROW SHARE and ROW EXCLUSIVE: the same, and the latter also SHARE.
+    RowShare,
+    RowExclusive,
+    /// SHARE: also writers.
+    Share,
+    /// All others: also those who lock rows or the table.
+    Exclusive,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct TransactionModes {
+    pub isolation: Option<Isolation>,
+    pub read_only: Option<bool>,
+    pub deferrable: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Isolation {
+    /// READ UNCOMMITTED is treated as READ COMMITTED.
+    ReadCommitted,
+    RepeatableRead,
+    Serializable,
+}
+
+impl Isolation {
+    /// The level's name in the values of settings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+            Isolation::Serializable => "serializable",
+        }
+    }
+
+    /// Finds the level with this lower-case name.
+    pub fn named(name: &str) -> Option<Isolation> {
+        Some(match name {
+            "read committed" | "read uncommitted" => Isolation::ReadCommitted,
+            "repeatable read" => Isolation::RepeatableRead,
+            "serializable" => Isolation::Serializable,
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum SessionStatement {
+    Channel(ChannelStatement),
+    Do(super::script::Body),
+    /// CREATE SCHEMA with statements inside. Without a name, it is named after the user.
+    /// The last is the role of AUTHORIZATION.
+    CreateSchema(Option<String>, Vec<String>, Option<String>),
+    Set {
+        name: String,
+        value: SettingValue,
+        local: bool,
+    },
+    Show {
+        name: String,
+    },
+    ShowAll,
+    Reset {
+        name: String,
+    },
+    ResetAll,
+    /// DISCARD with ALL, PLANS, SEQUENCES or TEMP in upper case.
+    Discard(&'static str),
+    /// PREPARE name (types) AS statement, with the text of the statement.
+    Prepare {
+        name: String,
+        types: Vec<pyql_types::Type>,
+        text: String,
+        /// The whole statement as the client has written it.
+        source: String,
+    },
+    /// EXECUTE name (arguments), with the texts of the arguments.
+    Execute {
+        name: String,
+        arguments: Vec<String>,
+    },
+    /// CREATE TABLE AS EXECUTE, with the texts before and after the place of the query.
+    ExecuteInto {
+        name: String,
+        arguments: Vec<String>,
+        around: Box<[String; 2]>,
+    },
+    /// `None` stands for ALL.
+    Deallocate(Option<String>),
+    Declare {
+        name: String,
+        text: String,
+        /// The whole statement as the client has written it.
+        source: String,
+        /// `None` if neither SCROLL nor NO SCROLL was specified.
+        scroll: Option<bool>,
+        hold: bool,
+        binary: bool,
+    },
+    Fetch {
+        name: String,
+        count: FetchCount,
+        move_only: bool,
+    },
+    /// `None` stands for ALL.
+    Close(Option<String>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ChannelStatement {
+    Listen(String),
+    /// `None` stands for all channels.
+    Unlisten(Option<String>),
+    Notify {
+        channel: String,
+        payload: String,
+    },
+}
+
+/// The new value of a setting in SET.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SettingValue {
+    Default,
+    /// One value, or the items of a list.
+    Values(Vec<String>),
+    /// TIME ZONE INTERVAL: the literal with its type, as it was written.
+    Interval(String),
+}
+
+/// The row to which FETCH and MOVE go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchCount {
+    /// This many rows forward, or backward if negative. Zero is the current
+    /// row.
+    Rows(i64),
+    /// The row with this number, counted from the end if negative.
+    Absolute(i64),
+    /// The row at this distance from the current one.
+    Relative(i64),
+}
+
+impl FetchCount {
+    /// A count larger than the number of rows of any cursor.
+    pub const ALL: FetchCount = FetchCount::Rows(i64::MAX);
+    pub const BACKWARD_ALL: FetchCount = FetchCount::Rows(-i64::MAX);
+}
+
+impl SessionStatement {
+    /// Whether it runs other statements, which may write.
+    pub fn has_statements(&self) -> bool {
+        matches!(
+            self,
+            SessionStatement::Do(_) | SessionStatement::CreateSchema(..)
+        )
+    }
+}

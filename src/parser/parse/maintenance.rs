@@ -1,0 +1,160 @@
+//! VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER. Their options are checked, but have no effect.
+
+use std::collections::BTreeMap;
+
+use pyql_base::error::{Error, Result, SqlState};
+
+use super::Parser;
+use crate::syntax::{Maintained, Maintenance, Name, Path, Statement};
+
+const VACUUM_OPTIONS: &[&str] = &[
+    "analyze",
+    "disable_page_skipping",
+    "freeze",
+    "full",
+    "index_cleanup",
+    "parallel",
+    "process_toast",
+    "skip_locked",
+    "truncate",
+    "verbose",
+];
+
+/// The maximum number of workers in VACUUM (PARALLEL n), as in PostgreSQL.
+const WORKERS_MAX: i64 = 1024;
+
+/// The specified options, each with whether it is on.
+type Options = BTreeMap<&'static str, bool>;
+
+impl Parser<'_> {
+    pub(super) fn maintenance(&mut self, word: &str) -> Result<Statement> {
+        self.advance();
+        let (tag, target) = match word {
+            "checkpoint" => ("CHECKPOINT", Maintained::Tables(Vec::new())),
+            "vacuum" => ("VACUUM", self.vacuum()?),
+            "cluster" => ("CLUSTER", self.cluster()?),
+            "reindex" => return self.reindex(),
+            _ => {
+                self.maintenance_options("ANALYZE", &["skip_locked", "verbose"], &["verbose"])?;
+                ("ANALYZE", Maintained::Tables(self.analyzed_tables()?))
+            }
+        };
+        Ok(Statement::Maintenance(Box::new(Maintenance {
+            tag,
+            target,
+            concurrently: false,
+        })))
+    }
+
+    fn vacuum(&mut self) -> Result<Maintained> {
+        let bare = ["full", "freeze", "verbose", "analyze", "analyse"];
+        let options = self.maintenance_options("VACUUM", VACUUM_OPTIONS, &bare)?;
+        let tables = self.analyzed_tables()?;
+        let is_on = |name: &str| options.get(name) == Some(&true);
+        let analyzes = is_on("analyze") || is_on("analyse");
+        let message = if is_on("full") && is_on("parallel") {
+            "VACUUM FULL cannot be performed in parallel"
+        } else if !analyzes && tables.iter().any(|it| !it.1.is_empty()) {
+            "ANALYZE option must be specified when a column list is provided"
+        } else if is_on("full") && is_on("disable_page_skipping") {
+            "VACUUM option DISABLE_PAGE_SKIPPING cannot be used with FULL"
+        } else if is_on("full") && options.get("process_toast") == Some(&false) {
+            "PROCESS_TOAST required with VACUUM FULL"
+        } else {
+            return Ok(Maintained::Tables(tables));
+        };
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    }
+
+    fn analyzed_tables(&mut self) -> Result<Vec<(Path, Vec<Name>)>> {
+        if self.at_end() {
+            return Ok(Vec::new());
+        }
+        self.list(|parser| {
+            let path = parser.path()?;
+            let columns = parser
+                .is_mark("(")
+                .then(|| parser.parenthesized(Self::name));
+            Ok((path, columns.transpose()?.unwrap_or_default()))
+        })
+    }
+
+    fn cluster(&mut self) -> Result<Maintained> {
+        self.maintenance_options("CLUSTER", &["verbose"], &["verbose"])?;
+        if self.at_end() {
+            return Ok(Maintained::Database);
+        }
+        // The old form names the index first.
+        if self.word(1) == Some("on") {
+            let index = self.name()?;
+            self.advance();
+            return Ok(Maintained::Clustered(self.path()?, Some(index)));
+        }
+        let table = self.path()?;
+        let index = self.take_keyword("using").then(|| self.name());
+        Ok(Maintained::Clustered(table, index.transpose()?))
+    }
+
+    fn reindex(&mut self) -> Result<Statement> {
+        let options =
+            self.maintenance_options("REINDEX", &["concurrently", "tablespace", "verbose"], &[])?;
+        let Some(kind) = self.take_one_of(&["index", "table", "schema", "database", "system"])
+        else {
+            return self.unexpected();
+        };
+        let concurrently =
+            self.take_keyword("concurrently") || options.get("concurrently") == Some(&true);
+        let target = match kind {
+            "index" => Maintained::Index(self.path()?),
+            "table" => Maintained::Table(self.path()?),
+            "schema" => Maintained::Schema(self.name()?),
+            "system" if concurrently => return self.unsupported("REINDEX SYSTEM CONCURRENTLY"),
+            _ => self.name().map(|_| Maintained::Database)?,
+        };
+        Ok(Statement::Maintenance(Box::new(Maintenance {
+            tag: "REINDEX",
+            target,
+            concurrently,
+        })))
+    }
+
+    /// Parses a list of `known` options in parentheses, or else the `bare` ones in their order.
+    fn maintenance_options(
+        &mut self,
+        tag: &str,
+        known: &[&'static str],
+        bare: &[&'static str],
+    ) -> Result<Options> {
+        if !self.is_mark("(") {
+            let taken = bare.iter().filter(|it| self.take_keyword(it));
+            return Ok(taken.map(|it| (*it, true)).collect());
+        }
+        let options = self.parenthesized(|parser| {
+            let written = parser.label()?;
+            let text = written.text.replace("analyse", "analyze");
+            let Some(name) = known.iter().find(|it| **it == text) else {
+                let message = format!("unrecognized {tag} option \"{text}\"");
+                return Err(parser.failure(written.place, message));
+            };
+            let is_on = match *name {
+                "parallel" => parser.workers()? > 0,
+                "tablespace" => parser.word_or_string().map(|_| true)?,
+                "index_cleanup" if parser.take_keyword("auto") => true,
+                _ => parser.boolean_option()?,
+            };
+            Ok((*name, is_on))
+        })?;
+        Ok(options.into_iter().collect())
+    }
+
+    fn workers(&mut self) -> Result<i64> {
+        let place = self.place();
+        let count = self.signed_integer()?;
+        if !(0..=WORKERS_MAX).contains(&count) {
+            let message =
+                format!("parallel workers for vacuum must be between 0 and {WORKERS_MAX}");
+            return Err(self.failure(place, message));
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,146 @@
+//! PARTITION BY, PARTITION OF, and ATTACH and DETACH PARTITION.
+
+use pyql_base::error::{Error, Result, SqlState};
+
+use super::Parser;
+use crate::syntax::{
+    BoundValues, ColumnDefinition, CreateTable, Node, PartitionAction, PartitionBound, PartitionBy,
+    Path, SortItem, Statement, TableElement, TypeName,
+};
+
+impl Parser<'_> {
+    /// Parses CREATE TABLE after PARTITION OF.
+    pub(super) fn create_partition(
+        &mut self,
+        path: Path,
+        if_not_exists: bool,
+    ) -> Result<Statement> {
+        let parent = self.path()?;
+        let elements = match self.is_mark("(") {
+            true => self.parenthesized(Self::partition_element)?,
+            false => Vec::new(),
+        };
+        Ok(Statement::CreateTable(Box::new(CreateTable {
+            path,
+            if_not_exists,
+            elements,
+            partition_of: Some((parent, self.partition_bound()?)),
+            partition_by: self.partition_by()?,
+            options: self.table_options()?,
+        })))
+    }
+
+    fn partition_element(&mut self) -> Result<TableElement> {
+        if self.starts_table_constraint() {
+            return self.table_constraint().map(TableElement::Constraint);
+        }
+        let name = self.name()?;
+        self.take_keywords(&["with", "options"]);
+        let ty = TypeName {
+            place: name.place,
+            path: Vec::new(),
+            modifiers: Vec::new(),
+            dimensions: 0,
+            fields: None,
+        };
+        let constraints = self.column_constraints()?;
+        Ok(TableElement::Column(ColumnDefinition {
+            name,
+            ty,
+            constraints,
+        }))
+    }
+
+    pub(super) fn partition_by(&mut self) -> Result<Option<PartitionBy>> {
+        if !self.take_keywords(&["partition", "by"]) {
+            return Ok(None);
+        }
+        Ok(Some(PartitionBy {
+            strategy: self.name()?,
+            parts: self.parenthesized(Self::partition_key_part)?,
+        }))
+    }
+
+    fn partition_key_part(&mut self) -> Result<SortItem> {
+        let by = self.expression()?;
+        if matches!(by.node, Node::Collate { .. }) || self.is_name() {
+            return self.unsupported("a collation or operator class in a partition key");
+        }
+        Ok(SortItem {
+            by,
+            using: None,
+            descending: false,
+            nulls_first: None,
+        })
+    }
+
+    fn partition_bound(&mut self) -> Result<PartitionBound> {
+        let place = self.place();
+        if self.take_keyword("default") {
+            return Ok(PartitionBound {
+                place,
+                values: BoundValues::Default,
+            });
+        }
+        self.expect_keywords(&["for", "values"])?;
+        let place = self.place();
+        let values = match self.take_one_of(&["in", "from", "with"]) {
+            Some("in") => BoundValues::List(self.parenthesized(Self::expression)?),
+            Some("from") => {
+                let from = self.parenthesized(Self::expression)?;
+                self.expect_keyword("to")?;
+                BoundValues::Range(from, self.parenthesized(Self::expression)?)
+            }
+            Some(_) => self.hash_bound()?,
+            None => return self.unexpected(),
+        };
+        Ok(PartitionBound { place, values })
+    }
+
+    fn hash_bound(&mut self) -> Result<BoundValues> {
+        const WORDS: [&str; 2] = ["modulus", "remainder"];
+        let given = self.parenthesized(|parser| Ok((parser.name()?, parser.signed_integer()?)))?;
+        if let Some((name, _)) = given.iter().find(|it| !WORDS.contains(&it.0.text.as_str())) {
+            let message = format!(
+                "unrecognized hash partition bound specification \"{}\"",
+                name.text
+            );
+            return Err(self.failure(name.place, message));
+        }
+        let [modulus, remainder] = WORDS.map(|word| {
+            let mut found = given.iter().filter(|it| it.0.text == word);
+            let (state, problem) = match (found.next(), found.next()) {
+                (Some((_, number)), None) => return Ok(*number),
+                (None, _) => (SqlState::SYNTAX_ERROR, "must be specified"),
+                _ => (SqlState::DUPLICATE_OBJECT, "provided more than once"),
+            };
+            Err(Error::new(
+                state,
+                format!("{word} for hash partition {problem}"),
+            ))
+        });
+        Ok(BoundValues::Hash {
+            modulus: modulus?,
+            remainder: remainder?,
+        })
+    }
+
+    /// Parses an action of ALTER TABLE that cannot be combined with others.
+    pub(super) fn partition_action(&mut self) -> Result<Option<PartitionAction>> {
+        if self.take_keywords(&["attach", "partition"]) {
+            return Ok(Some(PartitionAction::Attach(
+                self.path()?,
+                self.partition_bound()?,
+            )));
+        }
+        if !self.take_keywords(&["detach", "partition"]) {
+            return Ok(None);
+        }
+        let path = self.path()?;
+        if self.is_keyword("finalize") {
+            return self.unsupported("DETACH PARTITION … FINALIZE");
+        }
+        let concurrently = self.take_keyword("concurrently");
+        Ok(Some(PartitionAction::Detach { path, concurrently }))
+    }
+}

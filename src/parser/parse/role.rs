@@ -1,0 +1,142 @@
+//! CREATE and ALTER ROLE, which USER is another word for.
+
+use pyql_base::error::Result;
+
+use super::Parser;
+use super::lexer::Token;
+use crate::admin::{AdminStatement, NewDefault, NewPassword, UserOptions};
+use crate::command::{SessionStatement, SettingValue};
+use crate::syntax::Statement;
+
+impl Parser<'_> {
+    /// Parses the statement from the word ROLE or USER on.
+    pub(super) fn create_user(&mut self) -> Result<Statement> {
+        let is_role = !self.is_keyword("user");
+        self.advance();
+        let name = self.name()?.text;
+        let mut options = self.user_options(true)?;
+        let login = &mut options.attributes.login;
+        *login = login.or(is_role.then_some(false));
+        Ok(Statement::Admin(AdminStatement::CreateUser {
+            name,
+            options,
+        }))
+    }
+
+    /// The same after ALTER.
+    pub(super) fn alter_user(&mut self) -> Result<Statement> {
+        self.advance();
+        let name = self.label()?.text;
+        if self.take_keywords(&["rename", "to"]) {
+            let to = self.name()?.text;
+            return Ok(Statement::Admin(AdminStatement::RenameUser { name, to }));
+        }
+        if matches!(self.word(0), Some("set" | "reset" | "in")) {
+            let database = self.take_keywords(&["in", "database"]);
+            let database = database.then(|| self.name()).transpose()?;
+            return self.alter_defaults(database.map(|it| it.text), Some(name));
+        }
+        let options = self.user_options(false)?;
+        Ok(Statement::Admin(AdminStatement::AlterUser {
+            name,
+            options,
+        }))
+    }
+
+    /// Parses SET or RESET for a database or a role.
+    pub(super) fn alter_defaults(
+        &mut self,
+        database: Option<String>,
+        role: Option<String>,
+    ) -> Result<Statement> {
+        let first = self.at;
+        let (name, value) = if self.take_keyword("set")
+            && let name = self.setting_name()?
+            && self.take_keywords(&["from", "current"])
+        {
+            (Some(name), NewDefault::FromCurrent)
+        } else {
+            self.at = first;
+            let statement = if self.is_keyword("set") {
+                self.set()?
+            } else {
+                self.reset()?
+            };
+            match statement {
+                Statement::Session(SessionStatement::Set { name, value, .. }) => match value {
+                    SettingValue::Values(values) => (Some(name), NewDefault::Values(values)),
+                    SettingValue::Default => (Some(name), NewDefault::Reset),
+                    SettingValue::Interval(_) => {
+                        return self.unsupported("an interval as a default");
+                    }
+                },
+                Statement::Session(SessionStatement::Reset { name }) => {
+                    (Some(name), NewDefault::Reset)
+                }
+                Statement::Session(SessionStatement::ResetAll) => (None, NewDefault::Reset),
+                _ => return self.unsupported("this default of a role or database"),
+            }
+        };
+        Ok(Statement::Admin(AdminStatement::Defaults {
+            database,
+            role,
+            name,
+            value,
+        }))
+    }
+
+    fn user_options(&mut self, is_new: bool) -> Result<UserOptions> {
+        self.take_keyword("with");
+        let mut options = UserOptions::default();
+        while let Some(word) = self.word(0) {
+            self.advance();
+            let (is_on, attributes) = (Some(!word.starts_with("no")), &mut options.attributes);
+            match word {
+                "encrypted" => {}
+                "password" => {
+                    options.password = Some(match self.take_keyword("null") {
+                        true => NewPassword::Null,
+                        false => NewPassword::Text(self.string()?),
+                    });
+                }
+                "superuser" | "nosuperuser" => options.admin = is_on,
+                "login" | "nologin" => attributes.login = is_on,
+                "inherit" | "noinherit" => attributes.inherit = is_on,
+                "bypassrls" | "nobypassrls" => attributes.bypass_row_security = is_on,
+                "createdb" | "nocreatedb" => attributes.createdb = is_on,
+                "nocreaterole" | "noreplication" => {}
+                "in" if is_new && self.take_one_of(&["role", "group"]).is_some() => {
+                    options.member_of = self.role_names()?;
+                }
+                "connection" => {
+                    self.expect_keyword("limit")?;
+                    if self.signed_integer()? != -1 {
+                        self.at -= 1;
+                        return self.unsupported("a connection limit of a role");
+                    }
+                }
+                "valid" if matches!(self.token(1), Token::String(it) if it == "infinity") => {
+                    self.expect_keyword("until")?;
+                    self.advance();
+                }
+                "createrole" | "replication" | "valid" | "role" | "admin" | "user" | "sysid" => {
+                    self.at -= 1;
+                    return self.unsupported(&format!("role option {}", word.to_uppercase()));
+                }
+                _ => {
+                    self.at -= 1;
+                    let message = format!("unrecognized role option \"{word}\"");
+                    return Err(self.failure(self.place(), message));
+                }
+            }
+        }
+        Ok(options)
+    }
+
+    pub(super) fn role_names(&mut self) -> Result<Vec<String>> {
+        self.list(|parser| {
+            parser.take_keyword("group");
+            Ok(parser.label()?.text)
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! Type names, in all forms of the SQL standard.
+
+use pyql_base::error::Result;
+
+use super::Parser;
+use super::keywords::Class;
+use super::lexer::Token;
+use crate::syntax::{Expr, Node, Place, TypeName};
+
+impl Parser<'_> {
+    pub(super) fn type_name(&mut self) -> Result<TypeName> {
+        let place = self.place();
+        if self.is_keyword("setof") {
+            return self.unsupported("SETOF");
+        }
+        let mut ty = TypeName {
+            place,
+            path: Vec::new(),
+            modifiers: Vec::new(),
+            dimensions: 0,
+            fields: None,
+        };
+        match self.word(0) {
+            Some(word) if is_builtin(word) => {
+                self.advance();
+                self.builtin(&mut ty, word)?;
+            }
+            _ => self.generic(&mut ty)?,
+        }
+        while self.is_mark("[") {
+            self.advance();
+            if let Token::Integer(_) = self.token(0) {
+                self.advance();
+            }
+            self.expect_mark("]")?;
+            ty.dimensions += 1;
+        }
+        if ty.dimensions == 0 && self.take_keyword("array") {
+            ty.dimensions = 1;
+            if self.take_mark("[") {
+                self.signed_integer()?;
+                self.expect_mark("]")?;
+            }
+        }
+        Ok(ty)
+    }
+
+    /// Parses a type, and adds `pg_catalog` if its name is a keyword, as PostgreSQL does.
+    pub(super) fn qualified_type_name(&mut self) -> Result<TypeName> {
+        let is_keyword = self.word(0).is_some_and(is_builtin);
+        let mut ty = self.type_name()?;
+        if is_keyword {
+            ty.path.insert(0, "pg_catalog".to_owned());
+        }
+        Ok(ty)
+    }
+
+    fn generic(&mut self, ty: &mut TypeName) -> Result<()> {
+        let name = self.name_of(&[Class::Unreserved, Class::TypeOrFunction])?;
+        ty.path.push(name.text);
+        while self.take_mark(".") {
+            ty.path.push(self.label()?.text);
+        }
+        self.modifiers(ty)
+    }
+
+    fn modifiers(&mut self, ty: &mut TypeName) -> Result<()> {
+        if self.is_mark("(") {
+            ty.modifiers = self.parenthesized(Self::signed_integer)?;
+        }
+        Ok(())
+    }
+
+    /// Parses a type whose name is a keyword. Such types are always in
+    /// `pg_catalog`, whatever the search path.
+    fn builtin(&mut self, ty: &mut TypeName, word: &str) -> Result<()> {
+        let varying = |parser: &mut Self| {
+            if parser.take_keyword("varying") {
+                "varchar"
+            } else {
+                "bpchar"
+            }
+        };
+        let name = match word {
+            "int" | "integer" => "int4",
+            "smallint" => "int2",
+            "bigint" => "int8",
+            "real" => "float4",
+            "boolean" => "bool",
+            "dec" | "decimal" | "numeric" => "numeric",
+            "varchar" => "varchar",
+            "char" | "character" | "nchar" => varying(self),
+            "national" => {
+                if self.take_one_of(&["char", "character"]).is_none() {
+                    return self.unexpected();
+                }
+                varying(self)
+            }
+            "double" => {
+                self.expect_keyword("precision")?;
+                "float8"
+            }
+            "float" => return self.float(ty),
+            "bit" if self.take_keyword("varying") => "varbit",
+            "bit" => "bit",
+            "time" | "timestamp" => return self.time(ty, word),
+            _ => {
+                ty.path = vec!["interval".to_owned()];
+                self.modifiers(ty)?;
+                return self.interval_fields(ty);
+            }
+        };
+        ty.path = vec![name.to_owned()];
+        self.modifiers(ty)?;
+        if matches!(name, "bpchar" | "bit") && ty.modifiers.is_empty() {
+            ty.modifiers.push(1);
+        }
+        Ok(())
+    }
+
+    fn float(&mut self, ty: &mut TypeName) -> Result<()> {
+        let place = self.place();
+        self.modifiers(ty)?;
+        let name = match ty.modifiers.first() {
+            None | Some(25..=53) => "float8",
+            Some(1..=24) => "float4",
+            Some(bits) if *bits < 1 => {
+                return Err(self.failure(place, "precision for type float must be at least 1 bit"));
+            }
+            Some(_) => {
+                return Err(
+                    self.failure(place, "precision for type float must be less than 54 bits")
+                );
+            }
+        };
+        ty.modifiers.clear();
+        ty.path = vec![name.to_owned()];
+        Ok(())
+    }
+
+    fn time(&mut self, ty: &mut TypeName, word: &str) -> Result<()> {
+        self.modifiers(ty)?;
+        let zoned = self.take_keywords(&["with", "time", "zone"]);
+        if !zoned {
+            self.take_keywords(&["without", "time", "zone"]);
+        }
+        ty.path = vec![format!("{word}{}", if zoned { "tz" } else { "" })];
+        Ok(())
+    }
+}
+
+/// Whether a type name is a keyword with its own syntax.
+fn is_builtin(word: &str) -> bool {
+    matches!(
+        word,
+        "int"
+            | "integer"
+            | "smallint"
+            | "bigint"
+            | "real"
+            | "float"
+            | "double"
+            | "decimal"
+            | "dec"
+            | "numeric"
+            | "boolean"
+            | "bit"
+            | "char"
+            | "character"
+            | "varchar"
+            | "national"
+            | "nchar"
+            | "time"
+            | "timestamp"
+            | "interval"
+    )
+}
+
+/// A literal such as `B'101'`, as a cast whose type has the same place as its operand.
+pub(super) fn bit_string(digits: &str, place: Place) -> Node {
+    let node = Node::String(digits.to_owned());
+    Node::Cast {
+        operand: Box::new(Expr { place, node }),
+        ty: TypeName {
+            path: vec!["bit".to_owned()],
+            modifiers: Vec::new(),
+            dimensions: 0,
+            fields: None,
+            place,
+        },
+    }
+}

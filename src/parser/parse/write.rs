@@ -1,0 +1,529 @@
+//! INSERT, UPDATE, DELETE, TRUNCATE and COPY.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::encoding::Encoding;
+
+use super::Parser;
+use super::lexer::Token;
+use crate::keywords::{CopyForce, CopyFormat, CopyHeader};
+use crate::syntax::{
+    Assignment, ConflictTarget, Copy, CopySource, Delete, Expr, Insert, Name, Node, OnConflict,
+    Overriding, Path, Place, Statement, Step, Target, Update, With,
+};
+
+impl Parser<'_> {
+    pub(super) fn insert(&mut self, with: Option<With>) -> Result<Statement> {
+        self.expect_keywords(&["insert", "into"])?;
+        let table = self.path()?;
+        let alias = if self.take_keyword("as") {
+            Some(self.name()?)
+        } else {
+            None
+        };
+        let mut insert = self.insert_into(table, alias)?;
+        insert.with = with;
+        if !self.take_keywords(&["default", "values"]) {
+            insert.source = Some(self.query()?);
+        }
+        insert.on_conflict = self.on_conflict()?;
+        insert.returning = self.returning()?;
+        Ok(Statement::Insert(Box::new(insert)))
+    }
+
+    /// Parses the columns of an INSERT and OVERRIDING.
+    pub(super) fn insert_into(&mut self, table: Path, alias: Option<Name>) -> Result<Insert> {
+        let (columns, parts) = if self.is_mark("(") && !self.starts_parenthesized_query() {
+            let (names, parts) = self.parenthesized(Self::target_column)?.into_iter().unzip();
+            (Some(names), parts)
+        } else {
+            (None, Vec::new())
+        };
+        let overriding = if self.take_keyword("overriding") {
+            let kind = match self.take_one_of(&["user", "system"]) {
+                Some("user") => Overriding::User,
+                Some(_) => Overriding::System,
+                None => return self.unexpected(),
+            };
+            self.expect_keyword("value")?;
+            Some(kind)
+        } else {
+            None
+        };
+        Ok(Insert {
+            with: None,
+            table,
+            alias,
+            columns,
+            parts,
+            overriding,
+            source: None,
+            on_conflict: None,
+            returning: Vec::new(),
+        })
+    }
+
+    /// Parses the name of a column to be written, and the steps to a part of it.
+    fn target_column(&mut self) -> Result<(Name, Vec<Step>)> {
+        let (name, mut part) = (self.name()?, Vec::new());
+        loop {
+            if self.take_mark(".") {
+                part.push(Step::Field(self.label()?));
+            } else if self.take_mark("[") {
+                part.push(self.subscript()?);
+            } else {
+                return Ok((name, part));
+            }
+        }
+    }
+
+    fn returning(&mut self) -> Result<Vec<Target>> {
+        if self.take_keyword("returning") {
+            self.list(Self::target)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    fn on_conflict(&mut self) -> Result<Option<OnConflict>> {
+        let place = self.place();
+        if !self.take_keywords(&["on", "conflict"]) {
+            return Ok(None);
+        }
+        let target_place = self.place();
+        let target = if self.is_mark("(") {
+            let columns = self.parenthesized(|parser| {
+                let column = parser.expression()?;
+                if parser.is_name() || matches!(column.node, Node::Collate { .. }) {
+                    return parser.unsupported("a collation or operator class in ON CONFLICT");
+                }
+                Ok(column)
+            })?;
+            ConflictTarget::Columns(columns, self.where_clause()?)
+        } else if self.take_keywords(&["on", "constraint"]) {
+            ConflictTarget::Constraint(self.name()?)
+        } else {
+            ConflictTarget::Any
+        };
+        self.expect_keyword("do")?;
+        if self.take_keyword("nothing") {
+            return Ok(Some(OnConflict {
+                place,
+                target_place,
+                target,
+                update: None,
+            }));
+        }
+        self.expect_keywords(&["update", "set"])?;
+        if target == ConflictTarget::Any {
+            return Err(self
+                .failure(
+                    place,
+                    "ON CONFLICT DO UPDATE requires inference specification or constraint name",
+                )
+                .hint("For example, ON CONFLICT (column_name)."));
+        }
+        let set = self.assignments()?;
+        let filter = self.where_clause()?;
+        Ok(Some(OnConflict {
+            place,
+            target_place,
+            target,
+            update: Some((set, filter)),
+        }))
+    }
+
+    pub(super) fn assignments(&mut self) -> Result<Vec<Assignment>> {
+        Ok(self.list(Self::assignment)?.into_iter().flatten().collect())
+    }
+
+    /// Parses an assignment. `(a[1], b) = (…)` becomes one for each column.
+    fn assignment(&mut self) -> Result<Vec<Assignment>> {
+        let multiple = self.is_mark("(");
+        let targets = match multiple {
+            true => self.parenthesized(Self::target_column)?,
+            false => vec![self.target_column()?],
+        };
+        if !self.take_operator("=") {
+            return self.unexpected();
+        }
+        let value = self.expression()?;
+        let values = match &value.node {
+            _ if !multiple => vec![value],
+            _ if targets.iter().all(|it| it.1.is_empty()) => {
+                let columns = targets.into_iter().map(|it| it.0).collect();
+                return Ok(vec![Assignment {
+                    columns,
+                    part: Vec::new(),
+                    multiple,
+                    value,
+                }]);
+            }
+            Node::Row(items) if items.len() == targets.len() => items.clone(),
+            Node::Row(_) => {
+                let message = "number of columns does not match number of values";
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            }
+            _ => return self.unsupported("a query for a part of a column"),
+        };
+        let single = |((name, part), value)| Assignment {
+            columns: vec![name],
+            part,
+            multiple: false,
+            value,
+        };
+        Ok(targets.into_iter().zip(values).map(single).collect())
+    }
+
+    /// Parses the table of UPDATE, DELETE or MERGE and its alias.
+    pub(super) fn written_table(&mut self, next: &str) -> Result<(Path, Option<Name>)> {
+        let table = self.path()?;
+        self.take_operator("*");
+        let alias = if self.take_keyword("as") || (self.is_name() && !self.is_keyword(next)) {
+            Some(self.name()?)
+        } else {
+            None
+        };
+        Ok((table, alias))
+    }
+
+    /// Parses WHERE with a condition, or with CURRENT OF and a cursor.
+    fn where_or_cursor(&mut self) -> Result<(Option<Expr>, Option<Name>)> {
+        Ok(match self.take_keywords(&["where", "current", "of"]) {
+            true => (None, Some(self.name()?)),
+            false => (self.where_clause()?, None),
+        })
+    }
+
+    pub(super) fn update(&mut self, with: Option<With>) -> Result<Statement> {
+        self.expect_keyword("update")?;
+        let only = self.take_keyword("only");
+        let (table, alias) = self.written_table("set")?;
+        self.expect_keyword("set")?;
+        let set = self.assignments()?;
+        let from = if self.take_keyword("from") {
+            self.list(Self::relation_item)?
+        } else {
+            Vec::new()
+        };
+        let (filter, cursor) = self.where_or_cursor()?;
+        let returning = self.returning()?;
+        Ok(Statement::Update(Box::new(Update {
+            with,
+            table,
+            only,
+            alias,
+            set,
+            from,
+            filter,
+            cursor,
+            returning,
+        })))
+    }
+
+    pub(super) fn delete(&mut self, with: Option<With>) -> Result<Statement> {
+        self.expect_keywords(&["delete", "from"])?;
+        let only = self.take_keyword("only");
+        let (table, alias) = self.written_table("using")?;
+        let using = if self.take_keyword("using") {
+            self.list(Self::relation_item)?
+        } else {
+            Vec::new()
+        };
+        let (filter, cursor) = self.where_or_cursor()?;
+        let returning = self.returning()?;
+        Ok(Statement::Delete(Box::new(Delete {
+            with,
+            table,
+            only,
+            alias,
+            using,
+            filter,
+            cursor,
+            returning,
+        })))
+    }
+
+    /// Parses a list of tables, each with whether it follows ONLY.
+    pub(super) fn table_list(&mut self) -> Result<Vec<(Path, bool)>> {
+        self.list(|parser| {
+            let only = parser.take_keyword("only");
+            let path = parser.path()?;
+            parser.take_operator("*");
+            Ok((path, only))
+        })
+    }
+
+    pub(super) fn truncate(&mut self) -> Result<Statement> {
+        self.expect_keyword("truncate")?;
+        self.take_keyword("table");
+        let tables = self.table_list()?;
+        let restart_identity = self.take_keywords(&["restart", "identity"]);
+        if !restart_identity {
+            self.take_keywords(&["continue", "identity"]);
+        }
+        let cascade = self.cascade();
+        Ok(Statement::Truncate {
+            tables,
+            restart_identity,
+            cascade,
+        })
+    }
+
+    /// Consumes `CASCADE` or `RESTRICT`. Returns true for `CASCADE`.
+    pub(super) fn cascade(&mut self) -> bool {
+        self.take_one_of(&["cascade", "restrict"]) == Some("cascade")
+    }
+
+    pub(super) fn copy(&mut self) -> Result<Statement> {
+        self.expect_keyword("copy")?;
+        let old_binary = self.take_keyword("binary");
+        let source = if self.is_mark("(") {
+            self.expect_mark("(")?;
+            if matches!(self.word(0), Some("insert" | "update" | "delete" | "merge")) {
+                return self.unsupported("COPY from a data-modifying statement");
+            }
+            let query = self.query()?;
+            self.expect_mark(")")?;
+            CopySource::Query(Box::new(query))
+        } else {
+            let path = self.path()?;
+            let columns = if self.is_mark("(") {
+                Some(self.parenthesized(Self::name)?)
+            } else {
+                None
+            };
+            CopySource::Table(path, columns)
+        };
+        let from = match (self.take_one_of(&["from", "to"]), &source) {
+            (Some("from"), CopySource::Table(..)) => true,
+            (Some("to"), _) => false,
+            _ => return self.unexpected(),
+        };
+        let peer = if from { "stdin" } else { "stdout" };
+        if !self.take_keyword(peer) && self.take_one_of(&["stdin", "stdout"]).is_none() {
+            return match self.token(0) {
+                Token::String(_) if from => Err(no_files("pg_read_server_files", "from a file")),
+                Token::String(_) => Err(no_files("pg_write_server_files", "to a file")),
+                _ if self.is_keyword("program") => Err(no_files(
+                    "pg_execute_server_program",
+                    "to or from an external program",
+                )),
+                _ => self.unexpected(),
+            };
+        }
+        let mut copy = Copy {
+            source,
+            from,
+            format: if old_binary {
+                CopyFormat::Binary
+            } else {
+                CopyFormat::Text
+            },
+            delimiter: None,
+            null: None,
+            header: CopyHeader::No,
+            quote: None,
+            escape: None,
+            encoding: None,
+            forced: Vec::new(),
+            filter: None,
+        };
+        let with = self.take_keyword("with");
+        if self.is_mark("(") {
+            self.expect_mark("(")?;
+            self.copy_options(&mut copy)?;
+            self.expect_mark(")")?;
+        } else {
+            let any = self.old_copy_options(&mut copy)?;
+            if with && !any && !self.at_end() {
+                return self.unexpected();
+            }
+        }
+        if from {
+            copy.filter = self.where_clause()?;
+        }
+        Ok(Statement::Copy(Box::new(copy)))
+    }
+
+    /// Parses the options in parentheses, each of which may be given once.
+    fn copy_options(&mut self, copy: &mut Copy) -> Result<()> {
+        let mut named = Vec::new();
+        self.list(|parser| {
+            let option = parser.word(0).map(str::to_owned);
+            if option.is_some() && named.contains(&option) {
+                return Err(parser.failure(parser.place(), "conflicting or redundant options"));
+            }
+            named.push(option);
+            parser.copy_option(copy)
+        })?;
+        if !copy.from && copy.header == CopyHeader::Match {
+            let message = "cannot use \"match\" with HEADER in COPY TO";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
+    /// Parses an option in parentheses, such as `FORMAT csv`, `HEADER` or
+    /// `DELIMITER ','`.
+    fn copy_option(&mut self, copy: &mut Copy) -> Result<()> {
+        let place = self.place();
+        let option = self.label()?.text;
+        match option.as_str() {
+            "format" => {
+                let format = self.word_or_string()?;
+                copy.format = match format.as_str() {
+                    "text" => CopyFormat::Text,
+                    "csv" => CopyFormat::Csv,
+                    "binary" => CopyFormat::Binary,
+                    _ => {
+                        return Err(Error::new(
+                            SqlState::INVALID_PARAMETER_VALUE,
+                            format!("COPY format \"{format}\" not recognized"),
+                        )
+                        .with_position(Some(super::position(self.text, place))));
+                    }
+                };
+            }
+            "freeze" => {
+                self.boolean_option()?;
+            }
+            "delimiter" => copy.delimiter = Some(self.string()?),
+            "null" => copy.null = Some(self.string()?),
+            "quote" => copy.quote = Some(self.string()?),
+            "escape" => copy.escape = Some(self.string()?),
+            "header" => {
+                copy.header = if self.take_keyword("match") {
+                    CopyHeader::Match
+                } else if self.boolean_option()? {
+                    CopyHeader::Yes
+                } else {
+                    CopyHeader::No
+                };
+            }
+            "encoding" => {
+                let encoding = self.word_or_string()?;
+                copy.encoding = Some(self.encoding(&encoding, place)?);
+            }
+            "force_quote" => self.forced(copy, CopyForce::Quote, place)?,
+            "force_not_null" => self.forced(copy, CopyForce::NotNull, place)?,
+            "force_null" => self.forced(copy, CopyForce::Null, place)?,
+            _ => {
+                return Err(self.failure(place, format!("option \"{option}\" not recognized")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses the columns of a FORCE option that begins at `place`.
+    fn forced(&mut self, copy: &mut Copy, force: CopyForce, place: Place) -> Result<()> {
+        if copy.forced.iter().any(|(earlier, _)| *earlier == force) {
+            return Err(self.failure(place, "conflicting or redundant options"));
+        }
+        let name = |parser: &mut Self| {
+            Ok(Name {
+                place: parser.place(),
+                text: parser.word_or_string()?,
+            })
+        };
+        let names = if force == CopyForce::Quote && self.take_operator("*") {
+            None
+        } else if self.is_mark("(") {
+            Some(self.parenthesized(name)?)
+        } else {
+            Some(self.list(Self::name)?)
+        };
+        copy.forced.push((force, names));
+        Ok(())
+    }
+
+    fn encoding(&self, name: &str, place: Place) -> Result<Encoding> {
+        let unknown = || {
+            let message = "argument to option \"encoding\" must be a valid encoding name";
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_position(Some(super::position(self.text, place)))
+        };
+        Encoding::named(name).ok_or_else(unknown)?.supported()
+    }
+
+    pub(super) fn word_or_string(&mut self) -> Result<String> {
+        match self.token(0) {
+            Token::String(_) => self.string(),
+            _ => Ok(self.label()?.text),
+        }
+    }
+
+    /// Parses the value of a Boolean option. A missing value means true.
+    pub(super) fn boolean_option(&mut self) -> Result<bool> {
+        let value = match self.token(0) {
+            Token::String(text) | Token::Integer(text) => text.to_ascii_lowercase(),
+            Token::Word { text, .. } => text.clone(),
+            _ => return Ok(true),
+        };
+        let place = self.place();
+        self.advance();
+        match value.as_str() {
+            "true" | "on" | "1" => Ok(true),
+            "false" | "off" | "0" => Ok(false),
+            _ => Err(self.failure(place, "option requires a Boolean value")),
+        }
+    }
+
+    /// Parses the options in the syntax before PostgreSQL 9.0:
+    /// `DELIMITER AS ',' NULL '' CSV HEADER`.
+    fn old_copy_options(&mut self, copy: &mut Copy) -> Result<bool> {
+        let mut any = false;
+        loop {
+            let Some(word) = self.word(0) else {
+                return Ok(any);
+            };
+            match word {
+                "binary" => copy.format = CopyFormat::Binary,
+                "csv" => copy.format = CopyFormat::Csv,
+                "header" => copy.header = CopyHeader::Yes,
+                "freeze" => {}
+                "delimiter" | "delimiters" | "null" | "quote" | "escape" | "encoding" => {
+                    let place = self.place();
+                    self.advance();
+                    self.take_keyword("as");
+                    let value = self.string()?;
+                    match word {
+                        "null" => copy.null = Some(value),
+                        "quote" => copy.quote = Some(value),
+                        "escape" => copy.escape = Some(value),
+                        "encoding" => copy.encoding = Some(self.encoding(&value, place)?),
+                        _ => copy.delimiter = Some(value),
+                    }
+                    any = true;
+                    continue;
+                }
+                "force" => {
+                    let place = self.place();
+                    self.advance();
+                    let force = match self.take_one_of(&["quote", "null"]) {
+                        Some("quote") => CopyForce::Quote,
+                        Some(_) => CopyForce::Null,
+                        None => self
+                            .expect_keywords(&["not", "null"])
+                            .map(|()| CopyForce::NotNull)?,
+                    };
+                    self.forced(copy, force, place)?;
+                    any = true;
+                    continue;
+                }
+                _ => return Ok(any),
+            }
+            self.advance();
+            any = true;
+        }
+    }
+}
+
+/// The error of COPY with files and programs of the server. No user has the
+/// privileges for them.
+fn no_files(role: &str, object: &str) -> Error {
+    let message =
+        format!("must be superuser or have privileges of the {role} role to COPY {object}");
+    Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(
+        "Anyone can COPY to stdout or from stdin. psql's \\copy command also works for anyone.",
+    )
+}

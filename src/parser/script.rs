@@ -1,0 +1,434 @@
+//! The body of DO or of a routine. Its statements and expressions stay text until they run, since
+//! each may use what those before it have created.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::Type;
+
+use super::call_stack::Position;
+
+/// The parsed body of a routine.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Body {
+    pub block: Block,
+    pub conflict: Conflict,
+}
+
+/// What a name means that is both a variable and a column.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Conflict {
+    Error,
+    Variable,
+    Column,
+}
+
+/// DECLARE … BEGIN … EXCEPTION … END.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Block {
+    pub label: Option<String>,
+    pub declarations: Vec<Declaration>,
+    pub steps: Vec<Step>,
+    pub handlers: Vec<Handler>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Declaration {
+    pub name: String,
+    pub ty: Declared,
+    pub is_constant: bool,
+    pub not_null: bool,
+    pub default: Option<Query>,
+}
+
+/// The type of a variable.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Declared {
+    /// That of the only column of a query, which is not run. Of several queries, the first counts
+    /// that can be planned.
+    Column(Vec<Query>),
+    /// The columns of such a query.
+    Row(Vec<Query>),
+    /// The columns of whatever row is assigned.
+    Record,
+    /// It is another name of a variable.
+    Alias(String),
+    /// `refcursor`, for a cursor with this query.
+    Cursor(Arc<BoundCursor>),
+}
+
+/// CURSOR … FOR.
+#[derive(Debug, PartialEq)]
+pub struct BoundCursor {
+    /// `None` if neither SCROLL nor NO SCROLL was specified.
+    pub scroll: Option<bool>,
+    pub parameters: Vec<Declaration>,
+    pub query: String,
+}
+
+/// What a statement does with the cursor that a variable names.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CursorAction {
+    OpenBound(Vec<Argument>),
+    /// OPEN … FOR, with or without SCROLL.
+    Open(Option<bool>, Source),
+    /// FETCH, or MOVE if it has no targets.
+    Fetch(Direction, Query, Vec<Target>),
+    Close,
+}
+
+/// How the count of FETCH or MOVE is meant.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Direction {
+    Forward,
+    Backward,
+    Absolute,
+    Relative,
+}
+
+/// An argument of a cursor, with the name of its parameter if it is passed by name.
+pub type Argument = (Option<String>, Query);
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Handler {
+    /// `None` stands for OTHERS.
+    pub conditions: Vec<Option<SqlState>>,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// Tells where the next step is written.
+    At(Arc<Position>),
+    Block(Block),
+    /// A statement, and where its first row goes.
+    Run(Source, Option<Destination>),
+    Perform(Query),
+    Assign {
+        target: Target,
+        /// The subscripts, if an element of the target is assigned.
+        subscripts: Vec<Query>,
+        /// The field of that element, if only this is assigned.
+        field: Option<String>,
+        value: Query,
+    },
+    /// IF, or CASE. That fails if there is no `otherwise`.
+    Choose {
+        /// The value of a simple CASE, which its conditions know as [`CASE_OPERAND`].
+        operand: Option<Query>,
+        branches: Vec<(Query, Vec<Step>)>,
+        otherwise: Option<Vec<Step>>,
+    },
+    Loop {
+        label: Option<String>,
+        kind: Loop,
+        steps: Vec<Step>,
+    },
+    /// EXIT or CONTINUE, unless there is a condition that is not true.
+    Jump(Jump, Option<Query>),
+    Return(Option<Query>),
+    ReturnNext(Option<Query>),
+    /// RETURN QUERY, or the last statement of a routine in SQL.
+    ReturnRows(Source),
+    Raise(Raise),
+    /// RAISE alone, in a handler.
+    RaiseAgain,
+    Assert {
+        condition: Query,
+        message: Option<Query>,
+    },
+    /// GET DIAGNOSTICS, with the names of the items in lower case.
+    Diagnostics(Vec<(Target, &'static str)>),
+    Cursor(Target, CursorAction),
+    /// COMMIT or ROLLBACK.
+    EndTransaction {
+        commits: bool,
+        and_chain: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Source {
+    Written(String),
+    /// EXECUTE … USING.
+    Computed {
+        text: Query,
+        parameters: Vec<Query>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Destination {
+    pub targets: Vec<Target>,
+    /// Whether there must be exactly one row.
+    pub is_strict: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Loop {
+    Endless,
+    While(Query),
+    Integers {
+        variable: String,
+        is_reverse: bool,
+        /// The first and the last value, and the step.
+        bounds: [Query; 3],
+    },
+    Rows(Vec<Target>, Source),
+    /// Over the elements of an array, or its slices with so many dimensions.
+    Elements(Vec<Target>, Query, usize),
+    /// Over the rows of a bound cursor, for which it declares a record.
+    Cursor {
+        record: String,
+        cursor: Target,
+        arguments: Vec<Argument>,
+    },
+}
+
+/// Where a script goes on, with the label of the loop or block if one is named.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Jump {
+    Exit(Option<String>),
+    Continue(Option<String>),
+    Return,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Raise {
+    /// In lower case, such as `notice`.
+    pub level: &'static str,
+    pub state: Option<SqlState>,
+    /// The parts of the message before, between and after the arguments.
+    pub format: Vec<String>,
+    pub arguments: Vec<Query>,
+    /// What follows USING, with names in lower case.
+    pub options: Vec<(&'static str, Query)>,
+}
+
+/// The text of a SELECT. Each expression is stored as the one that computes it.
+pub type Query = String;
+
+/// The name of a variable, or of a variable and its field. A label may come before either.
+pub type Target = Vec<String>;
+
+/// A variable that no script can declare by accident.
+pub const CASE_OPERAND: &str = "pyql case operand";
+
+/// The variables that have the rows of transition tables are named by this, a blank and the table.
+pub const TRANSITION: &str = "pyql transition table";
+
+/// A name that a statement of a script can use, and the type of the parameter that it stands for.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Named {
+    pub path: Target,
+    pub ty: Type,
+    pub conflict: Conflict,
+}
+
+impl Block {
+    /// Calls `visit` with its statements at any depth.
+    pub fn each_step<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
+        let handlers = self.handlers.iter().flat_map(|it| &it.steps);
+        for step in self.steps.iter().chain(handlers) {
+            step.with_inner(visit);
+        }
+    }
+
+    /// The expressions of its own declarations.
+    pub fn defaults(&self) -> impl Iterator<Item = &String> {
+        self.declarations.iter().flat_map(|it| &it.default)
+    }
+}
+
+impl Step {
+    fn with_inner<'a>(&'a self, visit: &mut dyn FnMut(&'a Step)) {
+        visit(self);
+        match self {
+            Step::Block(block) => block.each_step(visit),
+            Step::Choose {
+                branches,
+                otherwise,
+                ..
+            } => {
+                let all = branches.iter().map(|it| &it.1).chain(otherwise);
+                all.flatten().for_each(|it| it.with_inner(visit));
+            }
+            Step::Loop { steps, .. } => steps.iter().for_each(|it| it.with_inner(visit)),
+            _ => {}
+        }
+    }
+
+    /// The statement of SQL that it runs, other than its expressions.
+    pub fn source(&self) -> Option<&Source> {
+        match self {
+            Step::Run(source, _)
+            | Step::ReturnRows(source)
+            | Step::Loop {
+                kind: Loop::Rows(_, source),
+                ..
+            } => Some(source),
+            _ => None,
+        }
+    }
+
+    /// The name of the statement in a call stack.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Step::At(_) | Step::Block(_) => "statement block",
+            Step::Run(Source::Written(_), _) => "SQL statement",
+            Step::Run(..) => "EXECUTE",
+            Step::Perform(_) => "PERFORM",
+            Step::Assign { .. } => "assignment",
+            Step::Choose { .. } => "IF",
+            Step::Loop { kind, .. } => match kind {
+                Loop::Endless => "LOOP",
+                Loop::While(_) => "WHILE",
+                Loop::Integers { .. } => "FOR with integer loop variable",
+                Loop::Rows(_, Source::Written(_)) => "FOR over SELECT rows",
+                Loop::Rows(..) => "FOR over EXECUTE statement",
+                Loop::Elements(..) => "FOREACH over array",
+                Loop::Cursor { .. } => "FOR over cursor",
+            },
+            Step::Jump(Jump::Continue(_), _) => "CONTINUE",
+            Step::Jump(..) => "EXIT",
+            Step::Return(_) => "RETURN",
+            Step::ReturnNext(_) => "RETURN NEXT",
+            Step::ReturnRows(_) => "RETURN QUERY",
+            Step::Raise(_) | Step::RaiseAgain => "RAISE",
+            Step::Assert { .. } => "ASSERT",
+            Step::Diagnostics(_) => "GET DIAGNOSTICS",
+            Step::Cursor(_, CursorAction::Fetch(.., targets)) if targets.is_empty() => "MOVE",
+            Step::Cursor(_, CursorAction::Fetch(..)) => "FETCH",
+            Step::Cursor(_, CursorAction::Close) => "CLOSE",
+            Step::Cursor(..) => "OPEN",
+            Step::EndTransaction { commits: true, .. } => "COMMIT",
+            Step::EndTransaction { .. } => "ROLLBACK",
+        }
+    }
+
+    /// Whether it uses a cursor or ends the transaction.
+    pub fn changes_session(&self) -> bool {
+        match self {
+            Step::Loop { kind, .. } => matches!(kind, Loop::Cursor { .. }),
+            _ => matches!(self, Step::Cursor(..) | Step::EndTransaction { .. }),
+        }
+    }
+
+    /// Its own expressions, unless it [changes the session](Step::changes_session).
+    pub fn queries(&self) -> Vec<&Query> {
+        match self {
+            Step::Block(block) => block.defaults().collect(),
+            Step::Perform(query) => vec![query],
+            Step::Assign {
+                subscripts, value, ..
+            } => subscripts.iter().chain([value]).collect(),
+            Step::Choose {
+                operand, branches, ..
+            } => operand
+                .iter()
+                .chain(branches.iter().map(|it| &it.0))
+                .collect(),
+            Step::Loop {
+                kind: Loop::While(query) | Loop::Elements(_, query, _),
+                ..
+            } => vec![query],
+            Step::Loop {
+                kind: Loop::Integers { bounds, .. },
+                ..
+            } => bounds.iter().collect(),
+            Step::Jump(_, query) | Step::Return(query) | Step::ReturnNext(query) => {
+                query.iter().collect()
+            }
+            Step::Raise(raise) => raise
+                .arguments
+                .iter()
+                .chain(raise.options.iter().map(|it| &it.1))
+                .collect(),
+            Step::Assert { condition, message } => message.iter().chain([condition]).collect(),
+            Step::At(_)
+            | Step::Run(..)
+            | Step::ReturnRows(_)
+            | Step::Loop { .. }
+            | Step::RaiseAgain
+            | Step::Cursor(..)
+            | Step::EndTransaction { .. }
+            | Step::Diagnostics(_) => Vec::new(),
+        }
+    }
+}
+
+impl BoundCursor {
+    /// The expression for each parameter of the cursor with this name.
+    pub fn in_order<'a>(&self, cursor: &str, arguments: &'a [Argument]) -> Result<Vec<&'a str>> {
+        let refused = |message: String| Error::new(SqlState::SYNTAX_ERROR, message);
+        let mut values: Vec<Option<&'a str>> = vec![None; self.parameters.len()];
+        for (position, (name, value)) in arguments.iter().enumerate() {
+            let at = match name {
+                None => position,
+                Some(name) => {
+                    let at = self.parameters.iter().position(|it| it.name == *name);
+                    at.ok_or_else(|| {
+                        refused(format!(
+                            "cursor \"{cursor}\" has no argument named \"{name}\""
+                        ))
+                    })?
+                }
+            };
+            let Some(place) = values.get_mut(at) else {
+                return Err(refused(format!(
+                    "too many arguments for cursor \"{cursor}\""
+                )));
+            };
+            if place.replace(value.as_str()).is_some() {
+                return Err(refused(format!(
+                    "value for parameter \"{}\" of cursor \"{cursor}\" specified more than once",
+                    self.parameters[at].name
+                )));
+            }
+        }
+        let values: Option<Vec<&'a str>> = values.into_iter().collect();
+        values.ok_or_else(|| refused(format!("not enough arguments for cursor \"{cursor}\"")))
+    }
+}
+
+impl Handler {
+    pub fn catches(&self, state: SqlState) -> bool {
+        self.conditions.iter().any(|condition| match condition {
+            None => state != SqlState::ASSERT_FAILURE,
+            Some(class) if class.0.ends_with(b"000") => class.class() == state.class(),
+            Some(exact) => *exact == state,
+        })
+    }
+}
+
+/// Finds a condition by its name or code.
+pub fn condition(text: &str) -> Result<SqlState> {
+    let is_code = text
+        .bytes()
+        .all(|it| it.is_ascii_digit() || it.is_ascii_uppercase());
+    let code = text
+        .as_bytes()
+        .try_into()
+        .ok()
+        .filter(|_| is_code)
+        .map(SqlState);
+    code.or_else(|| SqlState::named(text)).ok_or_else(|| {
+        let message = format!("unrecognized exception condition \"{text}\"");
+        Error::new(SqlState::UNDEFINED_OBJECT, message)
+    })
+}
+
+/// The error for a field of a record that has no row yet.
+pub fn not_assigned(record: &str) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("record \"{record}\" is not assigned yet"),
+    )
+}
+
+pub fn no_field(record: &str, field: &str) -> Error {
+    Error::new(
+        SqlState::UNDEFINED_COLUMN,
+        format!("record \"{record}\" has no field \"{field}\""),
+    )
+}

@@ -1,0 +1,33 @@
+//! Syntax of how PostgreSQL would store a table.
+
+use pyql_catalog::index_method::Parameters;
+use pyql_catalog::temporary::OnCommit;
+
+use super::Name;
+
+/// The options of a new table.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TableOptions {
+    pub on_commit: Option<OnCommit>,
+    pub is_unlogged: bool,
+    pub parameters: Parameters,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum StorageAction {
+    Unlogged(bool),
+    /// Its letter in the catalog, and the index of USING INDEX.
+    ReplicaIdentity(char, Option<Name>),
+    ClusterOn(Option<Name>),
+    Column(Name, ColumnStorage),
+}
+
+/// Methods are given by their letters in the catalog.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnStorage {
+    Statistics(i64),
+    Storage(char),
+    Compression(Option<char>),
+    /// SET (…), or RESET (…) if the flag is false.
+    Options(Parameters, bool),
+}

@@ -1,0 +1,149 @@
+//! Connections between the nodes of a group.
+//!
+//! Nodes talk over TLS 1.3. Each has a self-signed certificate, which the
+//! others know from the catalog, or from the answer to their request to join.
+//! Both ends of a connection accept only these certificates. A connection
+//! carries either HTTP/1.1 or the sessions of PostgreSQL clients, as agreed in
+//! the handshake (ALPN).
+//!
+//! It never looks into what the connections carry.
+
+mod client;
+mod connect;
+mod identity;
+pub mod joining;
+pub mod keys;
+pub mod multiplex;
+mod roster;
+mod sessions;
+mod trust;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+pub use client::{Answer, Body, body, says_removed};
+use client::{Client, client};
+pub use connect::Protocol;
+pub use identity::CERTIFICATE_FILE;
+use identity::PeerIdentity;
+use pyql_base::runtime::Runtime;
+use pyql_base::tls::TlsError;
+use pyql_catalog::{KnownNode, PeerAddress};
+use pyql_types::id::NodeId;
+pub use roster::Roster;
+use rustls::ServerConfig;
+pub use sessions::SessionStream;
+use sessions::Sessions;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+use trust::{Known, KnownClients};
+
+/// The path of the log's calls.
+pub const LOG: &str = "/log";
+
+/// The path at which a node tells the leader what has changed about itself.
+pub const NODE: &str = "/node";
+
+/// The path at which it tells any node, which answers with its [`Roster`].
+pub const ROSTER: &str = "/roster";
+
+/// The path at which a node asks the leader to remove it.
+pub const LEAVE: &str = "/leave";
+
+/// The path at which a former leader asks the present one for the outcome of a transaction.
+pub const OUTCOME: &str = "/outcome";
+
+/// The path at which the leader asks a node about the reads that it answers.
+pub const READS: &str = "/reads";
+
+/// The other nodes of the group, and this node's identity towards them.
+pub struct Peers {
+    identity: PeerIdentity,
+    known: Arc<Known>,
+    removed: watch::Sender<BTreeSet<NodeId>>,
+    client: Client,
+    sessions: Sessions,
+}
+
+impl Peers {
+    /// Reads this node's certificate and key from the data directory. At the first
+    /// start they are generated.
+    pub fn open(data: &Path, runtime: &Runtime) -> Result<Arc<Peers>, TlsError> {
+        let identity = PeerIdentity::open(data, runtime)?;
+        let known = Arc::default();
+        Ok(Arc::new(Peers {
+            client: client(identity.clone(), Arc::clone(&known), None),
+            sessions: Sessions::new(&identity, &known, runtime),
+            identity,
+            known,
+            removed: watch::Sender::default(),
+        }))
+    }
+
+    /// How others reach this node, if it listens on this address.
+    pub fn own(&self, address: String) -> PeerAddress {
+        PeerAddress {
+            address,
+            certificate: self.identity.certificate.to_vec(),
+        }
+    }
+
+    /// Adds nodes, or what has changed about them. The catalog of a node that has
+    /// just started may be older than what it knew before.
+    pub fn learn(&self, nodes: &[KnownNode]) {
+        for node in nodes {
+            let known = self.known.read().get(&node.id).map(|known| known.since);
+            if known.is_none_or(|since| since < node.since) {
+                self.known.write().insert(node.id, node.clone());
+            }
+        }
+    }
+
+    /// The TLS configuration for connections from other nodes.
+    pub fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
+        let mut config = ServerConfig::builder_with_provider(trust::provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_client_cert_verifier(KnownClients::new(self.known.clone()))
+            .with_single_cert(vec![self.identity.chain()], self.identity.key())?;
+        let protocols = [Protocol::Http, Protocol::Sessions, Protocol::Postgresql];
+        config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
+        Ok(TlsAcceptor::from(Arc::new(config)))
+    }
+
+    /// Opens a stream for the session of a PostgreSQL client.
+    pub async fn connect(&self, node: NodeId) -> io::Result<SessionStream> {
+        self.sessions.open(node).await
+    }
+
+    /// Sends the bytes of a call to a node and returns those of its answer. There
+    /// is no time limit: the caller knows how long the work may take. See also [`says_removed`].
+    pub async fn call(&self, node: NodeId, path: &str, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+        client::call(&self.client, node, path, bytes).await
+    }
+
+    /// Another object for the same nodes, with connections of its own. These belong
+    /// to the threads that open them, and are opened one at a time.
+    pub fn with_own_connections(&self) -> Peers {
+        Peers {
+            identity: self.identity.clone(),
+            known: self.known.clone(),
+            removed: self.removed.clone(),
+            sessions: self.sessions.clone(),
+            client: client(
+                self.identity.clone(),
+                self.known.clone(),
+                Some(Arc::default()),
+            ),
+        }
+    }
+
+    /// Passes an HTTP request on to a node. After an error of the kind `NotConnected` it was not sent.
+    pub async fn forward(&self, node: NodeId, request: hyper::Request<Body>) -> io::Result<Answer> {
+        client::forward(&self.client, node, request).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,301 @@
+//! What follows from a new type or name of a column: its values are converted, and the
+//! constraints and stored texts that use it are checked and written again.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Check, Column, ForeignKey, IndexKey, PrimaryKey, Sequence, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Volatility;
+use pyql_expression::{coerce, evaluate, visit};
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::settings::Settings;
+use pyql_types::{Type, Value};
+
+use super::constraint::comparable;
+use super::define::{Definer, TABLE_RELATION};
+use super::sequence::set_sequence_type;
+use crate::statement::{ColumnFill, SchemaCheck};
+
+/// The column that has the new values for a moment, if the leader computes them.
+const CONVERTED: &str = "_pyql_converted";
+
+impl Definer<'_> {
+    /// Fails if something relies on the type of a column.
+    pub(super) fn check_type_change(
+        &self,
+        table: &Arc<Table>,
+        column: &Column,
+        ty: &Type,
+    ) -> Result<()> {
+        self.expect_no_view_of(table, column)?;
+        self.expect_no_trigger_of(table, column)?;
+        let place = table.position(column.id).unwrap_or_default();
+        if let Some(other) = self.generated_from(table, place)?.first() {
+            let message = "cannot alter type of a column used by a generated column";
+            let detail = format!(
+                "Column \"{}\" is used by generated column \"{}\".",
+                column.name, other.name
+            );
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).detail(detail));
+        }
+        if let Some(text) = &column.generated {
+            self.generated_value(
+                text,
+                table,
+                &Column {
+                    ty: ty.clone(),
+                    ..column.clone()
+                },
+            )?;
+        }
+        if column.identity.is_some() && !ty.is_integer() {
+            let message = "identity column type must be smallint, integer, or bigint";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        Ok(())
+    }
+
+    /// Gives a column a type and new values. Replicas compute those themselves, unless they
+    /// depend on the session or the time.
+    pub(super) fn convert(
+        &mut self,
+        of: &Table,
+        old: &Column,
+        ty: Type,
+        value: Expression,
+    ) -> Result<()> {
+        let (table, column) = (of.id, old.id);
+        if let Some(sequence) = old
+            .identity
+            .as_ref()
+            .and_then(|it| self.schema.sequences.get(&it.sequence))
+        {
+            let mut sequence = Sequence::clone(sequence);
+            set_sequence_type(&mut sequence, ty.clone());
+            self.set_options(&mut sequence, &[], false)?;
+            self.change(SchemaChange::AlterSequence(sequence))?;
+        }
+        if self.is_same_everywhere(&value) {
+            let using = self.deparse(&super::typed_value::unchecked(&value), Some(of));
+            return self.change(SchemaChange::SetType {
+                table,
+                column,
+                ty,
+                using,
+            });
+        }
+        let id = ColumnId(of.next_column);
+        let added = Column::new(id, CONVERTED, ty.clone());
+        self.column_fills.push(ColumnFill {
+            table,
+            column: id,
+            relation: TABLE_RELATION,
+            value,
+        });
+        self.change(SchemaChange::AddColumn {
+            table,
+            column: added,
+            fill: Value::Null,
+        })?;
+        self.change(SchemaChange::SetType {
+            table,
+            column,
+            ty,
+            using: CONVERTED.to_owned(),
+        })?;
+        self.change(SchemaChange::DropColumn { table, column: id })
+    }
+
+    fn is_same_everywhere(&self, value: &Expression) -> bool {
+        let own = &*self.binding.context.settings;
+        let usual = Settings {
+            search_path: own.search_path.clone(),
+            encoding: own.encoding,
+            ..Settings::default()
+        };
+        let mut varies = |part: &Expression| match &part.kind {
+            ExpressionKind::Call { function, .. } => function.volatility != Volatility::Immutable,
+            _ => false,
+        };
+        evaluate::is_immutable(value) || (*own == usual && !visit::any(value, &mut varies))
+    }
+
+    /// The old position of the column whose values a column gets, if they are only cast.
+    pub(super) fn converted_from(&self, column: ColumnId) -> Option<usize> {
+        source(self.replaced.get(&column)?, |_, _| true)
+    }
+
+    /// Drops the checks and indexes whose texts over the column at `place` are others for
+    /// the table `new`. Returns the changes that add them again.
+    pub(super) fn restate(
+        &mut self,
+        old: &Arc<Table>,
+        place: usize,
+        new: &Arc<Table>,
+    ) -> Result<Vec<SchemaChange>> {
+        let (table, mut before, mut after) = (old.id, Vec::new(), Vec::new());
+        let restated = |text: &String| match self.mentions(text, old, place)? {
+            true => self.restated(text, old, new),
+            false => Ok(text.clone()),
+        };
+        for check in &old.checks {
+            let expression = restated(&check.expression)?;
+            if expression != check.expression {
+                before.push(SchemaChange::DropConstraint {
+                    table,
+                    constraint: check.id,
+                });
+                after.push(SchemaChange::AddCheck {
+                    table,
+                    check: Check {
+                        expression,
+                        ..check.clone()
+                    },
+                });
+            }
+        }
+        for earlier in &old.indexes {
+            let mut index = earlier.clone();
+            for key in &mut index.columns {
+                if let IndexKey::Expression(text, ty) = &mut key.key {
+                    (*ty, *text) = (self.stored(text, old)?.ty, restated(text)?);
+                }
+            }
+            index.predicate = index.predicate.as_ref().map(restated).transpose()?;
+            if index != *earlier {
+                before.push(SchemaChange::DropIndex {
+                    table,
+                    index: index.id,
+                });
+                after.push(SchemaChange::AddIndex { table, index });
+            }
+        }
+        for column in self.generated_from(old, place)? {
+            let set = |generated| SchemaChange::SetGenerated {
+                table,
+                column: column.id,
+                generated,
+            };
+            before.push(set(None));
+            after.push(set(column.generated.as_ref().map(restated).transpose()?));
+        }
+        before.into_iter().try_for_each(|it| self.change(it))?;
+        Ok(after)
+    }
+
+    /// Checks the constraints of a table again after the values of a column have changed.
+    pub(super) fn recheck(&mut self, id: TableId, column: &Column) -> Result<()> {
+        let table = self.current(id)?;
+        let place = table.position(column.id).unwrap_or_default();
+        if column.not_null {
+            self.check_not_null(&table, column);
+        }
+        for check in table.checks.iter().filter(|it| !it.not_valid) {
+            if self.mentions(&check.expression, &table, place)? {
+                let condition = self.stored(&check.expression, &table)?;
+                self.check_holds(&table, &condition, &check.name)?;
+            }
+        }
+        for index in table.indexes.iter().filter(|index| index.unique) {
+            self.check_unique(&table, index)?;
+        }
+        let exclusions = table.indexes.iter().filter(|it| it.is_exclusion());
+        self.later_checks
+            .extend(exclusions.map(|it| SchemaCheck::Exclusion(table.id, it.id)));
+        if let PrimaryKey::Declared { columns, name, .. } = &table.key
+            && columns.contains(&column.id)
+        {
+            self.check_key(&table, columns, name)?;
+        }
+        let again = self.restate(&table, place, &table)?;
+        again.into_iter().try_for_each(|it| self.change(it))
+    }
+
+    /// Checks the foreign keys from and to the columns that the statement has converted.
+    pub(super) fn recheck_foreign_keys(&mut self, id: TableId) -> Result<()> {
+        let (schema, Some(before)) = (self.schema.clone(), self.binding.schema.table(id)) else {
+            return Ok(());
+        };
+        let own = schema.table(id).into_iter().flat_map(|it| {
+            it.foreign_keys
+                .iter()
+                .map(move |key| (it, key, &key.columns))
+        });
+        let others = schema
+            .children_of(id)
+            .map(|(it, key)| (it, key, &key.parent_columns));
+        for (child, key, columns) in own.chain(others) {
+            let converted = columns
+                .iter()
+                .filter_map(|it| Some((before.position(*it)?, self.replaced.get(it)?)));
+            let kept: Vec<bool> = converted
+                .map(|(at, value)| source(value, keeps_value) == Some(at))
+                .collect();
+            if kept.is_empty() {
+                continue;
+            }
+            let parent = self.current(key.parent)?;
+            for (own, other) in key.columns.iter().zip(&key.parent_columns) {
+                comparable(child, *own, &parent, *other, &key.name)?;
+            }
+            if kept.contains(&false) && !key.not_valid {
+                self.check_parents_later(child, key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Requires that each row has a parent row after the changes.
+    pub(super) fn check_parents_later(&mut self, child: &Table, key: &ForeignKey) -> Result<()> {
+        let check = parents_check(child, key, &*self.current(key.parent)?, &key.parent_columns);
+        self.later_checks.push(check);
+        Ok(())
+    }
+}
+
+/// The check of a foreign key against these columns of its parent, or of a partition that is detached.
+pub(super) fn parents_check(
+    child: &Table,
+    key: &ForeignKey,
+    parent: &Table,
+    parent_columns: &[ColumnId],
+) -> SchemaCheck {
+    let columns = key.columns.iter().filter_map(|id| {
+        let (at, column) = child.position(*id).zip(child.column(*id))?;
+        Some((
+            column.name.clone(),
+            Expression::column(TABLE_RELATION, at, column.ty.clone()),
+        ))
+    });
+    let (places, is_detached) = (parent_columns.iter(), parent.id != key.parent);
+    SchemaCheck::ForeignKey {
+        table: child.id,
+        relation: TABLE_RELATION,
+        columns: columns.collect(),
+        parent: parent.id,
+        parent_columns: places.filter_map(|id| parent.position(*id)).collect(),
+        constraint: key.name.clone(),
+        match_full: key.match_full && !is_detached,
+        is_detached,
+    }
+}
+
+/// The position of the column that an expression consists of, apart from allowed casts.
+fn source(value: &Expression, allows: fn(&Type, &Type) -> bool) -> Option<usize> {
+    match &value.kind {
+        ExpressionKind::Column { column, .. } => Some(*column),
+        ExpressionKind::Cast { operand, .. } if allows(&operand.ty, &value.ty) => {
+            source(operand, allows)
+        }
+        _ => None,
+    }
+}
+
+/// Whether a cast returns an equal value or fails.
+fn keeps_value(from: &Type, to: &Type) -> bool {
+    let is_longer =
+        matches!((from, to), (Type::Varchar(Some(old)), Type::Varchar(Some(new))) if new >= old);
+    is_longer || coerce::is_relabel(from, to) || (from.is_integer() && to.is_integer())
+}

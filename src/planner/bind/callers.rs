@@ -1,0 +1,156 @@
+//! Drops the parts of tables and domains whose expressions call a function that is dropped, or
+//! name such an object.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::routine::called_in;
+use pyql_catalog::schema::{IndexKey, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::visit;
+use pyql_parser::syntax::{Name, Place};
+use pyql_types::id::ObjectId;
+
+use super::define::Definer;
+use super::named_object::NamedObject;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Called<'a> {
+    /// Any of its functions and operator classes.
+    Extension(&'a str),
+    Routine(ObjectId),
+    Named(&'a NamedObject),
+}
+
+impl Definer<'_> {
+    /// Returns the descriptions of the dropped objects.
+    pub(super) fn drop_callers(&mut self, called: Called<'_>) -> Result<Vec<String>> {
+        let mut dropped = Vec::new();
+        self.drop_computed_with(called, &mut dropped)?;
+        for table in self.schema.tables.clone().values() {
+            for (object, change) in self.callers_in(called, table)? {
+                dropped.push(object);
+                self.change(change)?;
+            }
+        }
+        Ok(dropped)
+    }
+
+    /// Drops the generated columns, domains and checks of domains that call something.
+    fn drop_computed_with(&mut self, called: Called<'_>, dropped: &mut Vec<String>) -> Result<()> {
+        let before = Arc::clone(&self.schema);
+        for table in before.tables.values() {
+            for column in &table.columns {
+                if let Some(text) = &column.generated
+                    && self.is_called(called, text, table)?
+                {
+                    dropped.push(format!(
+                        "column {} of table {}",
+                        column.name,
+                        self.shown(table.namespace, &table.name)
+                    ));
+                    let column = Name {
+                        text: column.name.clone(),
+                        place: Place(0),
+                    };
+                    self.drop_column(&self.current(table.id)?, &column, false, true)?;
+                }
+            }
+        }
+        for id in before.types.keys() {
+            let Some(old) = self.schema.types.get(id).cloned() else {
+                continue;
+            };
+            let (table, mut new) = (old.value_table(), (*old).clone());
+            if let Some(text) = &old.default
+                && self.is_called(called, text, &table)?
+            {
+                dropped.push(format!("type {}", self.shown_type(&old.ty())));
+                self.remove_types(&[old.ty()], "", true)?;
+                continue;
+            }
+            for check in &old.checks {
+                if self.is_called(called, &check.expression, &table)? {
+                    dropped.push(format!("constraint {}", check.name));
+                    new.checks.retain(|it| it.id != check.id);
+                    self.put_types(vec![new.clone()])?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn is_called(&self, called: Called<'_>, text: &str, table: &Arc<Table>) -> Result<bool> {
+        Ok(match called {
+            Called::Extension(name) => {
+                visit::any(&self.stored(text, table)?, &mut |part| calls(part, name))
+            }
+            Called::Routine(id) => called_in(text).any(|it| it == id),
+            Called::Named(object) => object.is_in(text),
+        })
+    }
+
+    /// The parts of a table that call something, each with the change that drops it.
+    fn callers_in(
+        &self,
+        called: Called<'_>,
+        of: &Arc<Table>,
+    ) -> Result<Vec<(String, SchemaChange)>> {
+        let uses = |text: &String| self.is_called(called, text, of);
+        let (table, shown, mut users) = (of.id, self.shown(of.namespace, &of.name), Vec::new());
+        for column in &of.columns {
+            if column.default.as_ref().map_or(Ok(false), uses)? {
+                let object = format!("default value for column {} of table {shown}", column.name);
+                users.push((
+                    object,
+                    SchemaChange::SetDefault {
+                        table,
+                        column: column.id,
+                        default: None,
+                    },
+                ));
+            }
+        }
+        for check in &of.checks {
+            if uses(&check.expression)? {
+                let (object, constraint) = (
+                    format!("constraint {} on table {shown}", check.name),
+                    check.id,
+                );
+                users.push((object, SchemaChange::DropConstraint { table, constraint }));
+            }
+        }
+        for index in &of.indexes {
+            let mut is_user = index
+                .classes(of)
+                .flatten()
+                .any(|it| it.extension.map(Called::Extension) == Some(called));
+            for column in &index.columns {
+                is_user |= matches!(&column.key, IndexKey::Expression(text, _) if uses(text)?);
+            }
+            if is_user || index.predicate.as_ref().map_or(Ok(false), uses)? {
+                let object = format!("index {}", self.shown(of.namespace, &index.name));
+                users.push((
+                    object,
+                    SchemaChange::DropIndex {
+                        table,
+                        index: index.id,
+                    },
+                ));
+            }
+        }
+        Ok(users)
+    }
+}
+
+/// Whether this part of an expression calls a function of the extension.
+pub(super) fn calls(part: &Expression, extension: &str) -> bool {
+    match &part.kind {
+        ExpressionKind::Call { function, .. }
+        | ExpressionKind::AnyArray {
+            operator: function, ..
+        } => function.extension == Some(extension),
+        _ => false,
+    }
+}

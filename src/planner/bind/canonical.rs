@@ -1,0 +1,202 @@
+//! Rewrites the query of a view so that it keeps its meaning: relations get their schemas,
+//! columns their relations and literals their types, and `*` is expanded.
+//!
+//! The names are taken from another version of the schema than the one that the query was
+//! bound with, which is how views follow renamed objects.
+
+mod definition;
+mod expression;
+mod from;
+mod query;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Relation, Schema};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::shown;
+use pyql_expression::query::{Query as Bound, RelationId};
+use pyql_expression::visit;
+use pyql_parser::parse;
+use pyql_parser::syntax::{Expr, Name, Node, Place, Query};
+
+use super::notes::Notes;
+use super::{Binder, Binding};
+
+/// A query with what it was resolved to. The views in it are bound like tables.
+pub(super) struct Analysed {
+    pub(super) text: String,
+    pub(super) syntax: Query,
+    pub(super) bound: Bound,
+    pub(super) notes: Box<Notes>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Style {
+    /// Only what keeps the meaning.
+    Plain,
+    /// The same with ON for USING, since a new column may make a name in USING ambiguous.
+    WithoutUsing,
+    /// Also what PostgreSQL shows, such as implicit casts.
+    Complete,
+}
+
+struct Rewriter<'a> {
+    notes: &'a Notes,
+    /// Has the names that the query gets.
+    binding: Binding<'a>,
+    style: Style,
+    /// The alias and the column names of each relation.
+    relations: HashMap<RelationId, (String, Vec<String>)>,
+    /// The aliases in the current query and in those around it.
+    aliases: HashSet<String>,
+}
+
+impl Analysed {
+    /// Binds a query that is part of the text of a statement.
+    pub(super) fn written(text: &str, query: &Query, binding: &Binding<'_>) -> Result<Analysed> {
+        Analysed::by(Binder::new(binding, text, &[]), query.clone())
+    }
+
+    pub(super) fn stored(text: &str, binding: &Binding<'_>) -> Result<Analysed> {
+        let mut binder = Binder::new(binding, text, &[]);
+        binder.stored = true;
+        Analysed::by(binder, parse::parse_query(text)?)
+    }
+
+    fn by(mut binder: Binder<'_>, syntax: Query) -> Result<Analysed> {
+        binder.notes = Some(Notes::new(binder.stored));
+        let bound = binder.query(&syntax, true)?;
+        if !binder.parameters.is_empty() {
+            let message = format!("there is no parameter ${}", binder.parameters.len());
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
+        }
+        Ok(Analysed {
+            text: binder.text.to_owned(),
+            syntax,
+            bound,
+            notes: binder.notes.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the canonical form for a schema, with these names for the result columns.
+    pub(super) fn canonical(
+        &self,
+        names: &[String],
+        schema: &Arc<Schema>,
+        binding: &Binding<'_>,
+    ) -> Result<Analysed> {
+        let context = &binding.context.over(schema);
+        let binding = Binding {
+            schema,
+            context,
+            ..*binding
+        };
+        let plain = self
+            .rewritten(names, binding, Style::Plain)
+            .or_else(|_| self.rewritten(names, binding, Style::WithoutUsing))?;
+        // What is added for display must not change the plan.
+        Ok(match plain.rewritten(names, binding, Style::Complete) {
+            Ok(complete) if complete.meaning() == plain.meaning() => complete,
+            _ => plain,
+        })
+    }
+
+    fn rewritten(&self, names: &[String], binding: Binding<'_>, style: Style) -> Result<Analysed> {
+        let mut rewriter = Rewriter {
+            notes: &self.notes,
+            binding,
+            style,
+            relations: HashMap::new(),
+            aliases: HashSet::new(),
+        };
+        let mut query = self.syntax.clone();
+        rewriter.query(&mut query, names, true)?;
+        let result = Analysed::stored(&shown::stored_query(&query, binding.context)?, &binding)?;
+        let [old, new] = [self, &result].map(|it| it.bound.columns.iter().map(|it| it.ty.oid()));
+        match old.eq(new) {
+            true => Ok(result),
+            false => Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                "the types of the columns would change",
+            )),
+        }
+    }
+
+    /// The plan without the differences that have no effect.
+    fn meaning(&self) -> Bound {
+        let mut bound = self.bound.clone();
+        visit::each_expression_mut(&mut bound, &mut level);
+        bound
+    }
+}
+
+impl<'a> Rewriter<'a> {
+    fn relation(&self, oid: u32) -> Option<Relation<'a>> {
+        let Binding { schema, system, .. } = self.binding;
+        schema
+            .relations()
+            .chain(system.relations())
+            .find(|it| it.oid == oid)
+    }
+}
+
+/// Removes what has no effect on the value of a part of an expression.
+fn level(part: &mut Expression) {
+    match &mut part.kind {
+        ExpressionKind::Cast { explicit, .. } => *explicit = true,
+        ExpressionKind::Case { otherwise, .. } => {
+            otherwise.take_if(|it| it.is_null_constant());
+        }
+        ExpressionKind::InList {
+            operand,
+            list,
+            equal,
+            negated: false,
+        } if list.len() == 1 => {
+            part.kind = ExpressionKind::Call {
+                function: *equal,
+                arguments: vec![(**operand).clone(), list.remove(0)],
+            };
+        }
+        _ => {}
+    }
+}
+
+/// Whether two expressions differ at most in how they were written.
+pub fn mean_the_same(one: &Expression, other: &Expression) -> bool {
+    let (mut one, mut other) = (one.clone(), other.clone());
+    visit::each_part_mut(&mut one, &mut level);
+    visit::each_part_mut(&mut other, &mut level);
+    one == other
+}
+
+fn name(text: &str) -> Name {
+    Name {
+        text: text.to_owned(),
+        place: Place(0),
+    }
+}
+
+fn node(node: Node) -> Expr {
+    Expr {
+        place: Place(0),
+        node,
+    }
+}
+
+fn binary(left: Expr, symbol: &str, right: Expr) -> Expr {
+    node(Node::Operator {
+        symbol: symbol.to_owned(),
+        left: Some(Box::new(left)),
+        right: Box::new(right),
+    })
+}
+
+fn unresolved() -> Error {
+    Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        "a name in the query cannot be kept",
+    )
+}

@@ -1,0 +1,147 @@
+//! The canonical text of defaults, checks, index keys and generated columns. It keeps the
+//! form in which they were written, as far as PostgreSQL does.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::{FIRST_USER_OID, Table};
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::Expression;
+use pyql_expression::function::shown;
+use pyql_parser::parse;
+use pyql_parser::syntax::Expr;
+use pyql_types::Type;
+
+use super::{Rewriter, Style, mean_the_same};
+use crate::bind::define::{Definer, TABLE_RELATION};
+use crate::bind::notes::{Notes, named_relation};
+use crate::bind::scope::{Clause, Item, Scope};
+use crate::bind::{Binder, Binding};
+
+/// An expression with what it was resolved to.
+struct Noted {
+    syntax: Expr,
+    bound: Expression,
+    notes: Box<Notes>,
+}
+
+impl Definer<'_> {
+    /// Returns the text to store for an expression of the statement, which was bound as `value`.
+    pub(in crate::bind) fn text_of(
+        &self,
+        expr: &Expr,
+        value: &Expression,
+        table: Option<&Arc<Table>>,
+    ) -> String {
+        let noted = self.noted(expr.clone(), None, table, &value.ty);
+        let text = noted.and_then(|it| self.canonical_text(&it, table));
+        text.ok()
+            .flatten()
+            .unwrap_or_else(|| self.deparse(value, table.map(Arc::as_ref)))
+    }
+
+    /// Returns a stored text over a table with the column names of `renamed`.
+    pub(in crate::bind) fn restated(
+        &self,
+        text: &str,
+        table: &Arc<Table>,
+        renamed: &Arc<Table>,
+    ) -> Result<String> {
+        let noted = self.noted_text(text, Some(table))?;
+        let text = self.canonical_text(&noted, Some(renamed));
+        Ok(text
+            .ok()
+            .flatten()
+            .unwrap_or_else(|| self.deparse(&noted.bound, Some(renamed))))
+    }
+
+    /// Returns `None` if the text would not give the same plan.
+    fn canonical_text(
+        &self,
+        written: &Noted,
+        table: Option<&Arc<Table>>,
+    ) -> Result<Option<String>> {
+        // Replicas know the names of users' relations only.
+        let mut objects = written.notes.constants.values().filter(|it| it.ty.is_reg());
+        if objects.any(|it| named_relation(it).is_none_or(|oid| oid < FIRST_USER_OID)) {
+            return Ok(None);
+        }
+        let text = self.printed(written, table, Style::Plain)?;
+        let plain = self.noted_text(&text, table)?;
+        let complete = self.printed(&plain, table, Style::Complete)?;
+        let is_same = |it: &Noted| mean_the_same(&it.bound, &written.bound);
+        Ok(match self.noted_text(&complete, table) {
+            Ok(noted) if is_same(&noted) => Some(complete),
+            _ => is_same(&plain).then_some(text),
+        })
+    }
+
+    fn printed(&self, noted: &Noted, table: Option<&Arc<Table>>, style: Style) -> Result<String> {
+        let columns = table
+            .iter()
+            .flat_map(|it| &it.columns)
+            .map(|it| it.name.clone());
+        let mut rewriter = Rewriter {
+            notes: &noted.notes,
+            binding: Binding {
+                schema: &self.schema,
+                ..self.binding
+            },
+            style,
+            relations: HashMap::from([(TABLE_RELATION, (String::new(), columns.collect()))]),
+            aliases: HashSet::new(),
+        };
+        let mut expr = noted.syntax.clone();
+        rewriter.expression(&mut expr)?;
+        shown::stored_expression(&expr, self.binding.context)
+    }
+
+    fn noted_text(&self, text: &str, table: Option<&Arc<Table>>) -> Result<Noted> {
+        self.noted(
+            parse::parse_expression(text)?,
+            Some(text),
+            table,
+            &Type::Unknown,
+        )
+    }
+
+    /// Binds an expression of a stored text or of the statement. A literal gets the type `ty`.
+    fn noted(
+        &self,
+        syntax: Expr,
+        stored: Option<&str>,
+        table: Option<&Arc<Table>>,
+        ty: &Type,
+    ) -> Result<Noted> {
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let mut binder = Binder::new(&binding, stored.unwrap_or(self.text), &[]);
+        (binder.stored, binder.notes) = (stored.is_some(), Some(Notes::new(stored.is_some())));
+        binder.scopes.push(Scope {
+            items: table
+                .iter()
+                .map(|it| Item::table(it, TABLE_RELATION, None))
+                .collect(),
+            relations: vec![TABLE_RELATION],
+            clause: Clause::Check,
+            ..Scope::default()
+        });
+        let mut bound = binder.expression(&syntax)?;
+        if bound.ty == Type::Unknown {
+            bound = binder.coerce(
+                bound,
+                &ty.without_modifier(),
+                Strength::Assignment,
+                syntax.place,
+            )?;
+        }
+        Ok(Noted {
+            syntax,
+            bound,
+            notes: binder.notes.unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! What the binder keeps in order to check the rights of a statement.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_catalog::actor::Actor;
+use pyql_catalog::privilege::Role;
+use pyql_catalog::schema::Table;
+use pyql_expression::query::{From, Query, RelationId};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use crate::barrier;
+
+pub(super) struct Checked {
+    /// Whose privileges count at the current position: inside a view those of its owner.
+    pub(super) actor: Arc<Actor>,
+    /// The tables and views in FROM.
+    pub(super) opened: Vec<(RelationId, Opened)>,
+    /// Whether the statement names a relation of which not all columns may be read.
+    pub(super) has_closed_columns: bool,
+    /// The relation inside each barrier, and the owner of its table or view.
+    pub(super) barriers: Vec<(RelationId, Option<Role>)>,
+    /// The policies that the statement uses, each with whether it is being bound.
+    pub(super) policies: Vec<(ObjectId, bool)>,
+    /// The targets of writes whose rights are limited and have not been applied yet.
+    pub(super) unsecured: Vec<RelationId>,
+    /// The oids of the routines that the statement calls, and of the views that it names.
+    pub(super) code: RefCell<BTreeSet<u32>>,
+}
+
+/// A table or view, and who uses it.
+#[derive(Clone)]
+pub(super) struct Opened {
+    pub(super) id: TableId,
+    pub(super) actor: Arc<Actor>,
+}
+
+/// A table or view that a write goes through.
+pub(super) struct Level {
+    pub(super) opened: Opened,
+    /// Its columns that can be assigned to, with their positions in the row of the table.
+    pub(super) columns: Vec<(ColumnId, usize)>,
+    /// For a view that is a security barrier, the number of conditions up to its own.
+    pub(super) barrier: Option<usize>,
+}
+
+impl Checked {
+    pub(super) fn new(actor: &Arc<Actor>) -> Checked {
+        Checked {
+            actor: actor.clone(),
+            opened: Vec::new(),
+            has_closed_columns: false,
+            barriers: Vec::new(),
+            policies: Vec::new(),
+            unsecured: Vec::new(),
+            code: RefCell::default(),
+        }
+    }
+
+    /// The table whose visible rows a query returns, if it is the barrier of one.
+    pub(super) fn table_behind<'q>(&self, query: &'q Query) -> Option<&'q Table> {
+        let (From::Table { table, .. }, inner) = barrier::inside(query)? else {
+            return None;
+        };
+        self.barriers
+            .iter()
+            .any(|it| it.0 == inner)
+            .then_some(&**table)
+    }
+
+    pub(super) fn open(&self, id: TableId) -> Opened {
+        let actor = self.actor.clone();
+        Opened { id, actor }
+    }
+}

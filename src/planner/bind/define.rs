@@ -1,0 +1,454 @@
+//! DDL statements: converts each one to a list of schema changes.
+//!
+//! Each change is applied to a working copy of the schema at once, so that
+//! every part of a statement sees the effect of the parts before it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::properties::Properties;
+use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
+use pyql_catalog::temporary::OnCommit;
+use pyql_expression::deparse;
+use pyql_expression::expression::Expression;
+use pyql_expression::function::names;
+use pyql_expression::query::{OutputColumn, Query, RelationId};
+use pyql_parser::parse;
+use pyql_parser::syntax::{Expr, Name, Place, Statement, TypeName};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::naming::{Assigned, Names};
+use super::scope::{Clause, Item, Scope};
+use super::{Binder, Binding};
+use crate::statement::{ColumnFill, SchemaCheck, SchemaStatement, Statement as Planned};
+
+/// The prefix of this system's own names. Users cannot create such names.
+const RESERVED_PREFIX: &str = "_pyql_";
+
+/// The relation to which the columns in stored expressions over a table refer.
+pub(super) const TABLE_RELATION: RelationId = RelationId(0);
+
+/// The state while a DDL statement is converted.
+pub(super) struct Definer<'a> {
+    pub(super) binding: Binding<'a>,
+    pub(super) text: &'a str,
+    /// The working copy: the schema after the changes so far.
+    pub(super) schema: Arc<Schema>,
+    pub(super) changes: Vec<SchemaChange>,
+    pub(super) checks: Vec<SchemaCheck>,
+    pub(super) later_checks: Vec<SchemaCheck>,
+    pub(super) notices: Vec<String>,
+    pub(super) fill: Option<Box<Query>>,
+    pub(super) emptied: Option<TableId>,
+    pub(super) column_fills: Vec<ColumnFill>,
+    pub(super) restarts: Vec<(ObjectId, i64)>,
+    /// The columns that are added or converted, with the expression that
+    /// computes their values in existing rows.
+    pub(super) replaced: HashMap<ColumnId, Expression>,
+    /// The properties that the statement may have changed.
+    pub(super) properties: BTreeMap<CommentTarget, Properties>,
+    /// The comments that new objects get from their models.
+    pub(super) comments: Vec<(CommentTarget, String)>,
+    pub(super) next_object: u32,
+    pub(super) next_temporary: u32,
+    pub(super) on_commit: Option<(TableId, OnCommit)>,
+    /// The namespace of the object that is created or altered.
+    pub(super) namespace: Namespace,
+    /// The names that the statement has assigned there.
+    pub(super) names: Assigned,
+    /// Whether the statement names its table with ONLY, and so leaves out the partitions.
+    pub(super) is_only: bool,
+    /// See [`SchemaStatement::is_concurrent`].
+    pub(super) is_concurrent: bool,
+    /// The routine that CREATE OR REPLACE has written anew, so that it loses its earlier authors.
+    pub(super) replaced_routine: Option<ObjectId>,
+}
+
+impl Binder<'_> {
+    pub(super) fn define(&mut self, statement: &Statement) -> Result<(Planned, Vec<OutputColumn>)> {
+        let mut definer = Definer {
+            binding: self.binding,
+            text: self.text,
+            schema: Arc::clone(self.binding.schema),
+            changes: Vec::new(),
+            checks: Vec::new(),
+            later_checks: Vec::new(),
+            notices: Vec::new(),
+            fill: None,
+            emptied: None,
+            column_fills: Vec::new(),
+            restarts: Vec::new(),
+            replaced: HashMap::new(),
+            properties: BTreeMap::new(),
+            comments: Vec::new(),
+            next_object: self.binding.schema.next_object,
+            next_temporary: 0,
+            on_commit: None,
+            names: Assigned::default(),
+            is_only: false,
+            is_concurrent: false,
+            replaced_routine: None,
+            namespace: Namespace::Public,
+        };
+        let tag = self.define_with(&mut definer, statement).map_err(|error| {
+            let notices = definer.notices.drain(..);
+            error.after_notices(notices.filter(|it| it.ends_with(", skipping")).collect())
+        })?;
+        for table in definer.touched() {
+            if self.binding.schema.tables.contains_key(&table) && !self.tables.contains(&table) {
+                self.tables.push(table);
+            }
+        }
+        Ok((definer.finish(tag), Vec::new()))
+    }
+
+    /// Adds the changes of a statement, and returns its tag.
+    fn define_with(
+        &mut self,
+        definer: &mut Definer<'_>,
+        statement: &Statement,
+    ) -> Result<&'static str> {
+        let is_allowed = definer.authorize_named(statement)?;
+        let tag = match statement {
+            Statement::CreateTable(create) => definer.create_table(create)?,
+            Statement::CreateTableAs(create) => {
+                if create
+                    .query
+                    .with
+                    .as_ref()
+                    .is_some_and(super::compound::writes)
+                {
+                    let what = "CREATE TABLE AS with a data-modifying statement in WITH";
+                    return Err(Error::unsupported(what));
+                }
+                let query = self.query(&create.query, true)?;
+                definer.create_table_as(create, query)?
+            }
+            Statement::CreateIndex(create) => definer.create_index(create)?,
+            Statement::CreateSequence {
+                path,
+                if_not_exists,
+                options,
+            } => definer.create_sequence(path, *if_not_exists, options)?,
+            Statement::AlterTable(alter) => definer.alter_table(alter)?,
+            Statement::View(statement) => definer.view_statement(statement, self)?,
+            Statement::AlterIndex(alter) => definer.alter_table(alter).map(|_| "ALTER INDEX")?,
+            Statement::AlterIndexRename {
+                path,
+                name,
+                if_exists,
+            } => definer.rename_index(path, name, *if_exists)?,
+            Statement::AlterSequence {
+                path,
+                if_exists,
+                options,
+                rename,
+            } => definer.alter_sequence(path, *if_exists, options, rename.as_ref())?,
+            Statement::Namespace(statement) => definer.namespace_statement(statement)?,
+            Statement::Drop(drop) => definer.drop_relations(drop)?,
+            Statement::Routine(statement) => definer.routine_statement(statement)?,
+            Statement::Extension(statement) => definer.extension_statement(statement)?,
+            Statement::Comment(comment) => definer.comment(comment)?,
+            Statement::Type(statement) => definer.type_statement(statement)?,
+            Statement::Rights(statement) => definer.rights_statement(statement)?,
+            _ => return Err(Error::unsupported("this statement")),
+        };
+        definer.authorize_changes(is_allowed)?;
+        definer.own_new_objects()?;
+        definer.drop_routines_without_types(statement.cascades())?;
+        definer.complete_partitions()?;
+        definer.check_row_type_names()?;
+        definer.follow_objects(statement.cascades())?;
+        definer.rewrite_triggers()?;
+        definer.rewrite_views()?;
+        definer.rewrite_policies(statement.cascades())?;
+        definer.count_cascades();
+        definer.put_remarks()?;
+        definer.record_authors()?;
+        Ok(tag)
+    }
+}
+
+impl<'a> Definer<'a> {
+    fn finish(self, tag: &'static str) -> Planned {
+        let idle = self.changes.is_empty() && self.restarts.is_empty() && self.emptied.is_none();
+        if idle && self.notices.len() <= 1 {
+            let notice = self.notices.into_iter().next();
+            return Planned::Nothing { tag, notice };
+        }
+        Planned::Schema(SchemaStatement {
+            changes: self.changes,
+            checks: self.checks,
+            later_checks: self.later_checks,
+            tag,
+            notices: self.notices,
+            on_commit: self.on_commit,
+            fill: self.fill,
+            emptied: self.emptied,
+            column_fills: self.column_fills,
+            restarts: self.restarts,
+            is_concurrent: self.is_concurrent,
+        })
+    }
+
+    /// Returns the tables that the statement changes.
+    fn touched(&self) -> Vec<TableId> {
+        let tables = self.changes.iter().filter_map(SchemaChange::table);
+        tables.collect()
+    }
+
+    /// Adds a change and applies it to the working copy.
+    pub(super) fn change(&mut self, change: SchemaChange) -> Result<()> {
+        Arc::make_mut(&mut self.schema).apply_one(&change)?;
+        self.check_persistence(&change)?;
+        self.next_object = self.next_object.max(self.schema.next_object);
+        self.names.follow(&change);
+        self.changes.push(change);
+        Ok(())
+    }
+
+    /// Returns the names in use in the working copy, including those assigned
+    /// since.
+    pub(super) fn names(&mut self) -> Names<'_> {
+        Names {
+            schema: &self.schema,
+            namespace: self.namespace,
+            assigned: &mut self.names,
+        }
+    }
+
+    /// Lets the following names be those of a namespace.
+    pub(super) fn enter(&mut self, namespace: Namespace) {
+        if namespace != self.namespace {
+            (self.namespace, self.names) = (namespace, Assigned::default());
+        }
+    }
+
+    /// Whether a relation of any kind has this name in the current namespace.
+    pub(super) fn is_taken(&self, name: &str) -> bool {
+        self.schema.relation_named(self.namespace, name).is_some()
+    }
+
+    pub(super) fn object(&mut self) -> ObjectId {
+        if self.namespace == Namespace::Temporary {
+            return self.temporary_object();
+        }
+        let id = ObjectId(self.next_object);
+        self.next_object += 1;
+        id
+    }
+
+    pub(super) fn error(&self, state: SqlState, place: Place, message: impl Into<String>) -> Error {
+        Error::new(state, message).with_position(Some(parse::position(self.text, place)))
+    }
+
+    /// Binds an expression of the statement against the working copy.
+    pub(super) fn binder<T>(
+        &self,
+        table: Option<&Arc<Table>>,
+        clause: Clause,
+        bind: impl FnOnce(&mut Binder<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let mut binder = Binder::new(&binding, self.text, &[]);
+        binder.as_written = true;
+        let relation = binder.relation();
+        binder.scopes.push(Scope {
+            items: table
+                .map(|table| Item::table(table, relation, None))
+                .into_iter()
+                .collect(),
+            relations: vec![relation],
+            clause,
+            ..Scope::default()
+        });
+        let bound = bind(&mut binder)?;
+        match binder.parameters.is_empty() {
+            true => Ok(bound),
+            false => Err(Error::new(
+                SqlState::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${}", binder.parameters.len()),
+            )),
+        }
+    }
+
+    /// Binds a condition over the columns of a table.
+    pub(super) fn condition(
+        &self,
+        expr: &Expr,
+        table: &Arc<Table>,
+        clause: Clause,
+        what: &str,
+    ) -> Result<Expression> {
+        self.binder(Some(table), clause, |binder| binder.condition(expr, what))
+    }
+
+    pub(super) fn deparse(&self, expression: &Expression, table: Option<&Table>) -> String {
+        let table = table.map(|table| (table, TABLE_RELATION));
+        deparse::expression(expression, &self.schema, table)
+    }
+
+    /// Binds a stored expression over the columns of a table.
+    pub(super) fn stored(&self, text: &str, table: &Arc<Table>) -> Result<Expression> {
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let mut binder = Binder::new(&binding, text, &[]);
+        binder.stored = true;
+        binder.table_text(text, table, TABLE_RELATION)
+    }
+
+    /// Whether a column of the object that is being created may have this type.
+    pub(super) fn can_store(&self, ty: &Type) -> bool {
+        match self.namespace {
+            _ if self.schema.table_of_type(ty.oid()).is_some() => false,
+            Namespace::Temporary => ty.is_storable_in_session(),
+            _ => ty.is_storable(),
+        }
+    }
+
+    pub(super) fn type_name(&self, name: &TypeName) -> Result<Type> {
+        let ty = self.binder(None, Clause::Default, |binder| binder.type_name(name))?;
+        if self.can_store(&ty) {
+            return Ok(ty);
+        }
+        match ty {
+            Type::Unknown | Type::Record | Type::Row(_) | Type::Void => Err(Error::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                format!("column has pseudo-type {ty}"),
+            )),
+            ty => Err(Error::unsupported(format!("a column of type {ty}"))
+                .with_position(Some(parse::position(self.text, name.place)))),
+        }
+    }
+
+    /// Finds the namespace and name of a relation in the working copy.
+    pub(super) fn locate<'p>(&self, path: &'p [Name]) -> Option<(Namespace, &'p str)> {
+        self.binder(None, Clause::Default, |binder| binder.locate(path))
+            .ok()?
+    }
+
+    /// Whether the schema of temporary tables is the first one in
+    /// `search_path`.
+    fn creates_temporary(&self) -> bool {
+        let mut path = self.binding.context.settings.search_path.iter();
+        let first =
+            path.find(|name| *name == "pg_temp" || self.schema.namespace_named(name).is_some());
+        first.is_some_and(|name| name == "pg_temp")
+    }
+
+    /// Checks the name of a new object. It must not have this system's prefix. Enters
+    /// the namespace in which the object is created.
+    pub(super) fn new_name<'n>(&mut self, path: &'n [Name]) -> Result<&'n Name> {
+        let Some((name, qualifiers)) = path.split_last() else {
+            return Err(Error::internal("a definition without a name"));
+        };
+        let namespace = match qualifiers {
+            [] if self.creates_temporary() => Some(self.temporary_namespace()),
+            [schema] if schema.text == "pg_temp" => Some(self.temporary_namespace()),
+            [] => match names::search_path(self.binding.context).first() {
+                Some(namespace) => Some(*namespace),
+                None => {
+                    let message = "no schema has been selected to create in";
+                    return Err(self.error(SqlState::INVALID_SCHEMA_NAME, name.place, message));
+                }
+            },
+            qualifiers => self.binder(None, Clause::Default, |b| b.namespace(qualifiers))?,
+        };
+        match namespace {
+            Some(namespace) if !namespace.is_system() => self.enter(namespace),
+            Some(other) => {
+                let schema = other.name();
+                return Err(Error::new(
+                    SqlState::INSUFFICIENT_PRIVILEGE,
+                    format!("permission denied for schema {schema}"),
+                ));
+            }
+            None => {
+                let schema = &qualifiers[qualifiers.len() - 1];
+                return Err(self.error(
+                    SqlState::INVALID_SCHEMA_NAME,
+                    schema.place,
+                    format!("schema \"{}\" does not exist", schema.text),
+                ));
+            }
+        }
+        self.not_reserved(name)?;
+        Ok(name)
+    }
+
+    pub(super) fn check_column_name(&self, name: &Name) -> Result<()> {
+        self.not_reserved(name)?;
+        self.not_system_column(&name.text)
+    }
+
+    /// Refuses the names of system columns, which a PostgreSQL replica could not create.
+    pub(super) fn not_system_column(&self, name: &str) -> Result<()> {
+        if ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) {
+            let message = format!("column name \"{name}\" conflicts with a system column name");
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+        Ok(())
+    }
+
+    pub(super) fn not_reserved(&self, name: &Name) -> Result<()> {
+        if name.text.starts_with(RESERVED_PREFIX) {
+            return Err(self
+                .error(
+                    SqlState::RESERVED_NAME,
+                    name.place,
+                    format!("unacceptable name \"{}\"", name.text),
+                )
+                .detail(format!("The prefix \"{RESERVED_PREFIX}\" is reserved.")));
+        }
+        Ok(())
+    }
+
+    /// Finds the user table that a path names. Fails for system relations.
+    pub(super) fn table(&self, path: &[Name]) -> Result<Option<Arc<Table>>> {
+        let path = path.to_vec();
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let binder = Binder::new(&binding, self.text, &[]);
+        match binder.find_table(&path)? {
+            Some(table) if table.namespace.is_system() => Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                format!("permission denied: \"{}\" is a system catalog", table.name),
+            )),
+            found => Ok(found.cloned()),
+        }
+    }
+
+    pub(super) fn unknown_relation(&self, path: &[Name]) -> Error {
+        if let Some((namespace, name)) = self.locate(path)
+            && self.schema.view_named(namespace, name).is_some()
+        {
+            return Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{name}\" is not a table"),
+            );
+        }
+        Error::new(
+            SqlState::UNDEFINED_TABLE,
+            format!(
+                "relation \"{}\" does not exist",
+                super::dotted(&path.to_vec())
+            ),
+        )
+    }
+
+    /// Returns a table in the working copy.
+    pub(super) fn current(&self, id: TableId) -> Result<Arc<Table>> {
+        let table = self.schema.table(id).cloned();
+        table.ok_or_else(|| Error::internal("a table is gone from its own definition"))
+    }
+}

@@ -1,0 +1,164 @@
+//! DROP FUNCTION, and the routines that go with their types or their schema.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::routine::{Routine, called_in, pseudo_type_name};
+use pyql_expression::function::resolve;
+use pyql_expression::function::routine_text::is_aggregate;
+use pyql_parser::syntax::{Path, RoutineKind, Signature};
+
+use super::callers::Called;
+use super::define::Definer;
+use super::dotted;
+use super::drop::{SEVERAL, has_dependents};
+
+const CASCADES: &str = "drop cascades to ";
+
+impl Definer<'_> {
+    pub(super) fn drop_routines(
+        &mut self,
+        signatures: &[Signature],
+        if_exists: bool,
+        cascade: bool,
+    ) -> Result<()> {
+        let mut routines = Vec::new();
+        for signature in signatures {
+            let path = &signature.path;
+            match self.routine(signature) {
+                Ok(routine)
+                    if routine.aggregate.is_some() && signature.kind == RoutineKind::Function =>
+                {
+                    return Err(is_aggregate(&routine)
+                        .hint("Use DROP AGGREGATE to drop aggregate functions."));
+                }
+                Ok(routine) => routines.push(routine),
+                Err(_)
+                    if path.last().is_some_and(|it| resolve::is_built_in(&it.text))
+                        && !if_exists =>
+                {
+                    return Err(Error::unsupported("dropping a built-in function"));
+                }
+                Err(error)
+                    if !if_exists
+                        || [SqlState::AMBIGUOUS_FUNCTION, SqlState::WRONG_OBJECT_TYPE]
+                            .contains(&error.state()) =>
+                {
+                    return Err(error);
+                }
+                Err(error) if error.state() != SqlState::UNDEFINED_FUNCTION => {
+                    self.notices.push(format!("{}, skipping", error.message()))
+                }
+                Err(_) => {
+                    let types = signature.types.iter().flatten().map(|it| {
+                        it.name.path.join(".") + if it.name.dimensions > 0 { "[]" } else { "" }
+                    });
+                    self.skip_missing(
+                        path,
+                        format!(
+                            "{} {}({})",
+                            signature.kind.word(),
+                            dotted(path),
+                            types.collect::<Vec<_>>().join(",")
+                        ),
+                    );
+                }
+            }
+        }
+        self.drop_found_routines(&routines, cascade)
+    }
+
+    pub(super) fn drop_found_routines(
+        &mut self,
+        routines: &[Arc<Routine>],
+        cascade: bool,
+    ) -> Result<()> {
+        let mut details = Vec::new();
+        for routine in routines {
+            let (earlier, what) = (self.notices.len(), self.shown_routine(routine));
+            self.remove_routine(routine)?;
+            let dropped = self.notices[earlier..]
+                .iter()
+                .filter_map(|it| it.strip_prefix(CASCADES));
+            details.extend(dropped.map(|it| format!("{it} depends on function {what}")));
+        }
+        match routines {
+            _ if cascade || details.is_empty() => Ok(()),
+            [only] => Err(has_dependents(
+                &format!("function {}", self.shown_routine(only)),
+                &details,
+            )),
+            _ => Err(has_dependents(SEVERAL, &details)),
+        }
+    }
+
+    /// Adds the notice that an object, or else the schema in its path, does not exist.
+    pub(super) fn skip_missing(&mut self, path: &Path, object: String) {
+        let missing = match path.as_slice() {
+            [.., schema, _] if self.schema.namespace_named(&schema.text).is_none() => {
+                format!("schema \"{}\"", schema.text)
+            }
+            _ => object,
+        };
+        self.notices
+            .push(format!("{missing} does not exist, skipping"));
+    }
+
+    /// Drops a routine after all that calls it, with a notice for each of those.
+    pub(super) fn remove_routine(&mut self, routine: &Routine) -> Result<()> {
+        if !self.schema.routines.contains_key(&routine.id) {
+            return Ok(());
+        }
+        let calls = |text: &String| called_in(text).any(|it| it == routine.id);
+        self.drop_views_using("", true, |view| calls(&view.query))?;
+        let mut dropped = self.drop_callers(Called::Routine(routine.id))?;
+        for table in self.schema.triggers.clone().keys() {
+            dropped.extend(self.drop_triggers(*table, |it| {
+                it.routine == routine.id || it.condition.iter().any(calls)
+            })?);
+        }
+        self.notices
+            .extend(dropped.iter().map(|it| format!("{CASCADES}{it}")));
+        self.change(SchemaChange::DropRoutine(routine.id))?;
+        let is_caller = |other: &&Arc<Routine>| {
+            let mut defaults = other.parameters.iter().flat_map(|it| &it.default);
+            defaults.any(calls) || other.callees().any(|it| it == routine.id)
+        };
+        while let Some(other) = self.schema.routines.values().find(is_caller).cloned() {
+            self.notices
+                .push(format!("{CASCADES}function {}", self.shown_routine(&other)));
+            self.remove_routine(&other)?;
+        }
+        Ok(())
+    }
+
+    /// Drops the routines whose types, tables or views the statement has dropped. Without
+    /// CASCADE, they are an error.
+    pub(super) fn drop_routines_without_types(&mut self, cascade: bool) -> Result<()> {
+        let before = self.binding.schema;
+        for routine in before.routines.values() {
+            let is_gone = |oid: &u32| {
+                pseudo_type_name(*oid).is_none() && self.schema.type_with(*oid).is_none()
+            };
+            let gone = routine
+                .types()
+                .find(is_gone)
+                .and_then(|it| before.type_with(it));
+            let Some(ty) = gone.filter(|_| self.schema.routines.contains_key(&routine.id)) else {
+                continue;
+            };
+            let (name, shown) = (self.shown_type(ty.element()), self.shown_routine(routine));
+            if !cascade {
+                let kind = before
+                    .table_of_type(ty.oid())
+                    .map_or("type", |it| before.kind_of(it.id.0));
+                let detail = format!("function {shown} depends on type {}", self.shown_type(&ty));
+                return Err(has_dependents(&format!("{kind} {name}"), &[detail]));
+            }
+            self.notices.push(format!("{CASCADES}function {shown}"));
+            self.remove_routine(routine)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,256 @@
+//! DROP TYPE and DROP DOMAIN, with the objects that depend on the types.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::change::SchemaChange;
+use pyql_parser::parse::casts;
+use pyql_parser::syntax::{Drop, DropKind, Name, Place, TypeAction};
+use pyql_types::Type;
+use pyql_types::id::{ObjectId, TableId};
+
+use super::define::Definer;
+use super::drop::{SEVERAL, has_dependents};
+
+/// The descriptions of dropped objects, each with the type on which it depended.
+type Dependents = Vec<(String, Type)>;
+
+impl Definer<'_> {
+    pub(super) fn drop_types(&mut self, drop: &Drop) -> Result<&'static str> {
+        let is_domain = drop.kind == DropKind::Domain;
+        let mut types = Vec::new();
+        for path in &drop.paths {
+            match self.find_own_type(path, is_domain)? {
+                Some(user) => types.push(user.ty()),
+                None => self.nothing_there("type", path, drop)?,
+            }
+        }
+        let what = match types.as_slice() {
+            [only] => format!("type {}", self.shown_type(only)),
+            _ => SEVERAL.to_owned(),
+        };
+        self.remove_types(&types, &what, drop.cascade)?;
+        Ok(if is_domain {
+            "DROP DOMAIN"
+        } else {
+            "DROP TYPE"
+        })
+    }
+
+    /// Drops types, which go with the object `what`. Without CASCADE, dependent objects are an
+    /// error.
+    pub(super) fn remove_types(&mut self, types: &[Type], what: &str, cascade: bool) -> Result<()> {
+        let mut dependents = Vec::new();
+        for ty in types {
+            let removed = self.remove_type(ty, types, &mut dependents);
+            // Without CASCADE, it does not matter whether the dependents could be dropped.
+            if cascade || dependents.is_empty() {
+                removed?;
+            }
+        }
+
+        if !cascade && !dependents.is_empty() {
+            let details = dependents
+                .iter()
+                .map(|(it, ty)| format!("{it} depends on type {}", self.shown_type(ty)));
+            return Err(has_dependents(what, &details.collect::<Vec<_>>()));
+        }
+        self.notices.extend(
+            dependents
+                .iter()
+                .map(|(it, _)| format!("drop cascades to {it}")),
+        );
+        Ok(())
+    }
+
+    /// Drops a type after its dependents. `named` has the types that the statement names.
+    fn remove_type(
+        &mut self,
+        ty: &Type,
+        named: &[Type],
+        dependents: &mut Dependents,
+    ) -> Result<()> {
+        if self.schema.user_type(ty).is_none() {
+            return Ok(());
+        }
+        let (before, earlier) = (Arc::clone(&self.schema), self.notices.len());
+        for used in [&Type::Array(Box::new(ty.clone())), ty] {
+            for id in before.types.keys() {
+                self.remove_from_type(*id, used, named, dependents)?;
+            }
+            for id in before
+                .tables
+                .keys()
+                .filter(|id| !before.views.contains_key(id))
+            {
+                self.remove_columns(*id, used, dependents)?;
+            }
+        }
+        for id in before.tables.keys() {
+            self.remove_texts(*id, ty, dependents)?;
+        }
+        self.drop_views_using("", true, |view| view.depends_on(ty.oid()))?;
+        // Views and foreign keys have gone with the type or with its columns.
+        let others = self
+            .notices
+            .drain(earlier..)
+            .filter_map(|it| Some(it.strip_prefix("drop cascades to ")?.to_owned()));
+        dependents.extend(others.map(|it| (it, ty.clone())));
+        self.change(SchemaChange::DropType(ObjectId(ty.oid())))
+    }
+
+    fn remove_from_type(
+        &mut self,
+        id: ObjectId,
+        used: &Type,
+        named: &[Type],
+        dependents: &mut Dependents,
+    ) -> Result<()> {
+        let Some(user) = self.schema.types.get(&id).cloned() else {
+            return Ok(());
+        };
+        let (ty, is_named) = (user.ty(), named.iter().any(|it| it.oid() == id.0));
+        if ty.parts().iter().any(|it| it.same_base(used)) && (is_named || ty.is_domain()) {
+            dependents.extend(
+                (!is_named).then(|| (format!("type {}", self.shown_type(&ty)), used.clone())),
+            );
+            return self.remove_type(&ty, named, dependents);
+        }
+        let mut actions = Vec::new();
+        for (_, name, _) in user.defined.attributes().filter(|it| it.2.same_base(used)) {
+            let what = format!("column {name} of composite type {}", self.shown_type(&ty));
+            actions.push((
+                what,
+                TypeAction::DropAttribute {
+                    name: name.to_owned(),
+                    if_exists: false,
+                },
+            ));
+        }
+        for check in &user.checks {
+            if self.names_type(&check.expression, used)? {
+                actions.push((
+                    format!("constraint {}", check.name),
+                    TypeAction::DropCheck {
+                        name: check.name.clone(),
+                        if_exists: false,
+                    },
+                ));
+            }
+        }
+        if let Some(default) = &user.default
+            && self.names_type(default, used)?
+        {
+            actions.push((
+                format!("default value for type {}", self.shown_type(&ty)),
+                TypeAction::SetDefault(None),
+            ));
+        }
+        for (what, action) in actions {
+            dependents.extend((!is_named).then(|| (what, used.clone())));
+            if let Some(current) = self.schema.types.get(&id).cloned() {
+                self.alter_type(&current, &action)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_columns(
+        &mut self,
+        id: TableId,
+        used: &Type,
+        dependents: &mut Dependents,
+    ) -> Result<()> {
+        let Some(table) = self.schema.table(id).cloned() else {
+            return Ok(());
+        };
+        for column in table.columns.iter().rev() {
+            let generated = column.generated.as_deref().unwrap_or_default();
+            if !column.declared().same_base(used) && !self.names_type(generated, used)? {
+                continue;
+            }
+            let of = self.shown(table.namespace, &table.name);
+            dependents.push((
+                format!("column {} of table {of}", column.name),
+                used.clone(),
+            ));
+            let outer = self.namespace;
+            self.enter(table.namespace);
+            self.drop_used_column(
+                &self.current(id)?,
+                &Name {
+                    text: column.name.clone(),
+                    place: Place(0),
+                },
+                true,
+                true,
+            )?;
+            self.enter(outer);
+        }
+        Ok(())
+    }
+
+    /// Drops the defaults, checks and indexes of a table that name the type.
+    fn remove_texts(
+        &mut self,
+        table: TableId,
+        ty: &Type,
+        dependents: &mut Dependents,
+    ) -> Result<()> {
+        let Some(of) = self.schema.table(table).cloned() else {
+            return Ok(());
+        };
+        let (name, mut found) = (self.shown(of.namespace, &of.name), Vec::new());
+        for column in &of.columns {
+            if let Some(default) = &column.default
+                && self.names_type(default, ty)?
+            {
+                let what = format!("default value for column {} of table {name}", column.name);
+                found.push((
+                    what,
+                    SchemaChange::SetDefault {
+                        table,
+                        column: column.id,
+                        default: None,
+                    },
+                ));
+            }
+        }
+        for check in &of.checks {
+            if self.names_type(&check.expression, ty)? {
+                found.push((
+                    format!("constraint {} on table {name}", check.name),
+                    SchemaChange::DropConstraint {
+                        table,
+                        constraint: check.id,
+                    },
+                ));
+            }
+        }
+        for index in &of.indexes {
+            let texts: Vec<&str> = index.texts().map(String::as_str).collect();
+            if self.names_type(&texts.join(", "), ty)? {
+                found.push((
+                    format!("index {}", self.shown(of.namespace, &index.name)),
+                    SchemaChange::DropIndex {
+                        table,
+                        index: index.id,
+                    },
+                ));
+            }
+        }
+        for (what, change) in found {
+            dependents.push((what, ty.clone()));
+            self.change(change)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a stored text has a cast to the type, or to an array of it.
+    fn names_type(&self, text: &str, ty: &Type) -> Result<bool> {
+        let mut named = casts::find(text)?
+            .into_iter()
+            .filter_map(|it| self.schema.stored_type(&it.path));
+        Ok(named.any(|it| it.same_base(ty)))
+    }
+}

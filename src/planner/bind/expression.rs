@@ -1,0 +1,665 @@
+//! Binds expressions: converts each syntax node to a typed expression.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::coerce;
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve;
+use pyql_parser::syntax::{Expr, Node, Place, TypeName};
+use pyql_types::interval::Interval;
+use pyql_types::packed::Kind;
+use pyql_types::settings::IntervalStyle;
+use pyql_types::{Type, Value};
+
+use super::Binder;
+use super::output::start;
+use super::typed_value::as_element;
+
+impl Binder<'_> {
+    pub(super) fn expression(&mut self, expr: &Expr) -> Result<Expression> {
+        let beside = self
+            .notes
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.operands));
+        let bound = self.nested(|binder| binder.expression_here(expr));
+        if let (Some(notes), Some(beside), Ok(bound)) = (&mut self.notes, beside, &bound) {
+            notes.bound(expr, bound, beside);
+        }
+        bound
+    }
+
+    fn expression_here(&mut self, expr: &Expr) -> Result<Expression> {
+        let place = expr.place;
+        match &expr.node {
+            Node::Null => Ok(Expression::constant(Value::Null, Type::Unknown)),
+            Node::Bool(value) => Ok(Expression::constant(Value::Bool(*value), Type::Bool)),
+            Node::Integer(digits) => self.integer(digits, place),
+            Node::Decimal(digits) => self.decimal(digits, place),
+            Node::String(text) => Ok(Expression::constant(
+                Value::text(text.as_str()),
+                Type::Unknown,
+            )),
+            Node::Parameter(number) => self.parameter(*number, place),
+            Node::Column(path) => self.column_or_variable(path, place),
+            Node::Star(path) if self.variable_fields(path).is_some() => {
+                self.column_or_variable(path, place)
+            }
+            Node::Star(path) if !path.is_empty() => self.whole_row_of(path, place),
+            Node::Star(_) => self.unsupported("row expansion via \"*\" here", place),
+            Node::Operator {
+                symbol,
+                left,
+                right,
+            } => self.operator(symbol, left.as_deref(), right, place),
+            Node::And(operands) => Ok(boolean(ExpressionKind::And(
+                self.conditions(operands, "AND")?,
+            ))),
+            Node::Or(operands) => Ok(boolean(ExpressionKind::Or(
+                self.conditions(operands, "OR")?,
+            ))),
+            Node::Not(operand) => {
+                let operand = self.condition(operand, "NOT")?;
+                Ok(boolean(ExpressionKind::Not(Box::new(operand))))
+            }
+            Node::Cast { operand, ty } => self.cast(operand, ty, place),
+            Node::Call(call) => self.function_call(call, place),
+            Node::Grouping(keys) => self.grouping_call(keys, place),
+            Node::Special { name, precision } => self.special(name, *precision, place),
+            Node::Row(items) => self.record(items, place),
+            Node::Field {
+                operand,
+                field: Some(field),
+            } => self.field(operand, field),
+            Node::Field { field: None, .. } => {
+                self.unsupported("row expansion via \"*\" here", place)
+            }
+            Node::Default => Err(self.error(
+                SqlState::SYNTAX_ERROR,
+                place,
+                "DEFAULT is not allowed in this context",
+            )),
+            Node::Collate { operand, collation } => {
+                // It has no effect, since all collations order text by bytes.
+                let operand = self.expression(operand)?;
+                super::properties::collation(collation, &operand.ty)
+                    .map_err(|error| error.with_position(self.position(place)))?;
+                Ok(operand)
+            }
+            _ => self.test_or_choice(expr),
+        }
+    }
+
+    fn test_or_choice(&mut self, expr: &Expr) -> Result<Expression> {
+        let place = expr.place;
+        match &expr.node {
+            Node::IsNull { operand, negated } => self.is_null(operand, *negated),
+            Node::IsTruth {
+                operand,
+                value,
+                negated,
+            } => {
+                let operand = Box::new(self.condition(operand, truth_test(*value))?);
+                Ok(boolean(ExpressionKind::IsTruth {
+                    operand,
+                    value: *value,
+                    negated: *negated,
+                }))
+            }
+            Node::IsDistinct {
+                left,
+                right,
+                negated,
+            } => self.is_distinct(left, right, *negated, place),
+            Node::Between {
+                operand,
+                low,
+                high,
+                negated,
+                symmetric,
+            } => self.between(operand, low, high, *negated, *symmetric, place),
+            Node::InList {
+                operand,
+                list,
+                negated,
+            } => self.in_list(operand, list, *negated, place),
+            Node::Like {
+                operator,
+                operand,
+                pattern,
+                escape,
+                negated,
+            } => {
+                let operand = self.expression(operand)?;
+                let pattern = self.expression(pattern)?;
+                let escape = match escape {
+                    Some(escape) => Some(self.expression(escape)?),
+                    None => None,
+                };
+                self.like(*operator, operand, pattern, escape, *negated, place)
+            }
+            Node::InQuery {
+                operand,
+                query,
+                negated,
+            } => {
+                let symbol = if *negated { "<>" } else { "=" };
+                self.quantified_query(operand, symbol, *negated, query, place)
+            }
+            Node::Quantified {
+                left,
+                symbol,
+                all,
+                right,
+            } => self.quantified(left, symbol, *all, right, place),
+            Node::Exists(query) => self.exists(query, place),
+            Node::Scalar(query) => self.scalar(query, place),
+            Node::ArrayQuery(query) => self.array_query(query, place),
+            _ => self.choice(expr),
+        }
+    }
+
+    fn choice(&mut self, expr: &Expr) -> Result<Expression> {
+        let place = expr.place;
+        match &expr.node {
+            Node::Case {
+                operand,
+                branches,
+                otherwise,
+            } => self.case(operand.as_deref(), branches, otherwise.as_deref(), place),
+            Node::Coalesce(arguments) => {
+                let (arguments, ty) = self.with_common_type(arguments, "COALESCE", place)?;
+                Ok(Expression {
+                    kind: ExpressionKind::Coalesce(arguments),
+                    ty,
+                })
+            }
+            Node::Extreme {
+                greatest,
+                arguments,
+            } => {
+                let what = if *greatest { "GREATEST" } else { "LEAST" };
+                let (arguments, ty) = self.with_common_type(arguments, what, place)?;
+                let kind = ExpressionKind::Extreme {
+                    greatest: *greatest,
+                    arguments,
+                };
+                Ok(Expression { kind, ty })
+            }
+            Node::NullIf(left, right) => self.null_if(left, right, place),
+            Node::Array(elements) => self.array(elements, None, place),
+            Node::Slices { operand, steps } => self.slices(operand, steps),
+            Node::Subscript { operand, index } => self.element(operand, index, place),
+            Node::Slice {
+                operand,
+                lower,
+                upper,
+            } => {
+                let array = self.array_operand(operand)?;
+                let mut bound = |bound: &Option<Box<Expr>>| match bound {
+                    Some(bound) => self.subscript(bound).map(|bound| Some(Box::new(bound))),
+                    None => Ok(None),
+                };
+                let (lower, upper) = (bound(lower)?, bound(upper)?);
+                let ty = array.ty.clone();
+                let array = Box::new(array);
+                Ok(Expression {
+                    kind: ExpressionKind::Slice {
+                        array,
+                        lower,
+                        upper,
+                    },
+                    ty,
+                })
+            }
+            _ => self.unsupported("this expression", place),
+        }
+    }
+
+    pub(super) fn expressions(&mut self, list: &[Expr]) -> Result<Vec<Expression>> {
+        list.iter().map(|item| self.expression(item)).collect()
+    }
+
+    /// Binds an expression that must be boolean.
+    pub(super) fn condition(&mut self, expr: &Expr, what: &str) -> Result<Expression> {
+        let condition = self.expression(expr)?;
+        let condition = self.infer_parameter_type(condition, &Type::Bool, expr.place)?;
+        if condition.ty != Type::Bool && condition.ty != Type::Unknown {
+            let message = format!(
+                "argument of {what} must be type boolean, not type {}",
+                condition.ty.without_modifier()
+            );
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
+        }
+        let mut condition = self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))?;
+        // As in PostgreSQL, routines are not called for rows that cheaper terms exclude.
+        if let (ExpressionKind::And(terms), "WHERE" | "JOIN/ON") = (&mut condition.kind, what)
+            && !self.binding.schema.routines.is_empty()
+        {
+            terms.sort_by_cached_key(|it| {
+                pyql_expression::visit::part_within(it, &mut |it| it.called_routine().is_some())
+            });
+        }
+        Ok(condition)
+    }
+
+    fn conditions(&mut self, operands: &[Expr], what: &str) -> Result<Vec<Expression>> {
+        operands
+            .iter()
+            .map(|operand| self.condition(operand, what))
+            .collect()
+    }
+
+    pub(super) fn cast(
+        &mut self,
+        operand: &Expr,
+        name: &TypeName,
+        place: Place,
+    ) -> Result<Expression> {
+        let declared = self.type_without_fields(name)?;
+        let ty = declared.base();
+        if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
+            let array = self.array(elements, Some(element.as_ref().clone()), place)?;
+            return self.guarded(array, &declared);
+        }
+        if let (Node::Array(elements), Some(array)) = (&operand.node, coerce::vector_as_array(&ty))
+        {
+            return self.vector(elements, array.element(), ty, place);
+        }
+        let bound = match (&operand.node, &name.fields) {
+            (Node::String(text), Some(fields)) => {
+                let text = self.interval_text(text, fields, operand.place)?;
+                Expression::constant(Value::text(text), Type::Unknown)
+            }
+            _ => {
+                super::typename::interval_mask(name)?;
+                self.expression_for(operand, &ty, Strength::Explicit)?
+            }
+        };
+        let at = match operand.node {
+            Node::String(_) => operand.place,
+            _ => place,
+        };
+        let value = self.coerce(bound, &ty, Strength::Explicit, at)?;
+        self.guarded(value, &declared)
+    }
+
+    /// Converts an interval literal with fields, such as `interval '1' day`, to
+    /// text that does not need them.
+    fn interval_text(&self, text: &str, fields: &str, place: Place) -> Result<String> {
+        let (first, last) = fields.split_once(" to ").unwrap_or((fields, fields));
+        let interval = Interval::parse_within(text, first, last);
+        let interval = interval.map_err(|error| error.with_position(self.position(place)))?;
+        let mut plain = String::new();
+        interval.write(IntervalStyle::Postgres, &mut plain);
+        Ok(plain)
+    }
+
+    /// Binds expressions and converts them to a common type, as in CASE and
+    /// similar constructs.
+    pub(super) fn with_common_type(
+        &mut self,
+        list: &[Expr],
+        what: &str,
+        place: Place,
+    ) -> Result<(Vec<Expression>, Type)> {
+        let bound = self.expressions(list)?;
+        let places: Vec<Place> = list.iter().map(start).collect();
+        self.unify(bound, &places, what, place)
+    }
+
+    pub(super) fn unify(
+        &mut self,
+        bound: Vec<Expression>,
+        places: &[Place],
+        what: &str,
+        place: Place,
+    ) -> Result<(Vec<Expression>, Type)> {
+        let types: Vec<Type> = bound.iter().map(|item| item.ty.clone()).collect();
+        let ty = coerce::common_type(&types, what).map_err(|error| {
+            // PostgreSQL reports the first expression that does not match those
+            // before it.
+            let (mut odd, mut last) = (1, types.len());
+            while odd < last {
+                let middle = odd.midpoint(last);
+                match coerce::common_type(&types[..=middle], what) {
+                    Ok(_) => odd = middle + 1,
+                    Err(_) => last = middle,
+                }
+            }
+            let at = places.get(odd).copied().unwrap_or(place);
+            error.with_position(self.position(at))
+        })?;
+        let pairs = bound.into_iter().zip(places);
+        let unified = pairs
+            .map(|(item, place)| {
+                let item = self.coerce(item, &ty, Strength::Implicit, *place)?;
+                Ok(match ty {
+                    Type::Char(None) => coerce::padded(item),
+                    _ => item,
+                })
+            })
+            .collect::<Result<_>>()?;
+        Ok((unified, ty))
+    }
+
+    fn case(
+        &mut self,
+        operand: Option<&Expr>,
+        branches: &[(Expr, Expr)],
+        otherwise: Option<&Expr>,
+        place: Place,
+    ) -> Result<Expression> {
+        let operand = match operand {
+            Some(operand) => {
+                let bound = self.expression(operand)?;
+                Some(self.resolve_unknown(bound, operand.place)?)
+            }
+            None => None,
+        };
+        let compared = operand.as_ref().map(case_operand);
+        let mut conditions = Vec::with_capacity(branches.len());
+        let mut results = Vec::with_capacity(branches.len() + 1);
+        let mut places = Vec::with_capacity(branches.len() + 1);
+        for (condition, result) in branches {
+            conditions.push(match &compared {
+                Some(compared) => {
+                    let value = self.expression(condition)?;
+                    self.apply("=", compared.clone(), value, condition.place)?
+                }
+                None => self.condition(condition, "CASE/WHEN")?,
+            });
+            results.push(self.expression(result)?);
+            places.push(start(result));
+        }
+        // PostgreSQL considers ELSE first when it chooses the type.
+        let has_else = otherwise.is_some();
+        if let Some(otherwise) = otherwise {
+            results.insert(0, self.expression(otherwise)?);
+            places.insert(0, start(otherwise));
+        }
+        let (mut results, mut ty) = self.unify(results, &places, "CASE", place)?;
+        if !has_else {
+            // A missing ELSE is a NULL without a type modifier, which removes that
+            // of the other branches.
+            ty = ty.without_modifier();
+            results = results.into_iter().map(coerce::padded).collect();
+        }
+        let otherwise = has_else.then(|| Box::new(results.remove(0)));
+        let branches = conditions.into_iter().zip(results).collect();
+        let operand = operand.map(Box::new);
+        Ok(Expression {
+            kind: ExpressionKind::Case {
+                operand,
+                branches,
+                otherwise,
+            },
+            ty,
+        })
+    }
+
+    fn null_if(&mut self, left: &Expr, right: &Expr, place: Place) -> Result<Expression> {
+        let left_value = self.expression(left)?;
+        let right_value = self.expression(right)?;
+        // Rows are compared as values, not column by column.
+        let types = [left_value.ty.clone(), right_value.ty.clone()];
+        let resolved = resolve::operator("=", &types)
+            .map_err(|error| error.with_position(self.position(place)))?;
+        let compared = self.call_at(resolved, vec![left_value, right_value], &[place, place])?;
+        let ExpressionKind::Call {
+            function: equal,
+            arguments,
+        } = compared.kind
+        else {
+            return self.unsupported("NULLIF here", place);
+        };
+        let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
+            return self.unsupported("NULLIF here", place);
+        };
+        let ty = left.ty.clone();
+        let (left, right) = (Box::new(left), Box::new(right));
+        Ok(Expression {
+            kind: ExpressionKind::NullIf { left, right, equal },
+            ty,
+        })
+    }
+
+    /// Binds ARRAY[…]. `element` is the element type that a surrounding cast
+    /// requires.
+    pub(super) fn array(
+        &mut self,
+        elements: &[Expr],
+        element: Option<Type>,
+        place: Place,
+    ) -> Result<Expression> {
+        let dimensions = dimensions(elements);
+        if dimensions > DIMENSIONS_MAX {
+            let message = format!(
+                "number of array dimensions ({dimensions}) exceeds the maximum allowed ({DIMENSIONS_MAX})"
+            );
+            return Err(self.error(SqlState::PROGRAM_LIMIT_EXCEEDED, place, message));
+        }
+        let nested = elements
+            .iter()
+            .any(|item| matches!(item.node, Node::Array(_)));
+        let places: Vec<Place> = elements.iter().map(|item| item.place).collect();
+        let bound = if nested {
+            let inner = elements.iter().map(|item| match &item.node {
+                Node::Array(items) => self.array(items, element.clone(), item.place),
+                _ => self.expression(item),
+            });
+            inner.collect::<Result<Vec<_>>>()?
+        } else {
+            self.expressions(elements)?
+        };
+        let (items, ty) = match element.or_else(|| as_element(self.common_domain(&bound))) {
+            Some(element) => {
+                let has_arrays = bound.iter().any(|it| match &it.ty {
+                    Type::Array(_) if as_element(self.domain_of(it)).is_some() => false,
+                    Type::Array(_) if it.ty.same_base(element.by_itself()) => false,
+                    Type::Array(inner) => inner.is_domain() || !element.is_domain(),
+                    _ => false,
+                });
+                let element = if has_arrays {
+                    Type::Array(Box::new(element))
+                } else {
+                    element
+                };
+                let pairs = bound.into_iter().zip(&places);
+                let items = pairs
+                    .map(|(item, at)| {
+                        self.coerce(item, element.by_itself(), Strength::Explicit, *at)
+                    })
+                    .collect::<Result<Vec<_>>>()?;
+                (items, element)
+            }
+            _ if bound.is_empty() => {
+                return Err(self
+                    .error(
+                        SqlState::INDETERMINATE_DATATYPE,
+                        place,
+                        "cannot determine type of empty array",
+                    )
+                    .hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
+            }
+            _ => self.unify(bound, &places, "ARRAY", place)?,
+        };
+        let ty = match ty {
+            Type::Array(_) => ty,
+            element if element.array_oid() == 0 => {
+                return self.unsupported(&format!("an array of {element}"), place);
+            }
+            element => Type::Array(Box::new(element)),
+        };
+        Ok(Expression {
+            kind: ExpressionKind::Array(items),
+            ty,
+        })
+    }
+
+    /// Binds `a[i][j]`. On a value of type `name`, a single index returns a
+    /// character.
+    fn element(&mut self, operand: &Expr, index: &Expr, place: Place) -> Result<Expression> {
+        let (mut operand, mut chain) = (operand, vec![index]);
+        while let Node::Subscript {
+            operand: inner,
+            index,
+        } = &operand.node
+        {
+            chain.push(index);
+            operand = inner;
+        }
+        self.element_at(operand, &chain, place)
+    }
+
+    /// Binds subscripts, which are listed from the last to the first.
+    pub(super) fn element_at(
+        &mut self,
+        operand: &Expr,
+        chain: &[&Expr],
+        place: Place,
+    ) -> Result<Expression> {
+        let array = self.expression(operand)?;
+        if array.ty == Type::Name
+            && let [index] = chain
+        {
+            let letter = self.subscript(index)?;
+            return self.builtin("pyql_letter", vec![array, letter], place);
+        }
+        if array.ty.kind() == Some(Kind::Point)
+            && let [index] = chain
+        {
+            let index = self.subscript(index)?;
+            return self.builtin("pyql_coordinate", vec![array, index], place);
+        }
+        if array.ty.is_hstore()
+            && let [index] = chain
+        {
+            let key = self.hstore_key(index)?;
+            return self.builtin("fetchval", vec![array, key], place);
+        }
+        let indexes = chain.iter().copied().rev();
+        if array.ty == Type::Jsonb {
+            return self.json_element(array, indexes, place);
+        }
+        let array = self.subscriptable(array, operand.place)?;
+        if chain.len() > DIMENSIONS_MAX && !self.stored {
+            let message = format!(
+                "number of array dimensions ({}) exceeds the maximum allowed ({DIMENSIONS_MAX})",
+                chain.len()
+            );
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let indexes: Result<_> = indexes.map(|index| self.subscript(index)).collect();
+        Ok(subscripted(array, indexes?))
+    }
+
+    /// Binds `j['a'][0]`, which returns the value at a path of keys and array
+    /// indexes.
+    fn json_element<'e>(
+        &mut self,
+        json: Expression,
+        keys: impl Iterator<Item = &'e Expr>,
+        place: Place,
+    ) -> Result<Expression> {
+        let mut arguments = vec![json];
+        for key in keys {
+            let bound = self.json_subscript(key)?;
+            arguments.push(self.coerce(bound, &Type::Text, Strength::Explicit, key.place)?);
+        }
+        self.builtin("jsonb_extract_path", arguments, place)
+    }
+
+    pub(super) fn json_subscript(&mut self, key: &Expr) -> Result<Expression> {
+        let bound = self.expression(key)?;
+        let fits = |ty| coerce::can_coerce(&bound.ty, ty, Strength::Implicit);
+        if !fits(&Type::Int4) && !fits(&Type::Text) {
+            let message = format!("subscript type {} is not supported", bound.ty);
+            let error = self.error(SqlState::DATATYPE_MISMATCH, key.place, message);
+            return Err(error.hint("jsonb subscript must be coercible to either integer or text."));
+        }
+        match bound.ty.is_integer() {
+            true => Ok(bound),
+            false => self.coerce(bound, &Type::Text, Strength::Explicit, key.place),
+        }
+    }
+
+    pub(super) fn array_operand(&mut self, operand: &Expr) -> Result<Expression> {
+        let array = self.expression(operand)?;
+        self.subscriptable(array, operand.place)
+    }
+
+    pub(super) fn subscriptable(&self, array: Expression, place: Place) -> Result<Expression> {
+        match &array.ty {
+            Type::Array(_) | Type::Int2Vector | Type::OidVector => Ok(array),
+            ty => {
+                let message =
+                    format!("cannot subscript type {ty} because it does not support subscripting");
+                Err(self.error(SqlState::DATATYPE_MISMATCH, place, message))
+            }
+        }
+    }
+
+    pub(super) fn subscript(&mut self, index: &Expr) -> Result<Expression> {
+        let bound = self.expression(index)?;
+        if !coerce::can_coerce(&bound.ty, &Type::Int4, Strength::Assignment) {
+            return Err(self.error(
+                SqlState::DATATYPE_MISMATCH,
+                index.place,
+                "array subscript must have type integer",
+            ));
+        }
+        self.coerce(bound, &Type::Int4, Strength::Assignment, index.place)
+    }
+}
+
+/// Builds a single subscript with several indexes, such as `a[i][j]`.
+pub(super) fn subscripted(array: Expression, indexes: Vec<Expression>) -> Expression {
+    let ty = match &array.ty {
+        Type::Array(element) => element.by_itself().clone(),
+        Type::Int2Vector => Type::Int2,
+        _ => Type::Oid,
+    };
+    Expression {
+        kind: ExpressionKind::Subscript {
+            array: Box::new(array),
+            indexes,
+        },
+        ty,
+    }
+}
+
+/// Returns a reference to the operand of a simple CASE, for use in its
+/// conditions.
+fn case_operand(operand: &Expression) -> Expression {
+    Expression {
+        kind: ExpressionKind::CaseOperand,
+        ty: operand.ty.clone(),
+    }
+}
+
+pub(super) fn boolean(kind: ExpressionKind) -> Expression {
+    Expression {
+        kind,
+        ty: Type::Bool,
+    }
+}
+
+fn truth_test(value: Option<bool>) -> &'static str {
+    match value {
+        Some(true) => "IS TRUE",
+        Some(false) => "IS FALSE",
+        None => "IS UNKNOWN",
+    }
+}
+
+/// The maximum number of dimensions of an array, as in PostgreSQL.
+const DIMENSIONS_MAX: usize = 6;
+
+/// Returns the nesting depth of ARRAY constructors.
+fn dimensions(elements: &[Expr]) -> usize {
+    let inner = elements.iter().map(|item| match &item.node {
+        Node::Array(items) => dimensions(items),
+        _ => 0,
+    });
+    1 + inner.max().unwrap_or(0)
+}

@@ -1,0 +1,210 @@
+//! The definitions of stored generated columns. An INSERT has NULL for them, and they are
+//! computed when its rows are checked.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::{evaluate, visit};
+use pyql_parser::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Name, Place};
+
+use super::define::Definer;
+use super::drop::has_dependents;
+use super::scope::Clause;
+
+impl Definer<'_> {
+    /// Returns the expression of a new column if it is generated.
+    pub(super) fn generation<'d>(
+        &self,
+        definition: &'d ColumnDefinition,
+        table: &Table,
+        column: &Column,
+    ) -> Result<Option<&'d Expr>> {
+        let (mut found, mut other) = (None, column.default.as_ref().map(|_| "default"));
+        for constraint in &definition.constraints {
+            let mut is_repeated = false;
+            match &constraint.kind {
+                ColumnConstraintKind::Generated(expr) => {
+                    is_repeated = found.replace(expr).is_some()
+                }
+                ColumnConstraintKind::Default(_) => other = Some("default"),
+                ColumnConstraintKind::Identity { .. } => other = Some("identity"),
+                _ => {}
+            }
+            let what = match found.and(other) {
+                Some(other) => format!("both {other} and generation expression"),
+                None if is_repeated => "multiple generation clauses".to_owned(),
+                None => continue,
+            };
+            let message = format!(
+                "{what} specified for column \"{}\" of table \"{}\"",
+                column.name, table.name
+            );
+            return Err(self.error(SqlState::SYNTAX_ERROR, constraint.place, message));
+        }
+        Ok(found)
+    }
+
+    /// Whether an expression is immutable if routines are what they say. Only the leader computes
+    /// it, so that replicas agree even if they are not.
+    fn is_declared_immutable(&self, value: &Expression) -> bool {
+        let mut value = value.clone();
+        visit::each_part_mut(&mut value, &mut |part| {
+            if let Some((oid, arguments)) = part.called_routine()
+                && self
+                    .schema
+                    .routine_with(oid)
+                    .is_some_and(|it| it.is_immutable())
+            {
+                part.kind = ExpressionKind::Coalesce(arguments.to_vec());
+            }
+        });
+        evaluate::is_immutable(&value)
+    }
+
+    /// Checks the expression of a generated column, and returns its canonical text.
+    pub(super) fn generation_text(
+        &self,
+        expr: &Expr,
+        table: &Arc<Table>,
+        column: &Column,
+    ) -> Result<String> {
+        let value = self.binder(Some(table), Clause::Generated, |binder| {
+            let value = binder.expression(expr)?;
+            let used = binder.scopes.iter().flat_map(|scope| &scope.uses);
+            let used = used.map(|((_, at), (place, _))| (*place, &table.columns[*at]));
+            match used
+                .filter(|(_, it)| it.generated.is_some())
+                .min_by_key(|it| it.0)
+            {
+                Some((place, other)) => {
+                    let message = format!(
+                        "cannot use generated column \"{}\" in column generation expression",
+                        other.name
+                    );
+                    let error = self.error(SqlState::INVALID_OBJECT_DEFINITION, place, message);
+                    Err(error
+                        .detail("A generated column cannot reference another generated column."))
+                }
+                None if !self.is_declared_immutable(&value)
+                    || pyql_expression::visit::any(&value, &mut super::typed_value::uses_label) =>
+                {
+                    Err(Error::new(
+                        SqlState::INVALID_OBJECT_DEFINITION,
+                        "generation expression is not immutable",
+                    ))
+                }
+                None => binder.assigned(value, column, expr.place),
+            }
+        })?;
+        Ok(self.text_of(expr, &value, Some(table)))
+    }
+
+    /// Binds the value of a generated column.
+    pub(super) fn generated_value(
+        &self,
+        text: &str,
+        table: &Arc<Table>,
+        column: &Column,
+    ) -> Result<Expression> {
+        let value = self.stored(text, table)?;
+        self.binder(None, Clause::Generated, |binder| {
+            binder.assigned(value, column, Place(0))
+        })
+    }
+
+    /// The generated columns that are computed from the column at a position.
+    pub(super) fn generated_from<'t>(
+        &self,
+        table: &'t Arc<Table>,
+        place: usize,
+    ) -> Result<Vec<&'t Column>> {
+        let mut found = Vec::new();
+        for column in &table.columns {
+            if let Some(text) = &column.generated
+                && self.mentions(text, table, place)?
+            {
+                found.push(column);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Whether a stored expression refers to the column at a position.
+    pub(super) fn mentions(&self, text: &str, table: &Arc<Table>, place: usize) -> Result<bool> {
+        let mut found = false;
+        visit::columns(&self.stored(text, table)?, &mut |_, column| {
+            found |= column == place
+        });
+        Ok(found)
+    }
+
+    /// Drops a column after the views and generated columns that use it. Without CASCADE,
+    /// those are an error.
+    pub(super) fn drop_used_column(
+        &mut self,
+        table: &Arc<Table>,
+        name: &Name,
+        if_exists: bool,
+        cascade: bool,
+    ) -> Result<()> {
+        if let Some((place, column)) = table.column_named(&name.text) {
+            let of = self.shown(table.namespace, &table.name);
+            let what = format!("column {} of table {of}", name.text);
+            self.drop_views_using(&what, cascade, |view| view.uses_column(table, column.id))?;
+            self.drop_triggers_of_column(table, column, &what, cascade)?;
+            for sequence in self.owned_sequences(table.id) {
+                if sequence.owner == Some((table.id, column.id)) {
+                    let going = self.schema.partition_tree(table.id);
+                    self.drop_defaults(&sequence, &going, &what, cascade)?;
+                }
+            }
+            for generated in self.generated_from(table, place)? {
+                let other = format!("column {} of table {of}", generated.name);
+                if !cascade {
+                    return Err(has_dependents(
+                        &what,
+                        &[format!("{other} depends on {what}")],
+                    ));
+                }
+                self.notices.push(format!("drop cascades to {other}"));
+                let name = Name {
+                    text: generated.name.clone(),
+                    place: name.place,
+                };
+                self.drop_used_column(&self.current(table.id)?, &name, false, true)?;
+            }
+        }
+        self.drop_column(&self.current(table.id)?, name, if_exists, cascade)
+    }
+
+    pub(super) fn drop_expression(
+        &mut self,
+        table: &Table,
+        name: &Name,
+        if_exists: bool,
+    ) -> Result<()> {
+        let column = self.column(table, name)?;
+        if column.generated.is_some() {
+            return self.change(SchemaChange::SetGenerated {
+                table: table.id,
+                column: column.id,
+                generated: None,
+            });
+        }
+        let message = format!(
+            "column \"{}\" of relation \"{}\" is not a stored generated column",
+            name.text, table.name
+        );
+        if !if_exists {
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
+        self.notices.push(format!("{message}, skipping"));
+        Ok(())
+    }
+}

@@ -1,0 +1,312 @@
+//! CREATE INDEX and ALTER INDEX … RENAME.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::properties::Collation;
+use pyql_catalog::routine::has_calls;
+use pyql_catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Schema, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::visit;
+use pyql_parser::parse;
+use pyql_parser::syntax::{CreateIndex, Expr, Name, Node, Path, SortItem};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::Binder;
+use super::define::{Definer, TABLE_RELATION};
+use super::naming::joined;
+use super::output::{UNNAMED, name_of};
+use super::properties::collation;
+use super::scope::Clause;
+use super::typed_value::uses_label;
+use super::volatility::{is_declared_immutable, is_same_everywhere};
+use crate::statement::SchemaCheck;
+
+impl Definer<'_> {
+    pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<&'static str> {
+        const TAG: &str = "CREATE INDEX";
+        let Some(table) = self.table(&create.table)? else {
+            return Err(self.unknown_relation(&create.table));
+        };
+        self.enter(table.namespace);
+        self.is_only = create.only;
+        self.set_concurrent(create.concurrently, &table)?;
+        let method = self.index_method(create)?;
+        if let Some(name) = &create.name
+            && self.is_taken(&name.text)
+        {
+            return self.already_there(name, create.if_not_exists, TAG);
+        }
+        let (mut index, keys, filter) =
+            self.unnamed_index(create, &table, method, create.unique)?;
+        if keys
+            .iter()
+            .any(|it| matches!(it.ty, Type::Record | Type::Row(_)))
+        {
+            let message = "an index column has pseudo-type record";
+            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+        }
+        let names = key_names(&table, &index, &self.schema);
+        index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
+        self.explain_method(&index);
+        if index.unique {
+            self.checks.push(SchemaCheck::Unique {
+                table: table.id,
+                columns: keys,
+                relation: TABLE_RELATION,
+                filter,
+                nulls_not_distinct: index.nulls_not_distinct,
+                name: index.name.clone(),
+            });
+        }
+        self.change(SchemaChange::AddIndex {
+            table: table.id,
+            index,
+        })?;
+        Ok(TAG)
+    }
+
+    /// Handles CONCURRENTLY for an index of a table. Readers never wait for a schema change, so
+    /// it only adds PostgreSQL's conditions.
+    pub(super) fn set_concurrent(&mut self, concurrently: bool, table: &Table) -> Result<()> {
+        self.is_concurrent = concurrently;
+        if concurrently && self.schema.is_partitioned(table.id) {
+            let name = &table.name;
+            let message =
+                format!("cannot change the indexes of partitioned table \"{name}\" concurrently");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(())
+    }
+
+    /// Binds an index. Also returns its keys and its condition over the table.
+    pub(super) fn unnamed_index(
+        &mut self,
+        create: &CreateIndex,
+        table: &Arc<Table>,
+        method: IndexMethod,
+        is_computed: bool,
+    ) -> Result<(Index, Vec<Expression>, Option<Expression>)> {
+        let mut columns = Vec::with_capacity(create.columns.len());
+        let mut keys = Vec::with_capacity(create.columns.len());
+        for item in &create.columns {
+            let (column, key) = self.index_column(item, table, is_computed)?;
+            columns.push(column);
+            keys.push(key);
+        }
+        let filter = create.filter.as_ref().map(|filter| {
+            let place = (Clause::Predicate, "predicate");
+            self.index_expression(table, place, is_computed, |binder| {
+                binder.condition(filter, "WHERE")
+            })
+        });
+        let filter = filter.transpose()?;
+        let include = included(create, table)?;
+        let index = Index {
+            id: self.index_object(&create.parameters),
+            name: String::new(),
+            columns,
+            unique: create.unique,
+            constraint: false,
+            nulls_not_distinct: create.nulls_not_distinct,
+            predicate: filter
+                .as_ref()
+                .zip(create.filter.as_ref())
+                .map(|(filter, expr)| self.index_text(expr, filter, table)),
+            options: IndexOptions {
+                include,
+                method,
+                classes: self.operator_classes(create, method, &keys)?,
+                collations: collations(create, &keys)?,
+                ..IndexOptions::default()
+            },
+        };
+        Ok((index, keys, filter))
+    }
+
+    /// Returns the id for a new index with these storage parameters.
+    pub(super) fn index_object(&mut self, parameters: &[(String, String)]) -> ObjectId {
+        let id = self.object();
+        self.relation_properties(id.0)
+            .change_parameters(parameters, true);
+        id
+    }
+
+    /// Binds a key or the predicate, which must be immutable. If replicas compute it, it has the
+    /// bodies of routines instead of their calls.
+    fn index_expression(
+        &self,
+        table: &Arc<Table>,
+        (clause, what): (Clause, &str),
+        is_computed: bool,
+        bind: impl Fn(&mut Binder<'_>) -> Result<Expression>,
+    ) -> Result<Expression> {
+        let bound = |is_computed| {
+            self.binder(Some(table), clause, |binder| {
+                binder.is_computed_key = is_computed;
+                bind(binder)
+            })
+        };
+        let check = |it: Expression, is_immutable: &dyn Fn(&Expression) -> bool| {
+            let mut varies = |part: &Expression| {
+                matches!(part.kind, ExpressionKind::Parameter(_)) || uses_label(part)
+            };
+            if is_immutable(&it) && !visit::any(&it, &mut varies) {
+                return Ok(it);
+            }
+            let message = format!("functions in index {what} must be marked IMMUTABLE");
+            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
+        };
+        let written = check(bound(false)?, &|it| is_declared_immutable(it, &self.schema))?;
+        match is_computed {
+            true => check(bound(true)?, &is_same_everywhere),
+            false => Ok(written),
+        }
+    }
+
+    /// The text as it was written, unless it has calls that were replaced.
+    fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> String {
+        let text = self.text_of(expr, bound, Some(table));
+        if has_calls(&text) && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
+            self.deparse(bound, Some(table))
+        } else {
+            text
+        }
+    }
+
+    /// Replicas compute the keys of unique indexes and of partitions, and no others.
+    pub(super) fn index_column(
+        &self,
+        item: &SortItem,
+        table: &Arc<Table>,
+        is_computed: bool,
+    ) -> Result<(IndexColumn, Expression)> {
+        let place = (Clause::Index, "expression");
+        let bound = self.index_expression(table, place, is_computed, |binder| {
+            if let Node::Column(path) = &item.by.node
+                && let [name] = path.as_slice()
+                && table.column_named(&name.text).is_none()
+            {
+                // PostgreSQL reports no position for this error.
+                return Err(Error::new(
+                    SqlState::UNDEFINED_COLUMN,
+                    format!("column \"{}\" does not exist", name.text),
+                ));
+            }
+            let bound = binder.expression(&item.by)?;
+            binder.resolve_unknown(bound, item.by.place)
+        })?;
+
+        let key = match bound.kind {
+            ExpressionKind::Column { column, .. } => IndexKey::Column(table.columns[column].id),
+            _ => {
+                let key = match &item.by.node {
+                    Node::Collate { operand, .. } => operand,
+                    _ => &item.by,
+                };
+                IndexKey::Expression(self.index_text(key, &bound, table), bound.ty.clone())
+            }
+        };
+        let column = IndexColumn {
+            key,
+            descending: item.descending,
+            nulls_first: item.nulls_first.unwrap_or(item.descending),
+        };
+        Ok((column, bound))
+    }
+
+    pub(super) fn rename_index(
+        &mut self,
+        path: &Path,
+        name: &Name,
+        if_exists: bool,
+    ) -> Result<&'static str> {
+        const TAG: &str = "ALTER INDEX";
+        let Some((table, index)) = self.find_index(path) else {
+            if if_exists {
+                self.notices.push(format!(
+                    "relation \"{}\" does not exist, skipping",
+                    super::dotted(path)
+                ));
+                return Ok(TAG);
+            }
+            return Err(self.unknown_relation(path));
+        };
+        self.enter(self.current(table)?.namespace);
+        self.not_reserved(name)?;
+        if self.is_taken(&name.text) {
+            return self.already_there(name, false, TAG);
+        }
+        self.change(SchemaChange::RenameIndex {
+            table,
+            index,
+            name: name.text.clone(),
+        })?;
+        Ok(TAG)
+    }
+
+    /// Finds an index or primary key by name. Returns its table and its id.
+    pub(super) fn find_index(&self, path: &Path) -> Option<(TableId, ObjectId)> {
+        let (namespace, name) = self.locate(path)?;
+        self.schema.index_named(namespace, name)
+    }
+}
+
+/// Finds the collation that each key names.
+fn collations(create: &CreateIndex, keys: &[Expression]) -> Result<Vec<Option<Collation>>> {
+    let named = create
+        .columns
+        .iter()
+        .zip(keys)
+        .map(|(item, key)| match &item.by.node {
+            Node::Collate {
+                collation: path, ..
+            } => collation(path, &key.ty).map(Some),
+            _ => Ok(None),
+        });
+    named.collect()
+}
+
+/// Finds the columns of INCLUDE.
+fn included(create: &CreateIndex, table: &Table) -> Result<Vec<ColumnId>> {
+    let mut include = Vec::with_capacity(create.include.len());
+    for name in &create.include {
+        let Some((_, column)) = table.column_named(&name.text) else {
+            return Err(Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{}\" does not exist", name.text),
+            ));
+        };
+        include.push(column.id);
+    }
+    Ok(include)
+}
+
+/// Returns the column names from which the name of an index is generated.
+pub(super) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String {
+    let name = |id: &ColumnId| table.column(*id).map_or("", |column| column.name.as_str());
+    let included = index.options.include.iter().map(name);
+    let mut names: Vec<String> = Vec::new();
+    for column in &index.columns {
+        let own = match &column.key {
+            IndexKey::Column(id) => name(id).to_owned(),
+            IndexKey::Expression(text, _) => {
+                let own = parse::parse_expression(text).map(|it| name_of(&it));
+                own.ok().filter(|it| it != UNNAMED).map_or_else(
+                    || "expr".to_owned(),
+                    |it| schema.function_name(&it).to_owned(),
+                )
+            }
+        };
+        let numbered = (1..=names.len()).map(|number| format!("{own}{number}"));
+        let free = [own.clone()]
+            .into_iter()
+            .chain(numbered)
+            .find(|it| !names.contains(it));
+        names.extend(free);
+    }
+    joined(names.iter().map(String::as_str).chain(included))
+}

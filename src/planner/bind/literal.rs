@@ -1,0 +1,137 @@
+//! Literals, including those that contain the name of an object, such as
+//! `'t'::regclass`.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::{names, registry};
+use pyql_parser::parse;
+use pyql_parser::syntax::Place;
+use pyql_types::{Numeric, Type, Value};
+
+use super::Binder;
+
+impl Binder<'_> {
+    /// Returns an integer literal: int4 if it fits, otherwise int8, otherwise
+    /// numeric.
+    pub(super) fn integer(&self, digits: &str, place: Place) -> Result<Expression> {
+        Ok(match digits.parse::<i64>() {
+            Ok(value) if i32::try_from(value).is_ok() => {
+                Expression::constant(Value::Int(value), Type::Int4)
+            }
+            Ok(value) => Expression::constant(Value::Int(value), Type::Int8),
+            Err(_) => return self.decimal(digits, place),
+        })
+    }
+
+    pub(super) fn decimal(&self, digits: &str, place: Place) -> Result<Expression> {
+        let number =
+            Numeric::parse(digits).map_err(|error| error.with_position(self.position(place)))?;
+        Ok(Expression::constant(Value::Numeric(number), Type::NUMERIC))
+    }
+
+    /// Binds `$n`, with its type if that is already known.
+    pub(super) fn parameter(&mut self, number: u32, place: Place) -> Result<Expression> {
+        // The parameters of a script's statement are known only by name.
+        if let Some(variable) = self.variable(&[&format!("${number}")]) {
+            return Ok(variable);
+        }
+        let Some(index) = (number as usize)
+            .checked_sub(1)
+            .filter(|_| self.variables.is_none())
+        else {
+            return Err(self.error(
+                SqlState::UNDEFINED_PARAMETER,
+                place,
+                format!("there is no parameter ${number}"),
+            ));
+        };
+        if self.parameters.len() <= index {
+            self.parameters.resize(index + 1, None);
+        }
+        let ty = self.parameters[index].clone().unwrap_or(Type::Unknown);
+        Ok(Expression {
+            kind: ExpressionKind::Parameter(index),
+            ty,
+        })
+    }
+
+    /// Binds CURRENT_DATE and similar keywords as the function calls and casts
+    /// that they stand for.
+    pub(super) fn special(
+        &mut self,
+        name: &str,
+        precision: Option<u8>,
+        place: Place,
+    ) -> Result<Expression> {
+        if self.as_written && registry::named(name).next().is_some() {
+            let digits = precision.map(|digits| Value::Int(digits.into()));
+            let digits = digits.map(|digits| Expression::constant(digits, Type::Int4));
+            return self.builtin(name, digits.into_iter().collect(), place);
+        }
+        let (function, ty) = match name {
+            "current_timestamp" => ("now", Type::Timestamptz(precision)),
+            "localtimestamp" => ("now", Type::Timestamp(precision)),
+            "localtime" => ("now", Type::Time(precision)),
+            "current_date" => ("now", Type::Date),
+            "current_time" => ("now", Type::Timetz(precision)),
+            "user" | "current_role" => ("current_user", Type::Name),
+            "current_catalog" => ("current_database", Type::Name),
+            other => (other, Type::Name),
+        };
+        let call = self.builtin(function, Vec::new(), place)?;
+        self.coerce(call, &ty, Strength::Explicit, place)
+    }
+
+    /// Converts a literal with the name of an object to the current oid of this
+    /// object.
+    pub(super) fn named_object(
+        &self,
+        expression: &Expression,
+        to: &Type,
+        place: Place,
+    ) -> Result<Option<Expression>> {
+        let ExpressionKind::Constant(Value::Text(text)) = &expression.kind else {
+            return Ok(None);
+        };
+        // A text that has a type, as in `nextval('s'::text)`, is looked up each time it is used.
+        if expression.ty != Type::Unknown
+            || !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace)
+        {
+            return Ok(None);
+        }
+        let oid = match (text.parse::<u32>(), to) {
+            (Ok(oid), _) => oid,
+            _ if &**text == "-" => 0,
+            (Err(_), Type::Regclass) => self.relation_oid(text, place)?,
+            (Err(_), Type::Regtype) => {
+                let name =
+                    parse::parse_type(text).map_err(|e| e.with_position(self.position(place)))?;
+                let declared = self.declared_type(&name).map(|it| it.oid());
+                declared.or_else(|error| names::pseudo_type_oid(text).ok_or(error))?
+            }
+            (Err(_), _) => names::schema_oid(text, self.binding.context)
+                .map_err(|error| error.with_position(self.position(place)))?,
+        };
+        let value = Value::Int(i64::from(oid));
+        Ok(Some(Expression::constant(value, to.clone())))
+    }
+
+    /// Finds the oid of the table, index or sequence that a text names.
+    fn relation_oid(&self, text: &str, place: Place) -> Result<u32> {
+        let path = parse::parse_path(text).map_err(|_| {
+            Error::new(SqlState::INVALID_NAME, "invalid name syntax")
+                .with_position(self.position(place))
+        })?;
+        let found = self.locate(&path)?.and_then(|(namespace, name)| {
+            self.definitions(namespace).relation_named(namespace, name)
+        });
+        found.map(|relation| relation.oid).ok_or_else(|| {
+            self.error(
+                SqlState::UNDEFINED_TABLE,
+                place,
+                format!("relation \"{}\" does not exist", super::dotted(&path)),
+            )
+        })
+    }
+}

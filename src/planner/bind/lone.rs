@@ -1,0 +1,48 @@
+//! Expressions that are bound alone, outside of a statement.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::Table;
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::RelationId;
+use pyql_parser::parse;
+use pyql_parser::syntax::Place;
+use pyql_types::Type;
+
+use super::scope::{self, Scope};
+use super::{Binder, Binding};
+
+/// Binds a stored expression over the columns of one table, such as a check or
+/// an index key. Also returns the relation that its columns refer to.
+pub fn table_expression(
+    text: &str,
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<(Expression, RelationId)> {
+    let syntax = parse::parse_expression(text)?;
+    let mut binder = Binder::new(binding, text, &[]);
+    binder.stored = true;
+    let relation = binder.relation();
+    binder.scopes.push(Scope {
+        items: vec![scope::Item::table(table, relation, None)],
+        relations: vec![relation],
+        clause: scope::Clause::Check,
+        ..Scope::default()
+    });
+    Ok((binder.expression(&syntax)?, relation))
+}
+
+/// Binds an argument of EXECUTE: an expression without columns, converted to
+/// the type of the parameter.
+pub fn argument(text: &str, ty: &Type, binding: &Binding<'_>) -> Result<Expression> {
+    let syntax = parse::parse_expression(text)?;
+    let mut binder = Binder::new(binding, text, &[]);
+    binder.scopes.push(Scope {
+        clause: scope::Clause::Values,
+        ..Scope::default()
+    });
+    let value = binder.expression(&syntax)?;
+    binder.coerce(value, ty, Strength::Assignment, Place(0))
+}

@@ -1,0 +1,230 @@
+//! What the names and literals of a query were resolved to. The binder takes these notes
+//! while a view is defined, and [`super::canonical`] writes them into the query.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::{Discriminant, discriminant};
+use std::sync::Arc;
+
+use pyql_catalog::schema::{FIRST_USER_OID, PrimaryKey, Schema, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::RelationId;
+use pyql_expression::visit;
+use pyql_parser::syntax::{Expr, FromItem, Node, Place};
+use pyql_types::id::{ColumnId, ObjectId};
+use pyql_types::ty::Defined;
+use pyql_types::{Type, Value};
+
+use super::output::start;
+
+/// Identifies an expression in the text.
+type Key = (u32, Discriminant<Node>);
+
+/// The bound operands of one expression that are not converted yet, by where they start.
+pub(super) type Operands = BTreeMap<Place, (Key, Expression)>;
+
+#[derive(Default)]
+pub(super) struct Notes {
+    /// Whether the text is a stored one.
+    pub(super) is_stored: bool,
+    /// The tables of which columns are determined by a grouped primary key.
+    pub(super) determined: RefCell<BTreeSet<RelationId>>,
+    pub(super) operands: Operands,
+    /// See [`pyql_catalog::schema::View::attributes`].
+    pub(super) attributes: BTreeSet<(u32, u16)>,
+    pub(super) types: HashMap<Key, Type>,
+    /// The domains that casts name.
+    pub(super) domains: HashMap<Key, Type>,
+    /// The types of casts that are written as calls.
+    pub(super) called_types: BTreeMap<Place, Type>,
+    /// The routines that calls mean.
+    pub(super) routines: BTreeMap<Place, ObjectId>,
+    /// The values of literals.
+    pub(super) constants: HashMap<Key, Expression>,
+    /// The types to which expressions are converted implicitly.
+    pub(super) casts: HashMap<Key, Type>,
+    pub(super) columns: BTreeMap<Place, Expression>,
+    /// The names and values that each `*` stands for.
+    pub(super) stars: BTreeMap<Place, Vec<(String, Expression)>>,
+    pub(super) whole_rows: BTreeMap<Place, RelationId>,
+    /// The columns that USING and NATURAL compare, by the place of the name or the join.
+    pub(super) compared: BTreeMap<Place, Vec<[Expression; 2]>>,
+    pub(super) items: BTreeMap<Place, NotedItem>,
+}
+
+/// An item of FROM other than a join.
+pub(super) struct NotedItem {
+    pub(super) relation: RelationId,
+    /// The oid of a table, view or sequence.
+    pub(super) oid: Option<u32>,
+    pub(super) table: Option<Arc<Table>>,
+    pub(super) alias: String,
+    pub(super) columns: Vec<(String, Type)>,
+    /// Whether it is a function that refers to other items.
+    pub(super) is_lateral: bool,
+    /// The composite types whose fields functions return as columns, each with the position of
+    /// its first column.
+    pub(super) composites: Vec<(usize, Arc<Defined>)>,
+}
+
+pub(super) fn key(expr: &Expr) -> Key {
+    (expr.place.0, discriminant(&expr.node))
+}
+
+pub(super) fn place_of(item: &FromItem) -> Place {
+    match item {
+        FromItem::Table { path, .. } => path.first().map_or(Place(0), |name| name.place),
+        FromItem::Function { call, .. } => call.place,
+        FromItem::Subquery { place, .. } | FromItem::Join { place, .. } => *place,
+    }
+}
+
+impl Notes {
+    pub(super) fn new(is_stored: bool) -> Box<Notes> {
+        Box::new(Notes {
+            is_stored,
+            ..Notes::default()
+        })
+    }
+
+    /// Notes a bound expression. `beside` are the earlier operands of the one around it.
+    pub(super) fn bound(&mut self, expr: &Expr, bound: &Expression, beside: Operands) {
+        self.operands = beside;
+        self.operands
+            .insert(start(expr), (key(expr), bound.clone()));
+        self.types.insert(key(expr), bound.ty.clone());
+        if let ExpressionKind::Checked { guard, .. } = &bound.kind
+            && matches!(&expr.node, Node::Cast { ty, .. } if ty.path.last() == Some(&guard.declared.element().catalog_name()))
+        {
+            self.domains
+                .extend(guard.declared.as_domain().map(|it| (key(expr), it)));
+        }
+        let has_fields = matches!(&expr.node, Node::Cast { ty, operand } if ty.fields.is_some() && matches!(operand.node, Node::String(_)));
+        if has_fields || matches!(expr.node, Node::Integer(_) | Node::Decimal(_)) {
+            self.constants.insert(key(expr), bound.clone());
+        }
+    }
+
+    /// Finds the operand that is about to be converted. Of equal ones, it is the next from
+    /// the place that an error would point at.
+    pub(super) fn take_operand(&mut self, operand: &Expression, place: Place) -> Option<Key> {
+        let mut all = self
+            .operands
+            .range(place..)
+            .chain(self.operands.range(..place));
+        let place = *all.find(|(_, (_, it))| it == operand)?.0;
+        self.operands.remove(&place).map(|(key, _)| key)
+    }
+
+    pub(super) fn converted(&mut self, key: Key, result: &Expression, is_implicit: bool) {
+        let Some(from) = self.types.get(&key).filter(|from| **from != result.ty) else {
+            return;
+        };
+        if *from == Type::Unknown && matches!(result.kind, ExpressionKind::Constant(_)) {
+            self.constants.insert(key, result.clone());
+        } else if is_implicit && !result.ty.is_record() {
+            self.casts.insert(key, result.ty.clone());
+        }
+    }
+
+    /// The users' relations that a query without `*` names, with the used columns.
+    pub(super) fn uses(&self) -> BTreeMap<u32, BTreeSet<ColumnId>> {
+        let named = self.constants.values().filter_map(named_relation);
+        let oids = self.items.values().filter_map(|it| it.oid).chain(named);
+        let mut uses: BTreeMap<_, _> = oids.map(|oid| (oid, BTreeSet::new())).collect();
+        let tables = self
+            .items
+            .values()
+            .filter_map(|it| Some((it.relation, it.table.as_ref()?)));
+        let tables: HashMap<_, _> = tables.collect();
+        for used in self.used_columns() {
+            visit::columns(used, &mut |relation, at| {
+                if let Some(table) = tables.get(&relation) {
+                    let column = table.columns.get(at).filter(|it| !it.hidden);
+                    uses.entry(table.id.0)
+                        .or_default()
+                        .extend(column.map(|it| it.id));
+                }
+            });
+        }
+        uses.split_off(&FIRST_USER_OID)
+    }
+
+    fn used_columns(&self) -> impl Iterator<Item = &Expression> {
+        let compared = self.compared.values().flatten().flatten();
+        self.columns.values().chain(compared)
+    }
+
+    /// The fields of composite types that the query selects, also as columns of functions.
+    pub(super) fn used_attributes(&self) -> BTreeSet<(u32, u16)> {
+        let mut fields = HashMap::new();
+        for item in self.items.values() {
+            for (start, ty) in &item.composites {
+                for ((number, ..), at) in ty.attributes().zip(*start..) {
+                    fields.insert((item.relation, at), (ty.oid, number));
+                }
+            }
+        }
+        let mut attributes = self.attributes.clone();
+        for used in self.used_columns() {
+            visit::columns(used, &mut |relation, at| {
+                attributes.extend(fields.get(&(relation, at)).copied());
+            });
+        }
+        attributes
+    }
+
+    /// The primary keys that the query relies on.
+    pub(super) fn keys(&self) -> BTreeSet<ObjectId> {
+        let items = self
+            .items
+            .values()
+            .filter(|it| self.determined.borrow().contains(&it.relation));
+        let keys = items.filter_map(|it| match it.table.as_ref()?.key {
+            PrimaryKey::Declared { id, .. } => Some(id),
+            _ => None,
+        });
+        keys.collect()
+    }
+
+    /// The oids of the users' types in the query.
+    pub(super) fn user_types(&self, schema: &Schema) -> BTreeSet<u32> {
+        let columns = self.items.values().flat_map(|item| &item.columns);
+        let listed = columns.map(|(_, ty)| ty).filter(|ty| ty.is_domain());
+        let oids = self
+            .types
+            .values()
+            .chain(self.domains.values())
+            .chain(self.called_types.values())
+            .chain(listed)
+            .map(|ty| match ty {
+                Type::Array(element) => element.oid(),
+                ty => ty.oid(),
+            });
+        let named = self
+            .constants
+            .values()
+            .filter_map(|it| named_type(it, schema));
+        oids.chain(named.map(|it| it.element().oid()))
+            .filter(|oid| *oid >= FIRST_USER_OID)
+            .collect()
+    }
+}
+
+/// The oid that a regclass constant has.
+pub(super) fn named_relation(constant: &Expression) -> Option<u32> {
+    match (&constant.kind, &constant.ty) {
+        (ExpressionKind::Constant(Value::Int(oid)), Type::Regclass) => u32::try_from(*oid).ok(),
+        _ => None,
+    }
+}
+
+/// The type that a regtype constant names.
+pub(super) fn named_type(constant: &Expression, schema: &Schema) -> Option<Type> {
+    match (&constant.kind, &constant.ty) {
+        (ExpressionKind::Constant(Value::Int(oid)), Type::Regtype) => {
+            schema.type_with(u32::try_from(*oid).ok()?)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,551 @@
+//! Operators, comparisons of rows, BETWEEN, IN and LIKE.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve;
+use pyql_expression::{coerce, visit};
+use pyql_parser::syntax::{Expr, LikeOperator, Node, Place, Quantified};
+use pyql_types::{Type, Value};
+
+use super::Binder;
+use super::expression::boolean;
+use super::output::start;
+
+impl Binder<'_> {
+    pub(super) fn operator(
+        &mut self,
+        symbol: &str,
+        left: Option<&Expr>,
+        right: &Expr,
+        place: Place,
+    ) -> Result<Expression> {
+        let Some(left) = left else {
+            let operand = self.expression(right)?;
+            let resolved = self
+                .visible_operator(symbol, std::slice::from_ref(&operand.ty))
+                .map_err(|error| prefix_hint(error).with_position(self.position(place)))?;
+            return self.call_at(resolved, vec![operand], &[start(right)]);
+        };
+        match (&left.node, &right.node) {
+            (Node::Row(left), Node::Row(right)) => {
+                let left = self.row_fields(left)?;
+                let right = self.row_fields(right)?;
+                self.compare_rows(symbol, left, right, place)
+            }
+            (Node::Row(_), Node::Scalar(_)) => {
+                self.unsupported("comparing a row with a scalar subquery", place)
+            }
+            _ => {
+                let places = [start(left), start(right)];
+                let left = self.expression(left)?;
+                let right = self.expression(right)?;
+                self.apply_at(symbol, left, right, &places, place)
+            }
+        }
+    }
+
+    /// Binds `left symbol right` with operands that are already bound.
+    pub(super) fn apply(
+        &mut self,
+        symbol: &str,
+        left: Expression,
+        right: Expression,
+        place: Place,
+    ) -> Result<Expression> {
+        self.apply_at(symbol, left, right, &[place, place], place)
+    }
+
+    /// Like `apply`, with the places of both operands for errors.
+    fn apply_at(
+        &mut self,
+        symbol: &str,
+        left: Expression,
+        right: Expression,
+        places: &[Place],
+        place: Place,
+    ) -> Result<Expression> {
+        match (left.kind, right.kind) {
+            (ExpressionKind::Record(left), ExpressionKind::Record(right)) => {
+                self.compare_rows(symbol, left, right, place)
+            }
+            (left_kind, right_kind) => {
+                let left = Expression {
+                    kind: left_kind,
+                    ty: left.ty,
+                };
+                let right = Expression {
+                    kind: right_kind,
+                    ty: right.ty,
+                };
+                let types = [left.ty.clone(), right.ty.clone()];
+                let resolved = self
+                    .visible_operator(symbol, &types)
+                    .map_err(|error| error.with_position(self.position(place)))?;
+                self.call_at(resolved, vec![left, right], places)
+            }
+        }
+    }
+
+    /// Compares two rows column by column.
+    fn compare_rows(
+        &mut self,
+        symbol: &str,
+        left: Vec<Expression>,
+        right: Vec<Expression>,
+        place: Place,
+    ) -> Result<Expression> {
+        if left.len() != right.len() {
+            return Err(self.error(
+                SqlState::SYNTAX_ERROR,
+                place,
+                "unequal number of entries in row expressions",
+            ));
+        }
+        if left.is_empty() {
+            return Err(self.error(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                place,
+                "cannot compare rows of zero length",
+            ));
+        }
+        self.check_row_comparison(left.iter().chain(&right), place)?;
+        let is_ordered = matches!(symbol, "<" | "<=" | ">" | ">=");
+        let scope = self.scopes.last();
+        let is_stored = scope.is_some_and(|scope| scope.clause.forbids_subqueries().is_some());
+        if is_ordered && !is_stored && left.iter().chain(&right).any(visit::is_volatile) {
+            return self.compare_rows_once(symbol, left, right, place);
+        }
+        let mut pairs: Vec<(Expression, Expression)> = left.into_iter().zip(right).collect();
+        match symbol {
+            "=" | "<>" => {
+                let each = pairs
+                    .into_iter()
+                    .map(|(left, right)| self.apply(symbol, left, right, place));
+                let each = each.collect::<Result<Vec<_>>>()?;
+                Ok(boolean(if symbol == "=" {
+                    ExpressionKind::And(each)
+                } else {
+                    ExpressionKind::Or(each)
+                }))
+            }
+            "<" | "<=" | ">" | ">=" => {
+                let Some((left, right)) = pairs.pop() else {
+                    return self.unsupported("an empty row", place);
+                };
+                let strict = &symbol[..1];
+                let mut result = self.apply(symbol, left, right, place)?;
+                while let Some((left, right)) = pairs.pop() {
+                    let (first, second) = (self.copy_of(&left)?, self.copy_of(&right)?);
+                    let less = self.apply(strict, first, second, place)?;
+                    let equal = self.apply("=", left, right, place)?;
+                    let tie = boolean(ExpressionKind::And(vec![equal, result]));
+                    result = boolean(ExpressionKind::Or(vec![less, tie]));
+                }
+                Ok(result)
+            }
+            _ => self.unsupported(&format!("operator {symbol} over rows"), place),
+        }
+    }
+
+    /// Compares rows with volatile columns. Since the comparison refers to a
+    /// column more than once, the volatile columns become the operand of a
+    /// simple CASE, which is evaluated once.
+    fn compare_rows_once(
+        &mut self,
+        symbol: &str,
+        mut left: Vec<Expression>,
+        mut right: Vec<Expression>,
+        place: Place,
+    ) -> Result<Expression> {
+        let mut values = Vec::new();
+        for column in left.iter_mut().chain(&mut right) {
+            if visit::is_volatile(column) {
+                let operand = Expression {
+                    kind: ExpressionKind::CaseOperand,
+                    ty: Type::Record,
+                };
+                let number = Expression::constant(Value::Int(values.len() as i64), Type::Int4);
+                let mut value = self.builtin("pyql_field", vec![operand, number], place)?;
+                value.ty = column.ty.clone();
+                values.push(std::mem::replace(column, value));
+            }
+        }
+        let holds = self.compare_rows(symbol, left, right, place)?;
+        let fails = boolean(ExpressionKind::Not(Box::new(self.copy_of(&holds)?)));
+        let answer = |holds| Expression::constant(Value::Bool(holds), Type::Bool);
+        Ok(boolean(ExpressionKind::Case {
+            operand: Some(Box::new(Expression {
+                kind: ExpressionKind::Record(values),
+                ty: Type::Record,
+            })),
+            branches: vec![(holds, answer(true)), (fails, answer(false))],
+            otherwise: None,
+        }))
+    }
+
+    pub(super) fn is_null(&mut self, operand: &Expr, negated: bool) -> Result<Expression> {
+        if let Node::Row(items) = &operand.node {
+            // A field that is itself a row counts as null only if it is the null value.
+            let fields = self.row_fields(items)?.into_iter();
+            let each = fields.map(|field| {
+                let field = self.resolve_unknown(field, operand.place)?;
+                if field.ty.is_record() {
+                    let null = Expression::constant(Value::Null, field.ty.clone());
+                    return self.distinct_pair(vec![field, null], !negated, operand.place);
+                }
+                let operand = Box::new(field);
+                Ok(boolean(ExpressionKind::IsNull { operand, negated }))
+            });
+            return Ok(boolean(ExpressionKind::And(each.collect::<Result<_>>()?)));
+        }
+        let bound = self.expression(operand)?;
+        let bound = self.resolve_unknown(bound, operand.place)?;
+        Ok(boolean(ExpressionKind::IsNull {
+            operand: Box::new(bound),
+            negated,
+        }))
+    }
+
+    pub(super) fn is_distinct(
+        &mut self,
+        left: &Expr,
+        right: &Expr,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        if let (Node::Row(left), Node::Row(right)) = (&left.node, &right.node) {
+            let left = self.row_fields(left)?;
+            let right = self.row_fields(right)?;
+            if left.len() != right.len() {
+                return Err(self.error(
+                    SqlState::SYNTAX_ERROR,
+                    place,
+                    "unequal number of entries in row expressions",
+                ));
+            }
+            let pairs = left.into_iter().zip(right);
+            let each = pairs
+                .map(|(left, right)| self.distinct_values(left, right, negated, place))
+                .collect::<Result<_>>()?;
+            return Ok(boolean(if negated {
+                ExpressionKind::And(each)
+            } else {
+                ExpressionKind::Or(each)
+            }));
+        }
+        let left = self.expression(left)?;
+        let right = self.expression(right)?;
+        self.distinct_values(left, right, negated, place)
+    }
+
+    fn distinct_values(
+        &mut self,
+        left: Expression,
+        right: Expression,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        if matches!(
+            (&left.kind, &right.kind),
+            (ExpressionKind::Record(_), ExpressionKind::Record(_))
+        ) {
+            return self.distinct_pair(vec![left, right], negated, place);
+        }
+        let equal = self.apply("=", left, right, place)?;
+        let ExpressionKind::Call { arguments, .. } = equal.kind else {
+            return self.unsupported("IS DISTINCT FROM over rows", place);
+        };
+        self.distinct_pair(arguments, negated, place)
+    }
+
+    fn distinct_pair(
+        &mut self,
+        arguments: Vec<Expression>,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
+            return self.unsupported("IS DISTINCT FROM here", place);
+        };
+        // For an operator with two different types, such as int4 = int8, both
+        // operands are converted to the larger type.
+        let ty = coerce::common_type(&[left.ty.clone(), right.ty.clone()], "IS DISTINCT FROM")
+            .map_err(|error| error.with_position(self.position(place)))?;
+        let left = self.coerce(left, &ty, Strength::Implicit, place)?;
+        let right = self.coerce(right, &ty, Strength::Implicit, place)?;
+        Ok(boolean(ExpressionKind::IsDistinct {
+            left: Box::new(left),
+            right: Box::new(right),
+            negated,
+        }))
+    }
+
+    pub(super) fn between(
+        &mut self,
+        operand: &Expr,
+        low: &Expr,
+        high: &Expr,
+        negated: bool,
+        symmetric: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let operand = self.expression(operand)?;
+        let low = self.expression(low)?;
+        let high = self.expression(high)?;
+        let inside = self.within(&operand, &low, &high, negated, place)?;
+        if !symmetric {
+            return Ok(inside);
+        }
+        let mirrored = self.within(&operand, &high, &low, negated, place)?;
+        Ok(boolean(if negated {
+            ExpressionKind::And(vec![inside, mirrored])
+        } else {
+            ExpressionKind::Or(vec![inside, mirrored])
+        }))
+    }
+
+    fn within(
+        &mut self,
+        operand: &Expression,
+        low: &Expression,
+        high: &Expression,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
+        let lower = self.copy_of(operand)?;
+        let low = self.copy_of(low)?;
+        let first = self.apply(above, lower, low, place)?;
+        let mut upper = self.copy_of(operand)?;
+        // The first comparison may have determined the type of a parameter.
+        if let (ExpressionKind::Parameter(index), Type::Unknown) = (&upper.kind, &upper.ty)
+            && let Some(Some(ty)) = self.parameters.get(*index)
+        {
+            upper.ty = ty.clone();
+        }
+        let high = self.copy_of(high)?;
+        let second = self.apply(below, upper, high, place)?;
+        let both = vec![first, second];
+        Ok(boolean(if negated {
+            ExpressionKind::Or(both)
+        } else {
+            ExpressionKind::And(both)
+        }))
+    }
+
+    pub(super) fn in_list(
+        &mut self,
+        operand: &Expr,
+        list: &[Expr],
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        if let Node::Row(columns) = &operand.node
+            && list.iter().all(|item| matches!(item.node, Node::Row(_)))
+        {
+            return self.in_rows(columns, list, negated, place);
+        }
+        let value = self.expression(operand)?;
+        let items = self.expressions(list)?;
+        let mut types = vec![value.ty.clone()];
+        types.extend(items.iter().map(|item| item.ty.clone()));
+        let common = coerce::common_type(&types, "IN").ok();
+        let Some(common) = common.filter(|ty| !ty.is_record()) else {
+            return self.in_each(&value, items, list, negated, place);
+        };
+        let left = match &value.ty {
+            Type::Unknown => common.clone(),
+            known => known.clone(),
+        };
+        let resolved = resolve::operator("=", &[left, common])
+            .map_err(|error| error.with_position(self.position(place)))?;
+        let [left, right] = resolved.arguments.as_slice() else {
+            return self.unsupported("IN here", place);
+        };
+        let operand = self.coerce(value, left, Strength::Implicit, place)?;
+        let pairs = items.into_iter().zip(list);
+        let list = pairs
+            .map(|(item, expr)| self.coerce(item, right, Strength::Implicit, expr.place))
+            .collect::<Result<_>>()?;
+        Ok(boolean(ExpressionKind::InList {
+            operand: Box::new(operand),
+            list,
+            equal: resolved.function,
+            negated,
+        }))
+    }
+
+    /// Binds `(a, b) IN ((1, 2), (3, $1))`. The rows are compared column by
+    /// column, so that each literal and parameter gets the type of its column.
+    fn in_rows(
+        &mut self,
+        columns: &[Expr],
+        rows: &[Expr],
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let columns = self.row_fields(columns)?;
+        let symbol = if negated { "<>" } else { "=" };
+        let mut each = Vec::with_capacity(rows.len());
+        for row in rows {
+            let Node::Row(values) = &row.node else {
+                return self.unsupported("IN here", place);
+            };
+            let left = columns.iter().map(|column| self.copy_of(column));
+            let left = left.collect::<Result<Vec<_>>>()?;
+            let right = self.row_fields(values)?;
+            each.push(self.compare_rows(symbol, left, right, place)?);
+        }
+        Ok(boolean(match negated {
+            true => ExpressionKind::And(each),
+            false => ExpressionKind::Or(each),
+        }))
+    }
+
+    /// Binds IN with values that have no common type, as a chain of
+    /// comparisons.
+    fn in_each(
+        &mut self,
+        value: &Expression,
+        items: Vec<Expression>,
+        list: &[Expr],
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let symbol = if negated { "<>" } else { "=" };
+        let pairs = items.into_iter().zip(list);
+        let each = pairs
+            .map(|(item, _)| {
+                let value = self.copy_of(value)?;
+                self.apply(symbol, value, item, place)
+            })
+            .collect::<Result<_>>()?;
+        Ok(boolean(if negated {
+            ExpressionKind::And(each)
+        } else {
+            ExpressionKind::Or(each)
+        }))
+    }
+
+    pub(super) fn like(
+        &mut self,
+        operator: LikeOperator,
+        operand: Expression,
+        pattern: Expression,
+        escape: Option<Expression>,
+        negated: bool,
+        place: Place,
+    ) -> Result<Expression> {
+        let pattern = match (operator, escape) {
+            (LikeOperator::Similar, None) => {
+                self.builtin("similar_to_escape", vec![pattern], place)?
+            }
+            (LikeOperator::Similar, Some(escape)) => {
+                self.builtin("similar_to_escape", vec![pattern, escape], place)?
+            }
+            (_, Some(escape)) => self.builtin("like_escape", vec![pattern, escape], place)?,
+            (_, None) => pattern,
+        };
+        self.apply(operator.symbol(negated), operand, pattern, place)
+    }
+
+    pub(super) fn quantified(
+        &mut self,
+        left: &Expr,
+        symbol: &str,
+        all: bool,
+        right: &Quantified,
+        place: Place,
+    ) -> Result<Expression> {
+        match right {
+            Quantified::Query(query) => self.quantified_query(left, symbol, all, query, place),
+            Quantified::Array(array) => {
+                let operand = self.expression(left)?;
+                let array_value = self.expression(array)?;
+                self.quantified_array(operand, symbol, all, array_value, place, array.place)
+            }
+        }
+    }
+
+    fn quantified_array(
+        &mut self,
+        operand: Expression,
+        symbol: &str,
+        all: bool,
+        array: Expression,
+        place: Place,
+        array_place: Place,
+    ) -> Result<Expression> {
+        let element = match &array.ty {
+            Type::Unknown => Type::Unknown,
+            Type::Array(element) => element.by_itself().clone(),
+            Type::Int2Vector => Type::Int2,
+            Type::OidVector => Type::Oid,
+            _ => {
+                return Err(self.error(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    place,
+                    "op ANY/ALL (array) requires array on right side",
+                ));
+            }
+        };
+        let resolved = self
+            .visible_operator(symbol, &[operand.ty.clone(), element])
+            .map_err(|error| error.with_position(self.position(place)))?;
+        if resolved.result != Type::Bool {
+            return Err(self.error(
+                SqlState::WRONG_OBJECT_TYPE,
+                place,
+                "op ANY/ALL (array) requires operator to yield boolean",
+            ));
+        }
+        let [left, right] = resolved.arguments.as_slice() else {
+            return self.unsupported("ANY or ALL here", place);
+        };
+        let wanted = match array.ty.element().is_domain() {
+            true => array.ty.clone(),
+            false => Type::Array(Box::new(right.clone())),
+        };
+        let operand = self.coerce(operand, left, Strength::Implicit, place)?;
+        let array = self.coerce(array, &wanted, Strength::Implicit, array_place)?;
+        let negated = match (symbol, all) {
+            ("=", false) => Some(false),
+            ("<>", true) => Some(true),
+            _ => None,
+        };
+        // `= ANY (ARRAY[…])` is converted to IN, for which an engine can use an
+        // index.
+        if let (Some(negated), ExpressionKind::Array(items)) = (negated, &array.kind)
+            && !items.is_empty()
+            && !items.iter().any(|item| matches!(item.ty, Type::Array(_)))
+        {
+            let types = [left.clone(), right.clone()];
+            let equal = resolve::operator("=", &types)
+                .map_err(|e| e.with_position(self.position(place)))?;
+            return Ok(boolean(ExpressionKind::InList {
+                operand: Box::new(operand),
+                list: items.clone(),
+                equal: equal.function,
+                negated,
+            }));
+        }
+        Ok(boolean(ExpressionKind::AnyArray {
+            operand: Box::new(operand),
+            array: Box::new(array),
+            operator: resolved.function,
+            all,
+        }))
+    }
+}
+
+/// Adds PostgreSQL's hint for an unknown prefix operator, in which "argument"
+/// is singular.
+fn prefix_hint(error: Error) -> Error {
+    match error.state() {
+        SqlState::UNDEFINED_FUNCTION => error.hint(
+            "No operator matches the given name and argument type. You might need to add an explicit type cast.",
+        ),
+        _ => error,
+    }
+}

@@ -1,0 +1,41 @@
+//! Infers the types of parameters from their uses.
+
+use pyql_base::error::{Result, SqlState};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_parser::syntax::Place;
+use pyql_types::Type;
+
+use super::Binder;
+
+impl Binder<'_> {
+    /// Gives a parameter of unknown type the type that its context requires.
+    pub(super) fn infer_parameter_type(
+        &mut self,
+        mut expression: Expression,
+        to: &Type,
+        place: Place,
+    ) -> Result<Expression> {
+        let ExpressionKind::Parameter(index) = expression.kind else {
+            return Ok(expression);
+        };
+        if expression.ty != Type::Unknown || *to == Type::Unknown {
+            return Ok(expression);
+        }
+        let wanted = to.without_modifier();
+        match &self.parameters[index] {
+            None => self.parameters[index] = Some(wanted.clone()),
+            Some(known) if *known == wanted => {}
+            Some(known) => {
+                return Err(self
+                    .error(
+                        SqlState(*b"42P08"),
+                        place,
+                        format!("inconsistent types deduced for parameter ${}", index + 1),
+                    )
+                    .detail(format!("{known} versus {wanted}")));
+            }
+        }
+        expression.ty = wanted;
+        Ok(expression)
+    }
+}

@@ -1,0 +1,151 @@
+//! PARTITION BY, and how keys and bounds follow renamed columns and changed types.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::partition::{KeyPart, PartitionKey, Strategy};
+use pyql_catalog::schema::{IndexKey, Schema, Table};
+use pyql_expression::function::partition_hash::is_hashable;
+use pyql_expression::visit;
+use pyql_parser::syntax::{Node, PartitionBy, SortItem};
+use pyql_types::cast;
+use pyql_types::id::TableId;
+use pyql_types::settings::Io;
+use pyql_types::ty::Defined;
+
+use crate::bind::constraint::no_order;
+use crate::bind::define::Definer;
+
+/// The maximum number of parts of a key, as in PostgreSQL.
+const PARTS_MAX: usize = 32;
+
+impl Definer<'_> {
+    pub(super) fn partition_key(
+        &self,
+        table: &Arc<Table>,
+        by: &PartitionBy,
+    ) -> Result<PartitionKey> {
+        let name = by.strategy.text.to_lowercase();
+        let Some(strategy) = Strategy::ALL.into_iter().find(|it| it.name() == name) else {
+            let message = format!(
+                "unrecognized partitioning strategy \"{}\"",
+                by.strategy.text
+            );
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        };
+        if by.parts.len() > PARTS_MAX {
+            let message = format!("cannot partition using more than {PARTS_MAX} columns");
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+        }
+        if strategy == Strategy::List && by.parts.len() > 1 {
+            return Err(invalid(
+                "cannot use \"list\" partition strategy with more than one column",
+            ));
+        }
+        let parts = by.parts.iter().map(|it| self.key_part(table, it));
+        let parts = parts.collect::<Result<Vec<_>>>()?;
+        for ty in parts.iter().map(|it| table.type_of_part(it)) {
+            if ty.lacks_order() && strategy != Strategy::Hash {
+                return Err(no_order(&ty.to_string()));
+            }
+            let element = ty.element();
+            let is_plain = element.shape().is_none() || element.is_enum() || element.is_citext();
+            if !is_plain || !ty.is_storable() || strategy == Strategy::Hash && !is_hashable(ty) {
+                return Err(Error::unsupported(format!(
+                    "{name} partitions over the type {ty}"
+                )));
+            }
+        }
+        Ok(PartitionKey { strategy, parts })
+    }
+
+    fn key_part(&self, table: &Arc<Table>, item: &SortItem) -> Result<KeyPart> {
+        if let Node::Column(path) = &item.by.node
+            && let [name] = path.as_slice()
+            && table.column_named(&name.text).is_none()
+        {
+            let message = format!(
+                "column \"{}\" named in partition key does not exist",
+                name.text
+            );
+            return Err(self.error(SqlState::UNDEFINED_COLUMN, name.place, message));
+        }
+        let of_key = |text: &str| {
+            let text = text.replace("index expression", "partition key expression");
+            text.replace("a unique index on", "a partition key with")
+        };
+        let (column, value) = self
+            .index_column(item, table, true)
+            .map_err(|it| it.map_texts(of_key))?;
+        let mut used = Vec::new();
+        visit::columns(&value, &mut |_, at| used.push(&table.columns[at]));
+        if used.is_empty() {
+            return Err(invalid("cannot use constant expression as partition key"));
+        }
+        if let Some(generated) = used.iter().find(|it| it.generated.is_some()) {
+            let message = "cannot use generated column in partition key";
+            let error = self.error(SqlState::INVALID_OBJECT_DEFINITION, item.by.place, message);
+            return Err(error.detail(format!(
+                "Column \"{}\" is a generated column.",
+                generated.name
+            )));
+        }
+        Ok(match column.key {
+            IndexKey::Column(id) => KeyPart::Column(id),
+            IndexKey::Expression(text, ty) => KeyPart::Expression(text, ty),
+        })
+    }
+
+    /// Writes a new name of a column into the expressions of a table's key.
+    pub(super) fn rename_in_key(&mut self, id: TableId) -> Result<()> {
+        let (key, new) = (self.schema.partition_key(id).cloned(), self.current(id)?);
+        let Some((mut key, old)) = key.zip(self.binding.schema.table(id)) else {
+            return Ok(());
+        };
+        let mut columns = old.visible().zip(new.visible());
+        if !columns.any(|((_, old), (_, new))| old.id == new.id && old.name != new.name) {
+            return Ok(());
+        }
+        for part in &mut key.parts {
+            if let KeyPart::Expression(text, _) = part {
+                *text = self.restated(text, old, &new)?;
+            }
+        }
+        self.edit_partitioning(id, |it| it.key = Some(key))
+    }
+
+    /// Lets keys and bounds use the new definition of a type. `edit` does so for a stored text.
+    pub(in crate::bind) fn edit_partitions(
+        &mut self,
+        before: &Schema,
+        new: &Arc<Defined>,
+        edit: &dyn Fn(&mut String) -> Result<bool>,
+    ) -> Result<()> {
+        for id in before.partitioning.keys() {
+            let mut own = self.schema.partitioning_of(*id);
+            for part in own.key.iter_mut().flat_map(|it| &mut it.parts) {
+                if let KeyPart::Expression(text, ty) = part {
+                    edit(text)?;
+                    *ty = ty.with_definition(new);
+                }
+            }
+            if let Some((parent, bound)) = &mut own.parent
+                && let Some((table, key)) = before.table(*parent).zip(before.partition_key(*parent))
+            {
+                for (part, value) in bound.values_mut() {
+                    let old = table.type_of_part(&key.parts[part]);
+                    if old.contains(new.oid) && !value.is_null() {
+                        *value =
+                            cast::cast(value, old, &old.with_definition(new), false, Io::stored())?;
+                    }
+                }
+            }
+            self.edit_partitioning(*id, |it| *it = own)?;
+        }
+        Ok(())
+    }
+}
+
+fn invalid(message: &str) -> Error {
+    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+}

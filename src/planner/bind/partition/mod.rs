@@ -1,0 +1,109 @@
+//! Partitioned tables in statements and definitions.
+//!
+//! `key` and `bound` bind the clauses, and `attach` adds and removes partitions. `alter` repeats the
+//! actions of ALTER TABLE on columns for each partition. `inherit` and `index` give partitions the
+//! constraints, triggers and indexes of their parents, whichever statement has changed those, and
+//! `verify` refuses what would leave them different.
+
+mod alter;
+mod attach;
+mod bound;
+mod index;
+mod inherit;
+mod key;
+mod verify;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::partition::Partitioning;
+use pyql_catalog::schema::Table;
+use pyql_types::id::TableId;
+
+use super::Binder;
+use super::define::Definer;
+
+impl Binder<'_> {
+    /// Lets a partitioned table stand for the rows of its partitions, and records that the statement
+    /// uses these.
+    pub(super) fn with_partitions(&mut self, table: Arc<Table>) -> Arc<Table> {
+        let schema = self.binding.schema;
+        if !schema.is_partitioned(table.id) {
+            return table;
+        }
+        if !self.partitions.contains_key(&table.id) {
+            let below = schema.partition_tree(table.id).split_off(1);
+            let known: BTreeSet<_> = self.tables.iter().copied().collect();
+            self.tables
+                .extend(below.iter().filter(|it| !known.contains(it)));
+            self.partitions.insert(table.id, below);
+        }
+        Arc::new(table.with_partitions())
+    }
+}
+
+impl Definer<'_> {
+    /// Passes the changes of a statement on to partitions, and checks the result.
+    pub(super) fn complete_partitions(&mut self) -> Result<()> {
+        if self.schema.partitioning.is_empty() {
+            return Ok(());
+        }
+        self.replaced.clear();
+        for table in self.changed_tables() {
+            self.rename_in_key(table)?;
+            self.verify_keys(table)?;
+        }
+        for table in self.changed_tables() {
+            self.pass_down(table)?;
+        }
+        for table in self.changed_tables() {
+            self.verify_keys(table)?;
+            self.verify_references(table)?;
+            self.verify_partition(table)?;
+        }
+        self.verify_key_expressions()
+    }
+
+    /// Those that the statement has changed so far, and not dropped.
+    fn changed_tables(&self) -> BTreeSet<TableId> {
+        let changed = self.changes.iter().filter_map(SchemaChange::table);
+        changed
+            .filter(|it| self.schema.tables.contains_key(it))
+            .collect()
+    }
+
+    fn partition_ids(&self, table: TableId) -> Vec<TableId> {
+        let mut all: Vec<_> = self
+            .schema
+            .partitions_of(table)
+            .iter()
+            .map(|it| it.0)
+            .collect();
+        all.sort();
+        all
+    }
+
+    fn edit_partitioning(
+        &mut self,
+        table: TableId,
+        edit: impl FnOnce(&mut Partitioning),
+    ) -> Result<()> {
+        let old = self.schema.partitioning_of(table);
+        let mut partitioning = old.clone();
+        edit(&mut partitioning);
+        match partitioning == old {
+            true => Ok(()),
+            false => self.change(SchemaChange::PutPartitioning {
+                table,
+                partitioning,
+            }),
+        }
+    }
+
+    /// Whether a table may have rows, which must satisfy new constraints.
+    fn may_have_rows(&self, table: TableId) -> bool {
+        self.binding.schema.tables.contains_key(&table) && !self.schema.is_partitioned(table)
+    }
+}

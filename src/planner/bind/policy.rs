@@ -1,0 +1,246 @@
+//! CREATE, ALTER and DROP POLICY, and what happens to policies when the objects in their
+//! conditions change.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::rights::{Condition, Policy};
+use pyql_catalog::routine::called_in;
+use pyql_parser::syntax::{Name, Path, PolicyAction, PolicyClauses};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::canonical::Analysed;
+use super::define::Definer;
+use super::drop::has_dependents;
+
+impl Definer<'_> {
+    pub(super) fn policy(
+        &mut self,
+        name: &Name,
+        path: &Path,
+        action: &PolicyAction,
+    ) -> Result<&'static str> {
+        let (name, may_lack) = (
+            &name.text,
+            *action == PolicyAction::Drop { if_exists: true },
+        );
+        let Some(table) = self.heading(path)? else {
+            self.skip_missing(path, format!("relation \"{}\"", super::dotted(path)));
+            return may_lack
+                .then_some("DROP POLICY")
+                .ok_or_else(|| self.unknown_relation(path));
+        };
+        self.expect_owner(table.id.0)?;
+        self.expect_table(table.id.0)?;
+        self.enter(table.namespace);
+        let mut rights = self.schema.rights_of(table.id.0).clone();
+        let found = rights.policies.iter().position(|it| it.name == *name);
+        let shown = |name: &str| format!("policy \"{name}\" for table \"{}\"", table.name);
+        let taken = |name| Error::new(SqlState::DUPLICATE_OBJECT, shown(name) + " already exists");
+        let tag = match (action, found) {
+            (PolicyAction::Create { .. }, Some(_)) => return Err(taken(name)),
+            (
+                PolicyAction::Create {
+                    is_permissive,
+                    command,
+                    clauses,
+                },
+                None,
+            ) => {
+                let mut policy = Policy::new(self.object(), name, *is_permissive, *command);
+                self.set_clauses(&mut policy, clauses)?;
+                rights.policies.push(policy);
+                "CREATE POLICY"
+            }
+            (_, None) if may_lack => {
+                self.skip_missing(
+                    path,
+                    format!("policy \"{name}\" for relation \"{}\"", super::dotted(path)),
+                );
+                "DROP POLICY"
+            }
+            (_, None) => {
+                return Err(Error::new(
+                    SqlState::UNDEFINED_OBJECT,
+                    shown(name) + " does not exist",
+                ));
+            }
+            (PolicyAction::Drop { .. }, Some(at)) => {
+                rights.policies.remove(at);
+                "DROP POLICY"
+            }
+            (PolicyAction::Rename(new), Some(at)) => {
+                if rights.policies.iter().any(|it| it.name == new.text) {
+                    return Err(taken(&new.text));
+                }
+                rights.policies[at].name.clone_from(&new.text);
+                "ALTER POLICY"
+            }
+            (PolicyAction::Comment(text), Some(at)) => {
+                rights.policies[at].comment.clone_from(text);
+                "COMMENT"
+            }
+            (PolicyAction::Alter(clauses), Some(at)) => {
+                self.set_clauses(&mut rights.policies[at], clauses)?;
+                "ALTER POLICY"
+            }
+        };
+        rights
+            .policies
+            .sort_by(|one, other| one.name.cmp(&other.name));
+        self.put_rights(table.id.0, rights).map(|()| tag)
+    }
+
+    /// Fails unless a relation can have row security.
+    pub(super) fn expect_table(&self, oid: u32) -> Result<()> {
+        match self.schema.describe(oid) {
+            ("table", ..) => Ok(()),
+            (_, name, _) => {
+                let message = format!("\"{name}\" is not a table");
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
+            }
+        }
+    }
+
+    fn set_clauses(&self, policy: &mut Policy, clauses: &PolicyClauses) -> Result<()> {
+        let invalid = |message| Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        match policy.command {
+            Some(Privileges::SELECT | Privileges::DELETE) if clauses.check.is_some() => {
+                return invalid("WITH CHECK cannot be applied to SELECT or DELETE");
+            }
+            Some(Privileges::INSERT) if clauses.using.is_some() => {
+                return invalid("only WITH CHECK expression allowed for INSERT");
+            }
+            _ => {}
+        }
+        if let Some(names) = &clauses.roles {
+            policy.roles = self.roles_or_public(names)?;
+            if policy.roles.contains(&Role::Public) {
+                policy.roles = vec![Role::Public];
+            }
+        }
+        for (kept, given) in [
+            (&mut policy.using, &clauses.using),
+            (&mut policy.check, &clauses.check),
+        ] {
+            let Some(query) = given else { continue };
+            let written = Analysed::written(self.text, query, &self.binding)?;
+            *kept = Some(self.stored_condition(&written).map_err(|error| {
+                Error::unsupported("a policy with this condition")
+                    .detail(error.message().to_owned())
+            })?);
+        }
+        Ok(())
+    }
+
+    fn stored_condition(&self, query: &Analysed) -> Result<Condition> {
+        let query = query.canonical(&["one".to_owned()], &self.schema, &self.binding)?;
+        Ok(Condition {
+            uses: query.notes.uses(),
+            types: query.notes.user_types(&self.schema),
+            query: query.text,
+        })
+    }
+
+    /// Writes the names that the statement has changed into the policies. Those that have lost
+    /// something are dropped by CASCADE, and are otherwise an error.
+    pub(super) fn rewrite_policies(&mut self, cascade: bool) -> Result<()> {
+        for (oid, old) in &self.binding.schema.rights {
+            if old.policies.is_empty() || !self.schema.has_object(*oid) {
+                continue;
+            }
+            let (mut rights, table) = (self.schema.rights_of(*oid).clone(), self.in_words(*oid));
+            for mut policy in std::mem::take(&mut rights.policies) {
+                let shown = format!("policy {} on {table}", policy.name);
+                let is_old = old.policies.contains(&policy);
+                match policy
+                    .conditions()
+                    .filter(|_| is_old)
+                    .find_map(|it| self.lost(it))
+                {
+                    Some(_) if cascade => {
+                        self.notices.push(format!("drop cascades to {shown}"));
+                        continue;
+                    }
+                    Some(what) => {
+                        return Err(has_dependents(
+                            &what,
+                            &[format!("{shown} depends on {what}")],
+                        ));
+                    }
+                    None => {}
+                }
+                for condition in policy
+                    .using
+                    .iter_mut()
+                    .chain(&mut policy.check)
+                    .filter(|_| is_old)
+                {
+                    self.follow_names(condition, &shown)?;
+                }
+                rights.policies.push(policy);
+            }
+            self.put_rights(*oid, rights)?;
+        }
+        Ok(())
+    }
+
+    /// The kind and the name that an object had before the statement.
+    fn in_words(&self, oid: u32) -> String {
+        let before = self.binding.schema;
+        match (before.routines.get(&ObjectId(oid)), before.describe(oid)) {
+            (Some(routine), _) => format!("function {}", self.shown_routine(routine)),
+            (_, (kind, name, Some(namespace))) => {
+                format!("{kind} {}", self.shown(namespace, &name))
+            }
+            (_, (kind, name, None)) => format!("{kind} {name}"),
+        }
+    }
+
+    /// Something that a condition uses and that the statement has dropped.
+    fn lost(&self, condition: &Condition) -> Option<String> {
+        let (before, after) = (self.binding.schema, &self.schema);
+        let named = condition.uses.keys().chain(&condition.types).copied();
+        let mut objects = named.chain(called_in(&condition.query).map(|it| it.0));
+        if let Some(oid) = objects.find(|it| before.has_object(*it) && !after.has_object(*it)) {
+            return Some(self.in_words(oid));
+        }
+        columns(condition).find_map(|(table, id)| {
+            let name = &before.heading(table)?.column(id)?.name;
+            let is_lost = after.heading(table)?.column(id).is_none();
+            is_lost.then(|| format!("column {name} of {}", self.in_words(table.0)))
+        })
+    }
+
+    fn follow_names(&self, condition: &mut Condition, shown: &str) -> Result<()> {
+        let schemas = [self.binding.schema, &self.schema];
+        for (table, id) in columns(condition) {
+            let [old, new] = schemas.map(|it| it.heading(table)?.column(id));
+            if let Some((old, new)) = old.zip(new)
+                && (old.ty.oid(), old.ty.modifier()) != (new.ty.oid(), new.ty.modifier())
+            {
+                let message = "cannot alter type of a column used in a policy definition";
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                    .detail(format!("{shown} depends on column \"{}\"", old.name)));
+            }
+        }
+        let is_same = |oid: &u32| schemas[0].type_with(*oid) == schemas[1].type_with(*oid);
+        if condition.uses.keys().any(|it| self.has_changed(*it))
+            || !condition.types.iter().all(is_same)
+            || self.has_other_results(&condition.query)
+            || schemas[0].extensions != schemas[1].extensions
+        {
+            let query = Analysed::stored(&condition.query, &self.binding)?;
+            *condition = self.stored_condition(&query).map_err(|error| {
+                let message = format!("cannot make this change because {shown} depends on it");
+                Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                    .detail(error.message().to_owned())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn columns(condition: &Condition) -> impl Iterator<Item = (TableId, ColumnId)> {
+    let uses = condition.uses.iter();
+    uses.flat_map(|(table, columns)| columns.iter().map(|it| (TableId(*table), *it)))
+}

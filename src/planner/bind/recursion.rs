@@ -1,0 +1,314 @@
+//! SEARCH and CYCLE, which add columns to both terms of a recursive query.
+//!
+//! Each keeps a *trail*: the values of some columns of a row, either appended to those of the rows
+//! that led to it, or after the depth of the recursion.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{
+    Body, CommonTableId, Distinct, From, OutputColumn, Query, RelationId, Select,
+};
+use pyql_expression::{coerce, visit};
+use pyql_parser::syntax::{CommonTable, Cycle, Name, Place};
+use pyql_types::{Type, Value};
+
+use super::Binder;
+use super::expression::boolean;
+
+/// What the clauses add to a common table.
+pub(super) struct Tracking {
+    name: String,
+    trails: Vec<Trail>,
+}
+
+struct Trail {
+    name: String,
+    /// The positions of the columns that it is made of.
+    columns: Vec<usize>,
+    /// The type of the record of one row.
+    row: Type,
+    kind: Kind,
+}
+
+enum Kind {
+    DepthFirst,
+    BreadthFirst,
+    /// The name of the mark, which comes before the trail, and its values.
+    Cycle(String, Box<[Expression; 2]>),
+}
+
+impl Tracking {
+    pub(super) fn columns(&self) -> Vec<OutputColumn> {
+        let column = |name: &String, ty| OutputColumn {
+            name: name.clone(),
+            ty,
+            origin: None,
+            domain: None,
+        };
+        let mut all = Vec::new();
+        for trail in &self.trails {
+            if let Kind::Cycle(mark, values) = &trail.kind {
+                all.push(column(mark, values[0].ty.clone()));
+            }
+            all.push(column(&trail.name, trail.ty()));
+        }
+        all
+    }
+}
+
+impl Trail {
+    fn ty(&self) -> Type {
+        match self.kind {
+            Kind::BreadthFirst => self.row.clone(),
+            _ => Type::Array(Box::new(self.row.clone())),
+        }
+    }
+
+    fn record(&self, fields: Vec<Expression>) -> Expression {
+        let record = Expression {
+            kind: ExpressionKind::Record(fields),
+            ty: Type::Record,
+        };
+        Expression {
+            kind: ExpressionKind::Cast {
+                operand: Box::new(record),
+                explicit: true,
+            },
+            ty: self.row.clone(),
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// Fails if a common table that is not recursive has one of the clauses.
+    pub(super) fn refuse_tracking(&self, common: &CommonTable) -> Result<()> {
+        match common.search.is_some() || common.cycle.is_some() {
+            true => self.misused(common.name.place, "WITH query is not recursive".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    fn misused<T>(&self, place: Place, message: String) -> Result<T> {
+        Err(self.error(SqlState::SYNTAX_ERROR, place, message))
+    }
+
+    /// Binds the clauses of a common table that has these columns.
+    pub(super) fn tracking(
+        &mut self,
+        common: &CommonTable,
+        all: &[OutputColumn],
+    ) -> Result<Tracking> {
+        let mut trails = Vec::new();
+        if let Some(search) = &common.search {
+            let kind = match search.is_depth_first {
+                true => Kind::DepthFirst,
+                false => Kind::BreadthFirst,
+            };
+            trails.push(self.trail(
+                kind,
+                (&search.sequence, &search.columns),
+                all,
+                search.place,
+            )?);
+        }
+        if let Some(cycle) = &common.cycle {
+            let kind = Kind::Cycle(cycle.mark.text.clone(), Box::new(self.marks(cycle)?));
+            trails.push(self.trail(kind, (&cycle.path, &cycle.columns), all, cycle.place)?);
+        }
+        self.check_added_names(common, all)?;
+        let name = common.name.text.clone();
+        Ok(Tracking { name, trails })
+    }
+
+    fn trail(
+        &self,
+        kind: Kind,
+        (name, names): (&Name, &[Name]),
+        all: &[OutputColumn],
+        place: Place,
+    ) -> Result<Trail> {
+        let (clause, mut fields) = match kind {
+            Kind::DepthFirst => ("search", Vec::new()),
+            Kind::BreadthFirst => ("search", vec![("*DEPTH*".to_owned(), Type::Int8)]),
+            Kind::Cycle(..) => ("cycle", Vec::new()),
+        };
+        let mut columns = Vec::new();
+        for Name { text, .. } in names {
+            let Some(at) = all.iter().position(|it| it.name == *text) else {
+                let message = format!("{clause} column \"{text}\" not in WITH query column list");
+                return self.misused(place, message);
+            };
+            if columns.contains(&at) {
+                let message = format!("{clause} column \"{text}\" specified more than once");
+                return Err(self.error(SqlState::DUPLICATE_COLUMN, place, message));
+            }
+            columns.push(at);
+            fields.push((text.clone(), all[at].ty.clone()));
+        }
+        Ok(Trail {
+            name: name.text.clone(),
+            columns,
+            row: Type::Row(fields.into()),
+            kind,
+        })
+    }
+
+    fn marks(&mut self, cycle: &Cycle) -> Result<[Expression; 2]> {
+        let [closing, other] = &cycle.values;
+        let values = [self.expression(closing)?, self.expression(other)?];
+        let ty = coerce::common_type(&values.clone().map(|it| it.ty), "CYCLE")
+            .map_err(|error| error.with_position(self.position(other.place)))?;
+        self.groupable(&ty, closing.place)?;
+        let [first, second] = values;
+        Ok([
+            self.coerce(first, &ty, Strength::Implicit, closing.place)?,
+            self.coerce(second, &ty, Strength::Implicit, other.place)?,
+        ])
+    }
+
+    fn check_added_names(&self, common: &CommonTable, all: &[OutputColumn]) -> Result<()> {
+        let search = common.search.iter();
+        let mut added: Vec<_> = search
+            .map(|it| ("search sequence", &it.sequence.text, it.place))
+            .collect();
+        if let Some(cycle) = &common.cycle {
+            added.push(("cycle mark", &cycle.mark.text, cycle.place));
+            added.push(("cycle path", &cycle.path.text, cycle.place));
+        }
+        for (at, (role, name, place)) in added.iter().enumerate() {
+            if all.iter().any(|it| it.name == **name) {
+                let used = "already used in WITH query column list";
+                return self.misused(*place, format!("{role} column name \"{name}\" {used}"));
+            }
+            if let Some((first, _, place)) = added[..at].iter().find(|it| it.1 == *name) {
+                let message = format!("{first} column name and {role} column name are the same");
+                return self.misused(*place, message);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the columns to the union of the common table `id`.
+    pub(super) fn track(
+        &mut self,
+        union: &mut Query,
+        tracking: &Tracking,
+        id: CommonTableId,
+    ) -> Result<()> {
+        let Body::SetOperation { left, right, .. } = &mut union.body else {
+            return Ok(());
+        };
+        if tracking.trails.is_empty() {
+            return Ok(());
+        }
+        let types: Vec<Type> = left.columns.iter().map(|it| it.ty.clone()).collect();
+        let places = vec![Place(0); types.len()];
+        self.unnoted(|it| it.wrap(left, &types, Strength::Implicit, &places))?;
+        let (Body::Select(first), Body::Select(next)) = (&mut left.body, &mut right.body) else {
+            let message =
+                "with a SEARCH or CYCLE clause, the right side of the UNION must be a SELECT";
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        };
+        let Some(earlier) = next.from.iter().find_map(|it| reference(it, id)) else {
+            let message = format!(
+                "with a SEARCH or CYCLE clause, the recursive reference to WITH query \"{}\" must be at the top level of its right-hand SELECT",
+                tracking.name
+            );
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        };
+        if next.grouped || next.distinct != Distinct::No || !right.order_by.is_empty() {
+            let what = "SEARCH or CYCLE with DISTINCT, GROUP BY or ORDER BY in the recursive term";
+            return Err(Error::unsupported(what));
+        }
+        for trail in &tracking.trails {
+            begin_trail(first, trail);
+            self.unnoted(|it| it.continue_trail(next, trail, earlier))?;
+        }
+        for columns in [&mut left.columns, &mut right.columns, &mut union.columns] {
+            columns.extend(tracking.columns());
+        }
+        Ok(())
+    }
+
+    /// Adds the columns of a trail to the recursive term, in which `earlier` is the row before.
+    fn continue_trail(
+        &mut self,
+        next: &mut Select,
+        trail: &Trail,
+        earlier: RelationId,
+    ) -> Result<()> {
+        let place = Place(0);
+        let own = trail
+            .columns
+            .iter()
+            .map(|at| self.copy_of(&next.projection[*at]));
+        let mut fields = own.collect::<Result<Vec<_>>>()?;
+        if fields.iter().any(visit::is_volatile) {
+            return Err(Error::unsupported("SEARCH or CYCLE by a volatile column"));
+        }
+        let at = next.projection.len() + usize::from(matches!(trail.kind, Kind::Cycle(..)));
+        let before = Expression::column(earlier, at, trail.ty());
+        if let Kind::BreadthFirst = trail.kind {
+            let depth = self.field_at(before, 0, Type::Int8, place)?;
+            fields.insert(0, self.apply("+", depth, number(1), place)?);
+            next.projection.push(trail.record(fields));
+            return Ok(());
+        }
+        let arguments = vec![before, trail.record(fields)];
+        if let Kind::Cycle(_, values) = &trail.kind {
+            let [closing, other] = (**values).clone();
+            let mark = Expression::column(earlier, at - 1, closing.ty.clone());
+            let is_open = self.apply("<>", mark, closing.clone(), place)?;
+            let terms = std::iter::once(is_open).chain(next.filter.take());
+            next.filter = Some(boolean(ExpressionKind::And(terms.collect())));
+            let is_repeated = boolean(ExpressionKind::IsNull {
+                operand: Box::new(self.builtin("array_position", arguments.clone(), place)?),
+                negated: true,
+            });
+            next.projection.push(Expression {
+                ty: closing.ty.clone(),
+                kind: ExpressionKind::Case {
+                    operand: None,
+                    branches: vec![(is_repeated, closing)],
+                    otherwise: Some(Box::new(other)),
+                },
+            });
+        }
+        next.projection
+            .push(self.builtin("array_append", arguments, place)?);
+        Ok(())
+    }
+}
+
+/// Adds the columns of a trail to the term that is not recursive.
+fn begin_trail(first: &mut Select, trail: &Trail) {
+    let own = trail.columns.iter().map(|at| first.projection[*at].clone());
+    let mut fields: Vec<Expression> = own.collect();
+    if let Kind::BreadthFirst = trail.kind {
+        fields.insert(0, number(0));
+        return first.projection.push(trail.record(fields));
+    }
+    if let Kind::Cycle(_, values) = &trail.kind {
+        first.projection.push(values[1].clone());
+    }
+    first.projection.push(Expression {
+        kind: ExpressionKind::Array(vec![trail.record(fields)]),
+        ty: trail.ty(),
+    });
+}
+
+fn number(value: i64) -> Expression {
+    Expression::constant(Value::Int(value), Type::Int8)
+}
+
+/// Finds the relation of a common table, outside of subqueries.
+fn reference(item: &From, id: CommonTableId) -> Option<RelationId> {
+    match item {
+        From::Common {
+            relation, common, ..
+        } => (*common == id).then_some(*relation),
+        From::Join { left, right, .. } => reference(left, id).or_else(|| reference(right, id)),
+        _ => None,
+    }
+}

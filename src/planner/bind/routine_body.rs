@@ -1,0 +1,152 @@
+//! Checks the body of a new routine, as far as PostgreSQL does: the syntax of PL/pgSQL, and the
+//! names and the result of SQL.
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::routine::{Language, Routine, pseudo_type_name};
+use pyql_expression::coerce::{Strength, can_coerce};
+use pyql_expression::function::names::type_name;
+use pyql_expression::query::OutputColumn;
+use pyql_parser::parse;
+use pyql_parser::parse::parse_body;
+use pyql_parser::script::{Conflict, Named};
+use pyql_parser::syntax::Statement;
+use pyql_types::Type;
+
+use super::Binding;
+use super::define::Definer;
+use super::variable::plan_in_script;
+
+impl Definer<'_> {
+    pub(super) fn check_body(&self, routine: &Routine) -> Result<()> {
+        let context = &self.binding.context.over(&self.schema);
+        if context
+            .variables
+            .get("check_function_bodies")
+            .is_some_and(|it| it == "off")
+        {
+            return Ok(());
+        }
+        let body = parse_body(routine)?;
+        if routine.language == Language::PlPgSql {
+            let is_row = |oid| self.schema.type_with(oid).is_some_and(|it| it.is_record());
+            let parameters = routine.parameters.iter();
+            let parameters: Vec<_> = parameters
+                .map(|it| (it.name.as_str(), is_row(it.ty)))
+                .collect();
+            let forbids_shadowing = context.has_extra_error("shadowed_variables");
+            return parse::validate_script(&body.block, &parameters, forbids_shadowing);
+        }
+        // The types of a polymorphic one are only known in a call.
+        let types: Option<Vec<_>> = routine
+            .types()
+            .map(|it| self.schema.type_with(it).map(|it| it.base()))
+            .collect();
+        let Some(mut types) = types.filter(|_| routine.options.settings.is_empty()) else {
+            return Ok(());
+        };
+        let result = types.pop().unwrap_or(Type::Void);
+        let inputs = types
+            .into_iter()
+            .zip(&routine.parameters)
+            .filter(|it| it.1.mode.is_input());
+        let names = parameter_names(routine, &inputs.map(|it| it.0).collect::<Vec<_>>());
+        let names = names.into_iter().map(|it| it.0).collect();
+        // Privileges are checked when it runs.
+        let context = &context.unlimited(&self.schema);
+        let (binding, mut columns) = (
+            Binding {
+                schema: &self.schema,
+                context,
+                ..self.binding
+            },
+            Vec::new(),
+        );
+        for parsed in parse::parse(&routine.body)? {
+            use Statement::{Delete, Insert, Merge, Query, Update};
+            columns = match parsed.statement {
+                Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) => {
+                    plan_in_script(&parsed, &binding, &names)
+                        .map_err(Error::without_position)?
+                        .columns
+                }
+                _ => Vec::new(),
+            };
+        }
+        mismatch(&columns, &result).map_or(Ok(()), |detail| {
+            let message = format!(
+                "return type mismatch in function declared to return {}",
+                type_name(&result)
+            );
+            Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).detail(detail))
+        })
+    }
+}
+
+/// Checks a body that is written as RETURN or BEGIN ATOMIC.
+pub(super) fn check_unquoted(routine: &Routine) -> Result<()> {
+    use Statement::{Delete, Insert, Merge, Query, Update};
+    let refused = |message| Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message));
+    if routine.language != Language::Sql {
+        return refused("inline SQL function body only valid for language SQL");
+    }
+    if routine.inputs().any(|it| pseudo_type_name(it.ty).is_some()) {
+        return refused(
+            "SQL function with unquoted function body cannot have polymorphic arguments",
+        );
+    }
+    for parsed in parse::parse(&routine.body).map_err(Error::without_position)? {
+        if !matches!(
+            parsed.statement,
+            Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_)
+        ) {
+            return Err(Error::unsupported(
+                "a statement in BEGIN ATOMIC that is no query or write",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Why the columns of the last statement cannot be the result.
+fn mismatch(columns: &[OutputColumn], result: &Type) -> Option<String> {
+    Some(match columns {
+        _ if *result == Type::Void => return None,
+        [] => "Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING."
+            .to_owned(),
+        _ if result.is_record() => return None,
+        [only] if can_coerce(&only.ty, result, Strength::Assignment) => return None,
+        [only] => format!("Actual return type is {}.", type_name(&only.ty)),
+        _ => "Final statement must return exactly one column.".to_owned(),
+    })
+}
+
+/// The names by which a routine in SQL knows its inputs and their fields, each with the place
+/// of the input.
+pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(Named, usize)> {
+    let mut all = Vec::new();
+    for (at, (input, ty)) in routine.inputs().zip(types).enumerate() {
+        let mut paths = vec![vec![format!("${}", at + 1)]];
+        if !input.name.is_empty() {
+            paths.extend([
+                vec![input.name.clone()],
+                vec![routine.name.clone(), input.name.clone()],
+            ]);
+        }
+        for path in paths {
+            let fields = ty.fields().into_iter().flat_map(|it| it.iter());
+            let fields =
+                fields.map(|(name, ty)| ([&path[..], std::slice::from_ref(name)].concat(), ty));
+            for (path, ty) in fields.chain([(path.clone(), ty)]) {
+                all.push((
+                    Named {
+                        path,
+                        ty: ty.clone(),
+                        conflict: Conflict::Column,
+                    },
+                    at,
+                ));
+            }
+        }
+    }
+    all
+}

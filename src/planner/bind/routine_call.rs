@@ -1,0 +1,405 @@
+//! Calls of routines: finds the one that a call means, and completes its arguments.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::denied;
+use pyql_catalog::privilege::{Kind, Privileges};
+use pyql_catalog::routine::{Routine, TRIGGER, stored_id};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_expression::coerce::Strength;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve::Chosen;
+use pyql_expression::function::{Parameter, names, registry, resolve};
+use pyql_parser::syntax::{Call, Expr, Name, Node, Place};
+use pyql_types::{Type, Value};
+
+use super::call::argument_places;
+use super::scope::Clause;
+use super::volatility::is_same_everywhere;
+use super::{Binder, dotted};
+use crate::reach::Reach;
+
+/// How the arguments of a call fit a routine.
+pub(super) struct Fit<'a> {
+    pub(super) routine: &'a Arc<Routine>,
+    /// For each argument the place of its input.
+    pub(super) inputs: Vec<usize>,
+    /// Whether the last input is an array of several arguments.
+    is_spread: bool,
+}
+
+impl<'a> Binder<'a> {
+    /// The routines that a path can mean. Temporary ones are only found with their schema.
+    pub(super) fn routines(&self, path: &[Name]) -> Result<Vec<&'a Arc<Routine>>> {
+        let schema = &**self.binding.schema;
+        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.routines.is_empty())
+        else {
+            return Ok(Vec::new());
+        };
+        if let Some(id) = stored_id(&name.text) {
+            let (found, actor) = (schema.routines.get(&id), &self.binding.context.actor);
+            let found = found.filter(|it| self.stored || actor.may_use(schema, it.namespace));
+            return Ok(Vec::from_iter(found));
+        }
+        let mut searched = self.searched(qualifiers)?;
+        searched.retain(|it| *it != Namespace::Temporary || !qualifiers.is_empty());
+        Ok(schema.routines_named(&searched, &name.text))
+    }
+
+    /// The name of a function in FROM and of its column.
+    pub(super) fn routine_label(&self, call: &Call) -> String {
+        let name = call.name.last().map_or("", |it| &it.text);
+        self.binding.schema.function_name(name).to_owned()
+    }
+
+    /// The name of the only OUT parameter of the routine that an expression calls.
+    pub(super) fn output_name(&self, call: &Expression) -> Option<String> {
+        let mut outputs = self
+            .binding
+            .schema
+            .routine_with(call.called_routine()?.0)?
+            .outputs();
+        let only = outputs
+            .next()
+            .filter(|it| !it.name.is_empty() && outputs.next().is_none())?;
+        Some(only.name.clone())
+    }
+
+    /// Binds a call, unless it means no routine.
+    pub(super) fn routine_call(&mut self, call: &Call, place: Place) -> Result<Option<Expression>> {
+        let routines = self.routines(&call.name)?;
+        if !routines.is_empty() && call.arguments.iter().any(|it| self.is_placeholder(it)) {
+            let mut call = call.clone();
+            call.arguments.retain(|it| !self.is_placeholder(it));
+            call.names.truncate(call.arguments.len());
+            return self.routine_call(&call, place);
+        }
+        let is_possible = |it: &&Arc<Routine>| call.over.is_none() || it.aggregate.is_some();
+        let routines: Vec<_> = routines.into_iter().filter(is_possible).collect();
+        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
+        else {
+            return Ok(None);
+        };
+        let schema = &**self.binding.schema;
+        let is_built_in =
+            registry::named(&name.text).any(|it| self.finds_function(qualifiers, &it));
+        // Stored texts name a routine by its id.
+        if is_built_in && (self.stored || routines.iter().all(|it| Fit::of(it, call).is_none())) {
+            return Ok(None);
+        }
+        let arguments = self.expressions(&call.arguments)?;
+        let Some((fit, chosen)) = self.choose_routine(call, &routines, &arguments, place)? else {
+            return Ok(None);
+        };
+        if fit.routine.is_procedure {
+            let message = format!("{} is a procedure", signature(call, &arguments));
+            let error = self.error(SqlState::WRONG_OBJECT_TYPE, place, message);
+            return Err(error.hint("To call a procedure, use CALL."));
+        }
+        if let Some(notes) = &mut self.notes {
+            notes.routines.insert(place, fit.routine.id);
+        }
+        let type_of = |oid| chosen.type_of(&parameter(oid, schema).ok_or_else(no_type)?);
+        if let Some(aggregate) = &fit.routine.aggregate {
+            self.check_call(fit.routine)?;
+            let types = (
+                chosen.arguments.clone(),
+                type_of(aggregate.state)?,
+                type_of(fit.routine.result)?,
+            );
+            return self
+                .aggregate_call(fit.routine, types, call, place)
+                .map(Some);
+        }
+        self.only_plain(call, &name.text, place)?;
+        let arguments = self.complete(&fit, &chosen, arguments, &argument_places(call))?;
+        let result = self.result_type(fit.routine, &chosen)?;
+        self.called(fit.routine, arguments, result, place).map(Some)
+    }
+
+    /// Whether an argument is a parameter of the type `void`, which pgJDBC passes for an output.
+    fn is_placeholder(&self, argument: &Expr) -> bool {
+        let Node::Parameter(number) = argument.node else {
+            return false;
+        };
+        let ty = self.parameters.get((number as usize).wrapping_sub(1));
+        self.variables.is_none() && ty == Some(&Some(Type::Void))
+    }
+
+    /// Finds the routine that suits the arguments best. `None` if there is none, or a built-in
+    /// function suits them better.
+    pub(super) fn choose_routine(
+        &self,
+        call: &Call,
+        routines: &[&'a Arc<Routine>],
+        arguments: &[Expression],
+        place: Place,
+    ) -> Result<Option<(Fit<'a>, Chosen)>> {
+        let Some((name, qualifiers)) = call.name.split_last().filter(|_| !routines.is_empty())
+        else {
+            return Ok(None);
+        };
+        let mut fits: Vec<_> = routines.iter().filter_map(|it| Fit::of(it, call)).collect();
+        // A routine hides a variadic one that would take the same arguments.
+        let plain = fits.iter().filter(|it| !it.is_spread);
+        let plain: Vec<_> = plain.map(|it| it.parameters(self.binding.schema)).collect();
+        fits.retain(|it| !it.is_spread || !plain.contains(&it.parameters(self.binding.schema)));
+        let built_in: Vec<_> = registry::named(&name.text)
+            .filter(|it| self.finds_function(qualifiers, it))
+            .collect();
+        let types: Vec<Type> = arguments.iter().map(|it| it.ty.clone()).collect();
+        let candidates = fits
+            .iter()
+            .enumerate()
+            .filter_map(|(at, it)| Some((at, it.parameters(self.binding.schema)?)));
+        let chosen = resolve::routine(&dotted(&call.name), &built_in, candidates.collect(), &types);
+        let chosen = chosen.map_err(|error| error.with_position(self.position(place)))?;
+        Ok(chosen.map(|it| (fits.swap_remove(it.place), it)))
+    }
+
+    /// The type of a routine's result, with the names and types of its outputs if it has several.
+    pub(super) fn result_type(&self, routine: &Routine, chosen: &Chosen) -> Result<Type> {
+        let type_of =
+            |oid| chosen.type_of(&parameter(oid, self.binding.schema).ok_or_else(no_type)?);
+        if routine.outputs().count() < 2 {
+            return type_of(routine.result);
+        }
+        let outputs = routine.outputs().zip(1..);
+        let fields = outputs.map(|(it, number)| Ok((output_name(it, number), type_of(it.ty)?)));
+        fields.collect::<Result<_>>().map(Type::Row)
+    }
+
+    /// Binds `t.f` as the call `f(t)`, if a routine takes the row of this table. Definitions could
+    /// not store that form.
+    pub(super) fn computed_column(
+        &mut self,
+        path: &[Name],
+        place: Place,
+    ) -> Result<Option<Expression>> {
+        let ([row, name], None, false) = (path, &self.notes, self.as_written) else {
+            return Ok(None);
+        };
+        let (row, name) = (vec![row.clone()], vec![name.clone()]);
+        let ty = self
+            .qualified_item(&row, &row)
+            .ok()
+            .and_then(|(_, item)| item.table.as_ref()?.row_type_oid());
+        if !self
+            .routines(&name)?
+            .iter()
+            .any(|it| ty.is_some_and(|ty| it.signature().first() == Some(&ty)))
+        {
+            return Ok(None);
+        }
+        let node = Node::Star(row);
+        let call = Call::plain(name, vec![Expr { place, node }]);
+        self.function_call(&call, place).map(Some)
+    }
+
+    /// Returns an argument of the right type for each input.
+    pub(super) fn complete(
+        &mut self,
+        fit: &Fit<'_>,
+        chosen: &Chosen,
+        arguments: Vec<Expression>,
+        places: &[Place],
+    ) -> Result<Vec<Expression>> {
+        let (schema, count) = (self.binding.schema, fit.routine.passed().count());
+        let mut given: Vec<Vec<Expression>> = vec![Vec::new(); count];
+        for (at, argument) in arguments.into_iter().enumerate() {
+            given[fit.inputs[at]].push(match &chosen.arguments[at] {
+                Type::Record => argument,
+                ty => self.coerce(argument, ty, Strength::Implicit, places[at])?,
+            });
+        }
+        let mut complete = Vec::with_capacity(count);
+        for (input, mut given) in fit.routine.passed().zip(given) {
+            let ty = chosen.type_of(&parameter(input.ty, schema).ok_or_else(no_type)?)?;
+            let value = match (&input.default, given.pop()) {
+                (_, Some(last)) if fit.is_spread && complete.len() + 1 == count => {
+                    given.push(last);
+                    Expression {
+                        kind: ExpressionKind::Array(given),
+                        ty,
+                    }
+                }
+                (_, Some(only)) => only,
+                (default, None) => {
+                    let default = self.stored_expression(default.as_deref().unwrap_or("NULL"))?;
+                    self.coerce(default, &ty, Strength::Assignment, Place(0))?
+                }
+            };
+            complete.push(match schema.type_with(input.ty) {
+                Some(declared) if input.mode.is_input() => self.guarded(value, &declared)?,
+                _ => value,
+            });
+        }
+        Ok(complete)
+    }
+
+    /// Fails without the privilege EXECUTE. Calls in definitions are checked when they are made.
+    pub(super) fn check_call(&self, routine: &Routine) -> Result<()> {
+        self.checked.code.borrow_mut().insert(routine.id.0);
+        match self.stored || self.as_written || self.notes.is_some() || self.may_call(routine) {
+            true => Ok(()),
+            false => Err(denied(self.binding.schema, routine.id.0)),
+        }
+    }
+
+    pub(super) fn may_call(&self, routine: &Routine) -> bool {
+        let (actor, schema) = (&self.binding.context.actor, self.binding.schema);
+        actor.may(schema, routine.id.0, Kind::Routine, Privileges::EXECUTE)
+    }
+
+    pub(super) fn called(
+        &mut self,
+        routine: &Routine,
+        mut arguments: Vec<Expression>,
+        ty: Type,
+        place: Place,
+    ) -> Result<Expression> {
+        let reach = Reach::of(routine, self.binding.schema);
+        let clause = self
+            .scopes
+            .last()
+            .map(|it| it.clause)
+            .filter(|_| !self.stored);
+        let is_in_index = matches!(clause, Some(Clause::Index | Clause::Predicate));
+        let is_key = is_in_index && self.is_computed_key;
+        self.check_call(routine)?;
+        let is_kept = self.stored
+            || self.as_written
+            || self.notes.is_some()
+            || is_in_index
+            || clause == Some(Clause::From);
+        if reach == Reach::default()
+            && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
+            && let Some(inlined) = self.inlined(routine, &arguments, &ty)
+            && (!is_key || is_same_everywhere(&inlined))
+        {
+            return Ok(inlined);
+        }
+        if is_key && routine.is_immutable() {
+            return self.unsupported(
+                "a unique index on a function that is more than one immutable expression in SQL",
+                place,
+            );
+        }
+        let parts = [
+            "pyql_call",
+            if reach.needs_session { "_session" } else { "" },
+            if routine.returns_set { "_rows" } else { "" },
+            match reach {
+                Reach {
+                    needs_session: true,
+                    changes: true,
+                    ..
+                } => "_changing",
+                _ if reach.is_opaque && routine.is_volatile() => "_changing",
+                _ if reach.is_opaque => "_stable_changing",
+                _ if reach.is_volatile || routine.is_volatile() => "_volatile",
+                _ => "",
+            },
+        ];
+        let function = registry::named(&parts.concat())
+            .next()
+            .ok_or_else(|| Error::internal("no way to call a function"))?;
+        arguments.insert(
+            0,
+            Expression::constant(Value::Int(routine.id.0.into()), Type::Oid),
+        );
+        Ok(Expression {
+            kind: ExpressionKind::Call {
+                function,
+                arguments,
+            },
+            ty,
+        })
+    }
+}
+
+impl<'a> Fit<'a> {
+    fn of(routine: &'a Arc<Routine>, call: &Call) -> Option<Fit<'a>> {
+        let (all, count) = (routine.passed().collect::<Vec<_>>(), call.arguments.len());
+        let is_spread =
+            routine.is_variadic() && !call.variadic && call.names.is_empty() && count >= all.len();
+        let last = if is_spread { all.len() - 1 } else { usize::MAX };
+        let mut inputs: Vec<usize> = (0..count - call.names.len())
+            .map(|at| at.min(last))
+            .collect();
+        for name in &call.names {
+            inputs.push(
+                all.iter()
+                    .position(|it| it.name == name.text)
+                    .filter(|at| !inputs.contains(at))?,
+            );
+        }
+        let is_complete = all
+            .iter()
+            .enumerate()
+            .all(|(at, it)| it.default.is_some() || inputs.contains(&at));
+        (is_complete && inputs.iter().all(|at| *at < all.len())).then_some(Fit {
+            routine,
+            inputs,
+            is_spread,
+        })
+    }
+
+    /// The parameter for each argument.
+    fn parameters(&self, schema: &Schema) -> Option<Vec<Parameter>> {
+        let types: Vec<u32> = self.routine.passed().map(|it| it.ty).collect();
+        let of_input = |at: &usize| {
+            Some(match parameter(types[*at], schema)? {
+                whole if !self.is_spread || at + 1 < types.len() => whole,
+                Parameter::Of(array) => Parameter::Of(array.element().base()),
+                Parameter::CompatibleArray => Parameter::Compatible,
+                _ => Parameter::AnyElement,
+            })
+        };
+        self.inputs.iter().map(of_input).collect()
+    }
+}
+
+/// What a type in the heading of a routine accepts.
+pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
+    Some(match pyql_catalog::routine::pseudo_type_name(oid) {
+        Some("anyelement") => Parameter::AnyElement,
+        Some("anyarray") => Parameter::AnyArray,
+        Some("anynonarray") => Parameter::AnyNonArray,
+        Some("anyenum") => Parameter::AnyEnum,
+        Some("anycompatible") => Parameter::Compatible,
+        Some("anycompatiblearray") => Parameter::CompatibleArray,
+        _ if oid == TRIGGER => Parameter::Of(Type::Void),
+        _ => Parameter::Of(schema.type_with(oid)?.base()),
+    })
+}
+
+/// The name of the column for the output with this number.
+pub(super) fn output_name(output: &pyql_catalog::routine::Parameter, number: usize) -> String {
+    match output.name.is_empty() {
+        true => format!("column{number}"),
+        false => output.name.clone(),
+    }
+}
+
+/// Returns a call as error messages show it, such as `f(unknown, a => integer)`.
+pub(super) fn signature(call: &Call, arguments: &[Expression]) -> String {
+    let first_named = arguments.len() - call.names.len();
+    let types = arguments.iter().enumerate().map(|(at, argument)| {
+        let ty = names::type_name(&argument.ty);
+        match at.checked_sub(first_named) {
+            Some(named) => format!("{} => {ty}", call.names[named].text),
+            None => ty,
+        }
+    });
+    let types = types.collect::<Vec<_>>().join(", ");
+    format!("{}({types})", dotted(&call.name))
+}
+
+fn no_type() -> Error {
+    Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        "a type of the function no longer exists",
+    )
+}

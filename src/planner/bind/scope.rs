@@ -1,0 +1,298 @@
+//! Scopes: the names that are visible in a query.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{CommonTableId, OutputColumn, RelationId};
+use pyql_parser::syntax::{Name, Place, WindowSpec};
+use pyql_types::Type;
+
+/// The scope of one query.
+#[derive(Default)]
+pub(super) struct Scope {
+    pub(super) items: Vec<Item>,
+    /// All relations in FROM, to distinguish the query's columns from those of
+    /// outer queries.
+    pub(super) relations: Vec<RelationId>,
+    /// The relations for which an outer join in this query may have no row.
+    pub(super) nullable: BTreeSet<RelationId>,
+    /// The derived relations that need a marker column, which shows whether
+    /// they have a row, and their columns.
+    pub(super) marked: BTreeMap<RelationId, Vec<OutputColumn>>,
+    /// Whether marker columns can still be added to FROM.
+    pub(super) markable: bool,
+    pub(super) clause: Clause,
+    /// Whether LATERAL references to earlier items of the same FROM are allowed
+    /// here.
+    pub(super) lateral: bool,
+    /// Whether the query has an aggregate.
+    pub(super) aggregates: bool,
+    /// Whether the arguments of an aggregate are being bound.
+    pub(super) in_aggregate: bool,
+    pub(super) in_window: bool,
+    /// The arguments before WITHIN GROUP, which must be the same for all rows of a group.
+    pub(super) direct_arguments: Vec<Expression>,
+    /// Whether it is a VALUES list of one row in INSERT, which PostgreSQL treats
+    /// as a select list.
+    pub(super) single_row: bool,
+    /// The value of `xmax`, which exists only in the RETURNING of an INSERT.
+    pub(super) xmax: Option<Expression>,
+    /// The place of the first set-returning function, other than in FROM.
+    pub(super) set_call: Option<Place>,
+    /// The place and name of the first reference to each column outside
+    /// aggregates.
+    pub(super) uses: HashMap<(RelationId, usize), (Place, String)>,
+    pub(super) windows: Vec<(String, WindowSpec)>,
+    /// The table's relation, if it is the scope of a MERGE.
+    pub(super) merged: Option<RelationId>,
+}
+
+/// The clause that is being bound. It determines whether aggregates, window
+/// functions and subqueries are allowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Clause {
+    #[default]
+    Targets,
+    From,
+    On,
+    Where,
+    CopyWhere,
+    MergeWhen,
+    GroupBy,
+    Having,
+    OrderBy,
+    DistinctOn,
+    Limit,
+    Values,
+    Set,
+    Returning,
+    Check,
+    Default,
+    Index,
+    Predicate,
+    Transform,
+    Generated,
+    Window,
+    /// The arguments of a procedure.
+    Call,
+}
+
+impl Clause {
+    /// Returns the name of the clause in PostgreSQL's error if it must not
+    /// contain aggregates.
+    pub(super) fn forbids_aggregates(self) -> Option<&'static str> {
+        Some(match self {
+            Clause::Targets | Clause::Having | Clause::OrderBy | Clause::DistinctOn => return None,
+            Clause::Window => return None,
+            Clause::From => "functions in FROM",
+            Clause::On => "JOIN conditions",
+            Clause::Where => "WHERE",
+            Clause::CopyWhere => "COPY FROM WHERE conditions",
+            Clause::MergeWhen => "MERGE WHEN conditions",
+            Clause::GroupBy => "GROUP BY",
+            Clause::Limit => "LIMIT",
+            Clause::Values => "VALUES",
+            Clause::Set => "UPDATE",
+            Clause::Returning => "RETURNING",
+            Clause::Check => "check constraints",
+            Clause::Default => "DEFAULT expressions",
+            Clause::Index => "index expressions",
+            Clause::Predicate => "index predicates",
+            Clause::Transform => "transform expressions",
+            Clause::Generated => "column generation expressions",
+            Clause::Call => "CALL arguments",
+        })
+    }
+
+    /// Returns the name of the clause in PostgreSQL's error if it must not
+    /// contain window functions.
+    pub(super) fn forbids_windows(self) -> Option<&'static str> {
+        match self {
+            Clause::Having => Some("HAVING"),
+            Clause::Window => Some("window definitions"),
+            other => other.forbids_aggregates(),
+        }
+    }
+
+    /// Returns the name of the clause in PostgreSQL's error if it must not
+    /// contain subqueries, since it belongs to a definition or to CALL.
+    pub(super) fn forbids_subqueries(self) -> Option<&'static str> {
+        Some(match self {
+            Clause::Check => "check constraint",
+            Clause::Default => "DEFAULT expression",
+            Clause::Index => "index expression",
+            Clause::CopyWhere => "COPY FROM WHERE condition",
+            Clause::Predicate => "index predicate",
+            Clause::Transform => "transform expression",
+            Clause::Generated => "column generation expression",
+            Clause::Call => "CALL argument",
+            _ => return None,
+        })
+    }
+}
+
+/// A visible relation or join.
+#[derive(Clone)]
+pub(super) struct Item {
+    /// The alias or the name of the relation; empty for a join without an
+    /// alias.
+    pub(super) alias: String,
+    /// The stored relation, if it can be qualified with its schema.
+    pub(super) table: Option<Arc<Table>>,
+    /// Whether the relation has no alias.
+    pub(super) unaliased: bool,
+    pub(super) relation: Option<RelationId>,
+    pub(super) columns: Vec<ItemColumn>,
+    /// Whether its columns can be referred to as `alias.column`.
+    pub(super) named: bool,
+    /// Whether its columns can be referred to without a qualifier.
+    pub(super) bare: bool,
+    /// Whether the alias of a join hides it. Its name is still known for error
+    /// messages, but cannot be used.
+    pub(super) covered: bool,
+    /// Whether only LATERAL items can refer to it at this point.
+    pub(super) lateral_only: bool,
+    /// Whether LATERAL items are allowed to refer to it, which depends on the
+    /// kind of the join.
+    pub(super) lateral_allowed: bool,
+    /// Whether it is a function that returns single values. Its name used as an
+    /// expression is then that value, not a row of one column.
+    pub(super) scalar: bool,
+    /// The number of columns at its end that `*` omits.
+    pub(super) unlisted: usize,
+}
+
+#[derive(Clone)]
+pub(super) struct ItemColumn {
+    pub(super) name: String,
+    pub(super) expression: Expression,
+    /// The table oid and attnum, if it is a stored column.
+    pub(super) origin: Option<(u32, u16)>,
+    pub(super) domain: Option<Type>,
+    pub(super) hidden: bool,
+}
+
+/// A visible common table.
+#[derive(Clone)]
+pub(super) struct CommonEntry {
+    pub(super) name: String,
+    pub(super) id: CommonTableId,
+    pub(super) columns: Vec<OutputColumn>,
+    /// The columns of SEARCH and CYCLE, while the recursive term is bound. `*` omits them.
+    pub(super) tracked: Vec<OutputColumn>,
+    /// The number of references to it. This shows whether a query is recursive.
+    pub(super) references: usize,
+    pub(super) gives: ReferenceResult,
+}
+
+/// What a reference to a common table returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReferenceResult {
+    Rows,
+    /// An error, since it is a writing statement without RETURNING.
+    Nothing,
+    /// An error at this place: a writing statement refers to its own common
+    /// table.
+    Itself(Place),
+}
+
+impl Item {
+    /// Returns the item for a stored relation.
+    pub(super) fn table(table: &Arc<Table>, relation: RelationId, alias: Option<&str>) -> Item {
+        let user = !table.namespace.is_system();
+        let column = |(place, column): (usize, &pyql_catalog::schema::Column)| ItemColumn {
+            name: column.name.clone(),
+            expression: Expression::column(relation, place, column.ty.clone()),
+            origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
+            domain: column.domain.clone(),
+            hidden: column.hidden,
+        };
+        Item {
+            alias: alias.unwrap_or(&table.name).to_owned(),
+            table: Some(Arc::clone(table)),
+            unaliased: alias.is_none(),
+            relation: Some(relation),
+            columns: table.columns.iter().enumerate().map(column).collect(),
+            named: true,
+            bare: true,
+            covered: false,
+            lateral_only: false,
+            lateral_allowed: true,
+            scalar: false,
+            unlisted: 0,
+        }
+    }
+
+    /// Returns the item for a subquery, common table or function.
+    pub(super) fn derived(alias: &str, relation: RelationId, columns: &[OutputColumn]) -> Item {
+        let column = |(place, column): (usize, &OutputColumn)| ItemColumn {
+            name: column.name.clone(),
+            expression: Expression::column(relation, place, column.ty.clone()),
+            origin: column.origin,
+            domain: column.domain.clone(),
+            hidden: false,
+        };
+        Item {
+            alias: alias.to_owned(),
+            table: None,
+            unaliased: false,
+            relation: Some(relation),
+            columns: columns.iter().enumerate().map(column).collect(),
+            named: true,
+            bare: true,
+            covered: false,
+            lateral_only: false,
+            lateral_allowed: true,
+            scalar: false,
+            unlisted: 0,
+        }
+    }
+
+    /// The columns that `*` stands for.
+    pub(super) fn listed(&self) -> impl Iterator<Item = &ItemColumn> {
+        self.visible().take(self.columns.len() - self.unlisted)
+    }
+
+    pub(super) fn visible(&self) -> impl Iterator<Item = &ItemColumn> {
+        self.columns.iter().filter(|column| !column.hidden)
+    }
+}
+
+pub(super) fn duplicate_alias(alias: &str) -> Error {
+    Error::new(
+        SqlState::DUPLICATE_ALIAS,
+        format!("table name \"{alias}\" specified more than once"),
+    )
+}
+
+/// Whether two items have the same name. Tables of the same name in different
+/// schemas are allowed.
+pub(super) fn clashes(one: &Item, other: &Item) -> bool {
+    let apart = match (&one.table, &other.table) {
+        (Some(a), Some(b)) => {
+            one.unaliased && other.unaliased && (a.namespace, a.id) != (b.namespace, b.id)
+        }
+        _ => false,
+    };
+    let covered = one.covered || other.covered;
+    one.named && other.named && one.alias == other.alias && !apart && !covered
+}
+
+/// Returns the column names of NATURAL, which are those that both sides have.
+pub(super) fn natural_names(left: &[Item], right: &[Item], place: Place) -> Vec<Name> {
+    let has = |items: &[Item], name: &str| {
+        let mut bare = items.iter().filter(|item| item.bare);
+        bare.any(|item| item.visible().any(|column| column.name == name))
+    };
+    let columns = left.iter().filter(|item| item.bare).flat_map(Item::visible);
+    let common = columns.filter(|column| has(right, &column.name));
+    common
+        .map(|column| Name {
+            text: column.name.clone(),
+            place,
+        })
+        .collect()
+}

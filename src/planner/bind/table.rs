@@ -1,0 +1,651 @@
+//! CREATE TABLE and CREATE TABLE AS.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{
+    Check, Column, CommentTarget, Identity, IndexKey, PrimaryKey, Sequence, Table,
+};
+use pyql_expression::coerce;
+use pyql_expression::coerce::Strength;
+use pyql_expression::query::Query;
+use pyql_parser::syntax::{
+    ColumnConstraintKind, ColumnDefinition, CreateTable, CreateTableAs, Expr, KeyOptions,
+    LikeOption, Name, Path, Place, SequenceOption, TableConstraint, TableConstraintKind,
+    TableElement,
+};
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::define::Definer;
+use super::scope::Clause;
+use super::sequence::{HIDDEN_KEY, new_sequence, next_value_text};
+
+/// The maximum number of columns of a table, as in PostgreSQL.
+pub(super) const MAX_COLUMNS: usize = 1600;
+
+/// A table to be created, while its definition is converted.
+pub(super) struct Draft {
+    pub(super) table: Arc<Table>,
+    pub(super) sequences: Vec<Sequence>,
+    /// The columns with a default, which is bound when all sequences are known.
+    pub(super) defaults: Vec<(ColumnId, Expr)>,
+    /// Constraints that are added when all columns are known.
+    pub(super) constraints: Vec<TableConstraint>,
+    /// Indexes copied by LIKE … INCLUDING INDEXES.
+    pub(super) copied: Vec<pyql_catalog::schema::Index>,
+    /// The primary key whose comment LIKE copies.
+    pub(super) commented_key: Option<ObjectId>,
+    /// Whether it is a new table with PARTITION BY.
+    pub(super) is_partitioned: bool,
+}
+
+impl Draft {
+    /// Returns the table for modification. It is not copied unless a bound
+    /// expression still refers to it.
+    pub(super) fn edit(&mut self) -> &mut Table {
+        Arc::make_mut(&mut self.table)
+    }
+}
+
+impl Definer<'_> {
+    pub(super) fn create_table(&mut self, create: &CreateTable) -> Result<&'static str> {
+        const TAG: &str = "CREATE TABLE";
+        let name = self.new_name(&create.path)?;
+        if self.is_taken(&name.text) {
+            return self.already_there(name, create.if_not_exists, TAG);
+        }
+        let mut draft = self.draft(&name.text);
+        draft.is_partitioned = create.partition_by.is_some();
+        self.set_table_options(draft.table.id, &create.options)?;
+        if let Some((parent, _)) = &create.partition_of {
+            self.draft_partition(&mut draft, parent)?;
+        }
+        expect_distinct_columns(&create.elements)?;
+        for element in &create.elements {
+            match element {
+                TableElement::Column(definition) if create.partition_of.is_some() => {
+                    self.draft_partition_column(&mut draft, definition)?
+                }
+                TableElement::Column(definition) => self.draft_column(&mut draft, definition)?,
+                TableElement::Constraint(constraint) => {
+                    draft.constraints.push(constraint.clone());
+                }
+                TableElement::Like(path, options) => self.like(&mut draft, path, options)?,
+            }
+        }
+        self.draft_defaults(&mut draft)?;
+        let id = draft.table.id;
+        self.finish_table(draft)?;
+        self.partition_new_table(id, create)?;
+        Ok(TAG)
+    }
+
+    fn draft(&mut self, name: &str) -> Draft {
+        self.names().take_relation(name);
+        Draft {
+            table: Arc::new(Table {
+                id: TableId(self.object().0),
+                namespace: self.namespace,
+                name: name.to_owned(),
+                columns: Vec::new(),
+                next_column: 1,
+                key: PrimaryKey::None,
+                indexes: Vec::new(),
+                foreign_keys: Vec::new(),
+                checks: Vec::new(),
+            }),
+            sequences: Vec::new(),
+            defaults: Vec::new(),
+            constraints: Vec::new(),
+            copied: Vec::new(),
+            commented_key: None,
+            is_partitioned: false,
+        }
+    }
+
+    /// Adds a column to the draft, and its constraints to those of the table.
+    pub(super) fn draft_column(
+        &mut self,
+        draft: &mut Draft,
+        definition: &ColumnDefinition,
+    ) -> Result<()> {
+        let name = &definition.name;
+        self.check_column_name(name)?;
+        if draft.table.column_named(&name.text).is_some() {
+            return Err(Error::new(
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{}\" specified more than once", name.text),
+            ));
+        }
+        let serial = serial_type(&definition.ty.path);
+        let ty = match &serial {
+            Some(_) if definition.ty.dimensions > 0 => {
+                return Err(Error::unsupported("an array of serial"));
+            }
+            Some(ty) => ty.clone(),
+            None => self.declared_type(&definition.ty)?,
+        };
+        if draft.table.columns.len() >= MAX_COLUMNS || draft.table.next_column == u16::MAX {
+            return Err(Error::new(
+                SqlState::TOO_MANY_COLUMNS,
+                format!("tables can have at most {MAX_COLUMNS} columns"),
+            ));
+        }
+        let mut column = Column {
+            not_null: serial.is_some(),
+            domain: ty.as_domain(),
+            ..Column::new(
+                ColumnId(draft.table.next_column),
+                name.text.clone(),
+                ty.base(),
+            )
+        };
+        draft.edit().next_column += 1;
+        if serial.is_some() {
+            let sequence = self.own_sequence(draft, &column, &[])?;
+            column.default = Some(next_value_text(&sequence));
+            draft.sequences.push(sequence);
+        }
+        if let Some(expr) = self.generation(definition, &draft.table, &column)? {
+            // The text follows when all columns are known.
+            column.generated = Some(String::new());
+            draft.defaults.push((column.id, expr.clone()));
+        }
+        self.column_constraints(draft, &mut column, definition)?;
+        self.set_column_properties(
+            CommentTarget::Column(draft.table.id, column.id),
+            &column.ty,
+            definition,
+        )?;
+        draft.edit().columns.push(column);
+        Ok(())
+    }
+
+    /// Converts the defaults of the draft's columns. They can refer to the
+    /// sequences of its serial and identity columns.
+    pub(super) fn draft_defaults(&mut self, draft: &mut Draft) -> Result<()> {
+        let defaults = std::mem::take(&mut draft.defaults);
+        if defaults.is_empty() {
+            return Ok(());
+        }
+        let before = Arc::clone(&self.schema);
+        for sequence in &draft.sequences {
+            let sequences = &mut Arc::make_mut(&mut self.schema).sequences;
+            sequences.insert(sequence.id, Arc::new(sequence.clone()));
+        }
+        let bound = defaults.iter().try_for_each(|(id, expr)| {
+            let at = draft
+                .table
+                .position(*id)
+                .ok_or_else(|| Error::internal("a column was not drafted"))?;
+            let mut column = draft.table.columns[at].clone();
+            match column.generated {
+                Some(_) => {
+                    column.generated = Some(self.generation_text(expr, &draft.table, &column)?)
+                }
+                None => column.default = self.default_text(expr, &column)?,
+            }
+            draft.edit().columns[at] = column;
+            Ok(())
+        });
+        self.schema = before;
+        bound
+    }
+
+    pub(super) fn column_constraints(
+        &mut self,
+        draft: &mut Draft,
+        column: &mut Column,
+        definition: &ColumnDefinition,
+    ) -> Result<()> {
+        let (mut null, mut not_null) = (false, column.not_null);
+        let mut has_default = column.default.is_some();
+        let clash = |what: &str, place: Place, definer: &Self, table: &str| {
+            let name = &definition.name.text;
+            let message = format!("{what} for column \"{name}\" of table \"{table}\"");
+            definer.error(SqlState::SYNTAX_ERROR, place, message)
+        };
+        for constraint in &definition.constraints {
+            let own = vec![definition.name.clone()];
+            null |= constraint.kind == ColumnConstraintKind::Null;
+            not_null |= constraint.kind == ColumnConstraintKind::NotNull;
+            let kind = match &constraint.kind {
+                ColumnConstraintKind::NotNull | ColumnConstraintKind::Null => None,
+                ColumnConstraintKind::Generated(_) => None,
+                ColumnConstraintKind::Default(expr) => {
+                    if has_default || column.identity.is_some() {
+                        let what = "multiple default values specified";
+                        return Err(clash(what, constraint.place, self, &draft.table.name));
+                    }
+                    has_default = true;
+                    draft.defaults.push((column.id, expr.clone()));
+                    None
+                }
+                ColumnConstraintKind::Identity { always, options } => {
+                    if has_default || column.identity.is_some() {
+                        let what = "both default and identity specified";
+                        return Err(clash(what, constraint.place, self, &draft.table.name));
+                    }
+                    self.draft_identity(draft, column, *always, options)?;
+                    not_null = true;
+                    None
+                }
+                ColumnConstraintKind::Check(expr) => Some(TableConstraintKind::Check(expr.clone())),
+                ColumnConstraintKind::Unique(options) => Some(TableConstraintKind::Unique {
+                    columns: own,
+                    options: options.clone(),
+                }),
+                ColumnConstraintKind::PrimaryKey(options) => {
+                    Some(TableConstraintKind::PrimaryKey {
+                        columns: own,
+                        options: options.clone(),
+                    })
+                }
+                ColumnConstraintKind::References(reference) => {
+                    Some(TableConstraintKind::ForeignKey {
+                        columns: own,
+                        reference: reference.clone(),
+                    })
+                }
+                ColumnConstraintKind::Collate(_) | ColumnConstraintKind::Storage(_) => None,
+            };
+            if null && not_null {
+                let what = "conflicting NULL/NOT NULL declarations";
+                return Err(clash(what, constraint.place, self, &draft.table.name));
+            }
+            if let Some(kind) = kind {
+                draft.constraints.push(TableConstraint {
+                    name: constraint.name.clone(),
+                    place: constraint.place,
+                    kind,
+                    not_valid: false,
+                    no_inherit: constraint.no_inherit,
+                });
+            }
+        }
+        column.not_null = not_null;
+        Ok(())
+    }
+
+    fn draft_identity(
+        &mut self,
+        draft: &mut Draft,
+        column: &mut Column,
+        always: bool,
+        options: &[SequenceOption],
+    ) -> Result<()> {
+        if !column.ty.is_integer() {
+            return Err(Error::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                "identity column type must be smallint, integer, or bigint",
+            ));
+        }
+        let sequence = self.own_sequence(draft, column, options)?;
+        column.identity = Some(Identity {
+            always,
+            sequence: sequence.id,
+        });
+        draft.sequences.push(sequence);
+        Ok(())
+    }
+
+    /// Returns the sequence of a serial or identity column.
+    fn own_sequence(
+        &mut self,
+        draft: &Draft,
+        column: &Column,
+        options: &[SequenceOption],
+    ) -> Result<Sequence> {
+        let id = self.object();
+        let name = self.identity_name(options, &draft.table.name, &column.name)?;
+        let mut sequence = new_sequence(id, self.namespace, &name, column.ty.clone());
+        sequence.owner = Some((draft.table.id, column.id));
+        self.relation_properties(id.0).is_unlogged =
+            self.relation_properties(draft.table.id.0).is_unlogged;
+        self.set_options(&mut sequence, options, true)?;
+        Ok(sequence)
+    }
+
+    /// Returns the canonical text of a default, or `None` if it is NULL.
+    pub(super) fn default_text(&self, expr: &Expr, column: &Column) -> Result<Option<String>> {
+        let value = self.binder(None, Clause::Default, |binder| {
+            let value = binder.expression(expr).map_err(|error| {
+                match error.state() {
+                    // No columns are visible here. PostgreSQL has its own error
+                    // message for this.
+                    SqlState::UNDEFINED_COLUMN => Error::new(
+                        SqlState::FEATURE_NOT_SUPPORTED,
+                        "cannot use column reference in DEFAULT expression",
+                    )
+                    .with_position(error.report().position),
+                    _ => error,
+                }
+            })?;
+            if !coerce::can_coerce(&value.ty, &column.ty, Strength::Assignment) {
+                return Err(Error::new(
+                    SqlState::DATATYPE_MISMATCH,
+                    format!(
+                        "column \"{}\" is of type {} but default expression is of type {}",
+                        column.name,
+                        column.ty.without_modifier(),
+                        value.ty.without_modifier()
+                    ),
+                )
+                .hint("You will need to rewrite or cast the expression."));
+            }
+            // The length is checked when the default is used, as in PostgreSQL.
+            let base = column.ty.without_modifier();
+            binder.coerce(value, &base, Strength::Assignment, expr.place)
+        })?;
+
+        // NULL overrides the default of a domain.
+        if value.is_null_constant() && column.ty.modifier() == -1 && !column.declared().is_domain()
+        {
+            return Ok(None);
+        }
+        Ok(Some(self.text_of(expr, &value, None)))
+    }
+
+    /// Handles LIKE: copies the columns of another table, and the parts that
+    /// INCLUDING specifies.
+    pub(super) fn like(
+        &mut self,
+        draft: &mut Draft,
+        path: &Path,
+        options: &[LikeOption],
+    ) -> Result<()> {
+        let Some(source) = self.heading(path)? else {
+            let place = path.first().map_or(Place(0), |name| name.place);
+            let position = pyql_parser::parse::position(self.text, place);
+            return Err(self.unknown_relation(path).with_position(Some(position)));
+        };
+        let mut renumbered: Vec<(ColumnId, ColumnId)> = Vec::new();
+        for (_, original) in source.visible() {
+            if draft.table.column_named(&original.name).is_some() {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column \"{}\" specified more than once", original.name),
+                ));
+            }
+            let mut column = Column {
+                id: ColumnId(draft.table.next_column),
+                default: None,
+                identity: None,
+                generated: original
+                    .generated
+                    .clone()
+                    .filter(|_| options.contains(&LikeOption::Generated)),
+                ..original.clone()
+            };
+            draft.edit().next_column += 1;
+            renumbered.push((original.id, column.id));
+            let from = CommentTarget::Column(source.id, original.id);
+            self.copy_remarks(
+                from,
+                CommentTarget::Column(draft.table.id, column.id),
+                options,
+            );
+            if options.contains(&LikeOption::Defaults) {
+                column.default.clone_from(&original.default);
+            }
+            if let Some(identity) = &original.identity
+                && options.contains(&LikeOption::Identity)
+            {
+                let mut sequence = self.own_sequence(draft, &column, &[])?;
+                if let Some(model) = self.schema.sequences.get(&identity.sequence) {
+                    sequence = Sequence {
+                        id: sequence.id,
+                        name: sequence.name,
+                        namespace: sequence.namespace,
+                        owner: sequence.owner,
+                        ..model.as_ref().clone()
+                    };
+                }
+                column.identity = Some(Identity {
+                    always: identity.always,
+                    sequence: sequence.id,
+                });
+                draft.sequences.push(sequence);
+            }
+            draft.edit().columns.push(column);
+        }
+        if options.contains(&LikeOption::Constraints) {
+            self.like_checks(draft, &source, options);
+        }
+        if options.contains(&LikeOption::Indexes) {
+            self.like_indexes(draft, &source, &renumbered, options);
+        }
+        Ok(())
+    }
+
+    fn like_checks(&mut self, draft: &mut Draft, source: &Table, options: &[LikeOption]) {
+        for check in &source.checks {
+            let id = self.object();
+            self.names().take_constraint(&check.name);
+            let [from, to] = [check.id, id].map(CommentTarget::Constraint);
+            self.copy_remarks(from, to, options);
+            // The new table has no rows that could violate it.
+            draft.edit().checks.push(Check {
+                id,
+                not_valid: false,
+                ..check.clone()
+            });
+        }
+    }
+
+    fn like_indexes(
+        &mut self,
+        draft: &mut Draft,
+        source: &Table,
+        renumbered: &[(ColumnId, ColumnId)],
+        options: &[LikeOption],
+    ) {
+        if let PrimaryKey::Declared {
+            id,
+            columns,
+            include,
+            ..
+        } = &source.key
+        {
+            draft.commented_key = options.contains(&LikeOption::Comments).then_some(*id);
+            let names = |ids: &[ColumnId]| {
+                let columns = ids.iter().filter_map(|id| source.column(*id));
+                let names = columns.map(|column| Name {
+                    text: column.name.clone(),
+                    place: Place(0),
+                });
+                names.collect()
+            };
+            draft.constraints.push(TableConstraint {
+                name: None,
+                place: Place(0),
+                kind: TableConstraintKind::PrimaryKey {
+                    columns: names(columns),
+                    options: KeyOptions {
+                        include: names(include),
+                        parameters: self.schema.relation_properties(id.0).parameters,
+                        ..KeyOptions::default()
+                    },
+                },
+                not_valid: false,
+                no_inherit: false,
+            });
+        }
+        for index in &source.indexes {
+            let mut copy = index.clone();
+            copy.id = self.object();
+            let keys = copy.columns.iter_mut();
+            let keys = keys.filter_map(|column| match &mut column.key {
+                IndexKey::Column(id) => Some(id),
+                IndexKey::Expression(..) => None,
+            });
+            for id in keys.chain(&mut copy.options.include) {
+                if let Some((_, new)) = renumbered.iter().find(|(old, _)| old == id) {
+                    *id = *new;
+                }
+            }
+            let [from, to] = [index.id, copy.id].map(CommentTarget::Relation);
+            self.copy_remarks(from, to, options);
+            draft.copied.push(copy);
+        }
+    }
+
+    /// Adds the constraints, a hidden key if the table has no primary key, and
+    /// the schema changes.
+    fn finish_table(&mut self, mut draft: Draft) -> Result<()> {
+        for constraint in in_order(std::mem::take(&mut draft.constraints)) {
+            self.draft_constraint(&mut draft, &constraint)?;
+        }
+        if let (Some(model), PrimaryKey::Declared { id, .. }) =
+            (draft.commented_key, &draft.table.key)
+        {
+            self.copy_comment(CommentTarget::Relation(model), CommentTarget::Relation(*id));
+        }
+        for mut index in std::mem::take(&mut draft.copied) {
+            let names = super::index::key_names(&draft.table, &index, &self.schema);
+            let (names, label) = match (index.options.primary, index.constraint) {
+                (true, _) => (String::new(), "pkey"),
+                _ if index.is_exclusion() => (names, "excl"),
+                (_, true) => (names, "key"),
+                _ => (names, "idx"),
+            };
+            index.name = self.names().new_relation(&draft.table.name, &names, label);
+            draft.edit().indexes.push(index);
+        }
+        if draft.table.key == PrimaryKey::None {
+            let id = ColumnId(draft.table.next_column);
+            draft.edit().next_column += 1;
+            let (column, sequence) = self.hidden_key(draft.table.id, &draft.table.name, id);
+            draft.edit().key = PrimaryKey::Hidden {
+                column: id,
+                sequence: sequence.id,
+            };
+            draft.edit().columns.push(column);
+            draft.sequences.push(sequence);
+        }
+        if let Some(column) = draft
+            .table
+            .columns
+            .iter()
+            .find(|it| !self.can_store(&it.ty))
+        {
+            return Err(Error::unsupported(format!(
+                "a column of type {}",
+                column.ty
+            )));
+        }
+        for sequence in draft.sequences {
+            self.change(SchemaChange::CreateSequence(sequence))?;
+        }
+        let table = Arc::unwrap_or_clone(draft.table);
+        self.change(SchemaChange::CreateTable(table))
+    }
+
+    pub(super) fn create_table_as(
+        &mut self,
+        create: &CreateTableAs,
+        query: Query,
+    ) -> Result<&'static str> {
+        const TAG: &str = "CREATE TABLE AS";
+        let name = self.new_name(&create.path)?;
+        if self.is_taken(&name.text) {
+            return self.already_there(name, create.if_not_exists, TAG);
+        }
+        if create.columns.len() > query.columns.len() {
+            return Err(Error::new(
+                SqlState::SYNTAX_ERROR,
+                "too many column names were specified",
+            ));
+        }
+        let mut draft = self.draft(&name.text);
+        self.set_table_options(draft.table.id, &create.options)?;
+        for (at, output) in query.columns.iter().enumerate() {
+            let given = create.columns.get(at).map(|name| name.text.clone());
+            let column = given.unwrap_or_else(|| output.name.clone());
+            if draft.table.column_named(&column).is_some() || column == HIDDEN_KEY {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column \"{column}\" specified more than once"),
+                ));
+            }
+            self.not_system_column(&column)?;
+            let table = draft.edit();
+            table.columns.push(Column {
+                domain: output.domain.clone(),
+                ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
+            });
+            self.inherit_properties(
+                CommentTarget::Column(table.id, ColumnId(table.next_column)),
+                output.origin,
+            );
+            table.next_column += 1;
+        }
+        self.finish_table(draft)?;
+        if !create.with_data {
+            return Ok(TAG);
+        }
+        self.fill = Some(Box::new(query));
+        Ok("SELECT")
+    }
+}
+
+/// Fails if a column is listed twice, which for a partition is no second column.
+fn expect_distinct_columns(elements: &[TableElement]) -> Result<()> {
+    let mut names = HashSet::new();
+    for element in elements {
+        if let TableElement::Column(column) = element
+            && !names.insert(&column.name.text)
+        {
+            let message = format!("column \"{}\" specified more than once", column.name.text);
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the integer type of `serial` and similar types.
+fn serial_type(path: &[String]) -> Option<Type> {
+    let [name] = path else {
+        return None;
+    };
+    match name.as_str() {
+        "serial" | "serial4" => Some(Type::Int4),
+        "bigserial" | "serial8" => Some(Type::Int8),
+        "smallserial" | "serial2" => Some(Type::Int2),
+        _ => None,
+    }
+}
+
+/// Returns the constraints of a new table or column as PostgreSQL creates them: foreign keys
+/// come last, and a unique constraint that repeats a key only gives it its name.
+pub(super) fn in_order(mut written: Vec<TableConstraint>) -> Vec<TableConstraint> {
+    use TableConstraintKind::{Check, ForeignKey, PrimaryKey, Unique};
+    written.sort_by_key(|it| match it.kind {
+        Check(_) => 0,
+        PrimaryKey { .. } => 1,
+        ForeignKey { .. } => 3,
+        _ => 2,
+    });
+    let (mut kept, mut places) = (Vec::<TableConstraint>::new(), HashMap::new());
+    for constraint in written {
+        if let PrimaryKey { columns, options } | Unique { columns, options } = &constraint.kind {
+            let names = [columns, &options.include]
+                .map(|all| all.iter().map(|it| it.text.clone()).collect::<Vec<_>>());
+            let flags = [
+                options.nulls_not_distinct,
+                options.deferrable,
+                options.initially_deferred,
+            ];
+            let place = *places.entry((names, flags)).or_insert(kept.len());
+            if let (Some(first), Unique { .. }) = (kept.get_mut(place), &constraint.kind) {
+                first.name = first.name.take().or(constraint.name);
+                continue;
+            }
+        }
+        kept.push(constraint);
+    }
+    kept
+}

@@ -1,0 +1,178 @@
+//! Temporary objects in DDL statements. Stored objects must not depend on them, since no
+//! other session and no replica knows them.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::rights::RightsChange;
+use pyql_catalog::routine::called_in;
+use pyql_catalog::schema::{IndexKey, Namespace, Schema, Table};
+use pyql_catalog::temporary::{OnCommit, names_temporary};
+use pyql_types::Type;
+use pyql_types::id::{ObjectId, TEMPORARY_IDS, TableId};
+
+use super::define::Definer;
+
+/// No statement creates more objects than this, so it cannot run out of ids halfway.
+const IDS_RESERVED: u32 = 1 << 26;
+
+impl Definer<'_> {
+    /// Returns the temporary namespace, which exists from its first object on.
+    pub(super) fn temporary_namespace(&mut self) -> Namespace {
+        Arc::make_mut(&mut self.schema)
+            .created_namespaces
+            .insert(Namespace::Temporary);
+        Namespace::Temporary
+    }
+
+    /// Skips the ids up to one that a new object uses.
+    pub(super) fn reserve_up_to(&mut self, id: ObjectId) {
+        match id.is_temporary() {
+            true => self.next_temporary = id.0 + 1,
+            false => self.next_object = id.0 + 1,
+        }
+    }
+
+    pub(super) fn temporary_object(&mut self) -> ObjectId {
+        let id = self
+            .next_temporary
+            .max(self.schema.next_temporary)
+            .max(TEMPORARY_IDS.start);
+        self.next_temporary = id + 1;
+        ObjectId(id)
+    }
+
+    pub(super) fn set_on_commit(&mut self, table: TableId, action: Option<OnCommit>) -> Result<()> {
+        if action.is_some() && !table.is_temporary() {
+            return Err(invalid("ON COMMIT can only be used on temporary tables"));
+        }
+        self.on_commit = action.map(|action| (table, action));
+        Ok(())
+    }
+
+    /// Fails if a change of the working copy has mixed temporary and stored objects.
+    pub(super) fn check_persistence(&self, change: &SchemaChange) -> Result<()> {
+        if !self.schema.has_temporary_namespace() {
+            return Ok(());
+        }
+        if self.next_temporary > TEMPORARY_IDS.end - IDS_RESERVED {
+            let message = "the session has created too many temporary objects";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let is_temporary = change.is_temporary();
+        if let SchemaChange::CreateTable(table) = change {
+            self.schema.expect_current_types(table)?;
+        }
+        if !is_temporary && depends_on_temporary(change, &self.schema) {
+            return Err(Error::unsupported(
+                "a permanent object that depends on a temporary one",
+            ));
+        }
+        let Some(table) = change.table().and_then(|id| self.schema.table(id)) else {
+            return Ok(());
+        };
+        if table
+            .foreign_keys
+            .iter()
+            .any(|key| key.parent.is_temporary() != is_temporary)
+        {
+            let kind = if is_temporary {
+                "temporary"
+            } else {
+                "permanent"
+            };
+            return Err(invalid(&format!(
+                "constraints on {kind} tables may reference only {kind} tables"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Whether the object that a change has left in the schema uses a temporary one.
+fn depends_on_temporary(change: &SchemaChange, schema: &Schema) -> bool {
+    let table = match change {
+        SchemaChange::SetType { using, .. } if names_temporary(using) => return true,
+        SchemaChange::PutTypes(types) => {
+            return types.iter().any(|user| {
+                let mut texts = user
+                    .checks
+                    .iter()
+                    .map(|it| &it.expression)
+                    .chain(&user.default);
+                is_temporary_type(&user.ty()) || texts.any(|it| names_temporary(it))
+            });
+        }
+        SchemaChange::PutView(view)
+            if view
+                .uses
+                .keys()
+                .chain(&view.types)
+                .any(|it| TEMPORARY_IDS.contains(it)) =>
+        {
+            return true;
+        }
+        SchemaChange::PutView(view) if called_in(&view.query).any(|it| it.is_temporary()) => {
+            return true;
+        }
+        SchemaChange::PutView(view) => view.heading(),
+        SchemaChange::PutRoutine(routine) => {
+            let is_temporary = |oid| {
+                schema
+                    .type_with(oid)
+                    .is_some_and(|it| is_temporary_type(&it))
+                    || schema
+                        .table_of_type(oid)
+                        .is_some_and(|it| it.id.is_temporary())
+            };
+            return routine.types().any(is_temporary)
+                || routine.callees().any(|it| it.is_temporary())
+                || routine
+                    .parameters
+                    .iter()
+                    .flat_map(|it| &it.default)
+                    .any(|it| names_temporary(it));
+        }
+        SchemaChange::Rights(RightsChange::Put(_, rights)) => {
+            let mut conditions = rights.policies.iter().flat_map(|it| it.conditions());
+            return conditions.any(|it| names_temporary(&it.query));
+        }
+        SchemaChange::PutTriggers { triggers, .. } => {
+            return triggers.iter().any(|it| {
+                it.routine.is_temporary() || it.condition.as_deref().is_some_and(names_temporary)
+            });
+        }
+        other => other.table().and_then(|id| schema.table(id)),
+    };
+    table.is_some_and(|table| {
+        table
+            .columns
+            .iter()
+            .any(|it| is_temporary_type(&it.ty) || is_temporary_type(it.declared()))
+            || expressions(table).any(|it| names_temporary(it))
+    })
+}
+
+fn is_temporary_type(ty: &Type) -> bool {
+    TEMPORARY_IDS.contains(&ty.oid()) || ty.parts().into_iter().any(is_temporary_type)
+}
+
+fn expressions(table: &Table) -> impl Iterator<Item = &String> {
+    let defaults = table
+        .columns
+        .iter()
+        .flat_map(|it| it.default.iter().chain(&it.generated));
+    let checks = table.checks.iter().map(|it| &it.expression);
+    let predicates = table.indexes.iter().flat_map(|it| &it.predicate);
+    let keys = table.indexes.iter().flat_map(|it| &it.columns);
+    let keys = keys.filter_map(|it| match &it.key {
+        IndexKey::Expression(text, _) => Some(text),
+        IndexKey::Column(_) => None,
+    });
+    defaults.chain(checks).chain(predicates).chain(keys)
+}
+
+fn invalid(message: &str) -> Error {
+    Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
+}

@@ -1,0 +1,77 @@
+//! The condition of a trigger, over the rows `old` and `new`.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::evaluate::is_evaluable;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::RelationId;
+use pyql_expression::{deparse, visit};
+use pyql_parser::parse;
+use pyql_parser::syntax::Expr;
+
+use super::scope::{Clause, Item, Scope};
+use super::{Binder, Binding};
+
+pub const OLD: RelationId = RelationId(0);
+pub const NEW: RelationId = RelationId(1);
+
+const ROWS: [(RelationId, &str); 2] = [(OLD, "old"), (NEW, "new")];
+
+/// Binds the stored text of a condition.
+pub fn trigger_condition(
+    text: &str,
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<Expression> {
+    let mut binder = Binder::new(binding, text, &[]);
+    binder.stored = true;
+    binder.over_old_and_new(&parse::parse_expression(text)?, table)
+}
+
+impl Binder<'_> {
+    pub(super) fn over_old_and_new(
+        &mut self,
+        condition: &Expr,
+        table: &Arc<Table>,
+    ) -> Result<Expression> {
+        self.next_relation = 2;
+        self.scopes = vec![Scope {
+            items: ROWS
+                .iter()
+                .map(|(id, name)| Item::table(table, *id, Some(name)))
+                .collect(),
+            relations: vec![OLD, NEW],
+            clause: Clause::Where,
+            ..Scope::default()
+        }];
+        let bound = self.condition(condition, "WHEN")?;
+        match is_evaluable(&bound) {
+            true => Ok(bound),
+            false => Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot use subquery in trigger WHEN condition",
+            )),
+        }
+    }
+}
+
+/// The text to be stored. `None` if the condition has a whole row, whose columns may change.
+pub(super) fn canonical(condition: &Expression, table: &Table, schema: &Schema) -> Option<String> {
+    let has_row = visit::any(condition, &mut |it| {
+        matches!(it.kind, ExpressionKind::Record(_))
+    });
+    (!has_row).then(|| deparse::over_rows(condition, schema, table, &ROWS))
+}
+
+/// Whether a condition names a column, other than as part of a whole row.
+pub(super) fn names_column(part: &Expression, place: usize) -> bool {
+    match &part.kind {
+        ExpressionKind::Column { column, .. } => *column == place,
+        ExpressionKind::Record(_) => false,
+        _ => pyql_expression::evaluate::walk::children(part)
+            .into_iter()
+            .any(|it| names_column(it, place)),
+    }
+}

@@ -1,0 +1,271 @@
+//! Domains and composite types in expressions.
+//!
+//! An expression never has a domain as its type, but its base. The constraints are checked at
+//! an explicit cast, and with those of the table when a row is written.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Result, SqlState};
+use pyql_catalog::schema::Table;
+use pyql_expression::coerce::{Strength, can_coerce};
+use pyql_expression::evaluate::walk;
+use pyql_expression::expression::{Expression, ExpressionKind, Guard, GuardPart};
+use pyql_parser::syntax::{Expr, Name, Node, Place};
+use pyql_types::Type;
+
+use super::{Binder, Binding};
+
+impl Binding<'_> {
+    /// Binds the constraints of the domains in a type.
+    pub(super) fn guard(&self, declared: &Type) -> Result<Guard> {
+        let mut parts = Vec::new();
+        for (place, part) in declared.parts().into_iter().enumerate() {
+            let inner = self.guard(part)?;
+            match declared {
+                _ if declared.is_domain() || inner.parts.is_empty() => parts.extend(inner.parts),
+                Type::Array(_) => parts.push(GuardPart::Elements(inner)),
+                _ => parts.push(GuardPart::Field(place, inner)),
+            }
+        }
+        if let Some(domain) = self.schema.user_type(declared) {
+            parts.extend(domain.not_null.then_some(GuardPart::NotNull));
+            let mut checks: Vec<_> = domain.checks.iter().collect();
+            checks.sort_by_key(|it| &it.name);
+            for check in checks {
+                let (condition, _) =
+                    super::table_expression(&check.expression, &domain.value_table(), self)?;
+                parts.push(GuardPart::Check(check.name.clone(), condition));
+            }
+        }
+        Ok(Guard {
+            declared: declared.clone(),
+            parts,
+            existing: None,
+        })
+    }
+
+    /// Binds the constraints of domains for the columns of a table that have some.
+    pub fn guards(&self, table: &Table) -> Result<Vec<(usize, Guard)>> {
+        let mut guards = Vec::new();
+        for (place, column) in table.visible() {
+            let guard = self.guard(column.declared())?;
+            guards.extend((!guard.parts.is_empty()).then_some((place, guard)));
+        }
+        Ok(guards)
+    }
+
+    /// Converts a constant from an earlier plan to its type as it is defined now.
+    pub(super) fn current_constant(&self, constant: &Expression) -> Result<Expression> {
+        let ExpressionKind::Constant(value) = &constant.kind else {
+            return Ok(constant.clone());
+        };
+        let ty = self.current_type(&constant.ty);
+        let value = pyql_types::cast::cast(value, &constant.ty, &ty, false, self.context.io())?;
+        Ok(Expression::constant(value, ty))
+    }
+
+    /// Returns a type from an earlier plan as it is defined now.
+    pub(super) fn current_type(&self, ty: &Type) -> Type {
+        let current = ty
+            .element()
+            .shape()
+            .and_then(|_| self.schema.type_with(ty.oid()));
+        match current {
+            Some(current) if *ty == ty.base() => current.base(),
+            current => current.unwrap_or_else(|| ty.clone()),
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// Finds the type, or array of one, that the data cluster defines under a name.
+    pub(super) fn defined_type(&self, path: &[String], place: Place) -> Result<Option<Type>> {
+        let schema = self.binding.schema;
+        let Some((name, qualifiers)) = path.split_last().filter(|_| !schema.types.is_empty())
+        else {
+            return Ok(None);
+        };
+        if self.stored && qualifiers.is_empty() {
+            return Ok(schema.stored_type(path));
+        }
+        let qualifiers: Vec<Name> = qualifiers
+            .iter()
+            .map(|text| Name {
+                text: text.clone(),
+                place,
+            })
+            .collect();
+        Ok(schema.find_type(&self.searched(&qualifiers)?, name))
+    }
+
+    /// Adds the constraints of domains to the result of a cast.
+    pub(super) fn guarded(&self, value: Expression, declared: &Type) -> Result<Expression> {
+        // The check of a domain may name a composite type that contains this domain.
+        let mut tables = self
+            .scopes
+            .iter()
+            .flat_map(|it| &it.items)
+            .flat_map(|it| &it.table);
+        if !has_domain(declared) || (self.stored && tables.any(|it| it.name.is_empty())) {
+            return Ok(value);
+        }
+        Ok(checked(value, self.binding.guard(declared)?))
+    }
+
+    /// Binds an expression that will be converted to a type. If it is a ROW for a composite
+    /// type, its literals and parameters get the types of the fields.
+    pub(super) fn expression_for(
+        &mut self,
+        expr: &Expr,
+        to: &Type,
+        strength: Strength,
+    ) -> Result<Expression> {
+        match &expr.node {
+            Node::Row(items)
+                if to.is_composite()
+                    && !items.iter().any(|it| matches!(it.node, Node::Star(_))) =>
+            {
+                let mut bound = Vec::with_capacity(items.len());
+                for (place, item) in items.iter().enumerate() {
+                    let ty = to.field(place).map_or(&Type::Unknown, |(_, ty)| ty);
+                    bound.push(self.expression_for(item, ty, strength)?);
+                }
+                self.composite_value(bound, to, strength, expr.place)
+            }
+            _ => self.expression(expr),
+        }
+    }
+
+    /// Builds a value of a composite type from the items of a ROW.
+    pub(super) fn composite_value(
+        &mut self,
+        items: Vec<Expression>,
+        to: &Type,
+        strength: Strength,
+        place: Place,
+    ) -> Result<Expression> {
+        let fields = to.fields().cloned().unwrap_or_default();
+        let refused = self.error(
+            SqlState::CANNOT_COERCE,
+            place,
+            format!("cannot cast type record to {to}"),
+        );
+        if items.len() != fields.len() {
+            let how = if items.len() < fields.len() {
+                "few"
+            } else {
+                "many"
+            };
+            return Err(refused.detail(format!("Input has too {how} columns.")));
+        }
+        let mut converted = Vec::with_capacity(items.len());
+        for ((mut item, (_, ty)), number) in items.into_iter().zip(fields.iter()).zip(1..) {
+            // A ROW that was bound by itself has taken its literals for texts.
+            if item.ty == Type::Text && matches!(item.kind, ExpressionKind::Constant(_)) {
+                item.ty = Type::Unknown;
+            }
+            if !can_coerce(&item.ty, ty, strength) {
+                return Err(refused.detail(format!(
+                    "Cannot cast type {} to {ty} in column {number}.",
+                    item.ty
+                )));
+            }
+            converted.push(self.coerce(item, ty, strength, place)?);
+        }
+        let row = Expression {
+            kind: ExpressionKind::Record(converted),
+            ty: Type::Row(fields),
+        };
+        Ok(Expression {
+            kind: ExpressionKind::Cast {
+                operand: Box::new(row),
+                explicit: true,
+            },
+            ty: to.clone(),
+        })
+    }
+
+    /// The domain that all values have.
+    pub(super) fn common_domain<'e>(
+        &self,
+        values: impl IntoIterator<Item = &'e Expression>,
+    ) -> Option<Type> {
+        let mut values = values.into_iter();
+        let domain = self.domain_of(values.next()?)?;
+        values
+            .all(|it| self.domain_of(it).is_some_and(|it| it.same_base(&domain)))
+            .then_some(domain)
+    }
+
+    /// The domain, or array of one, that PostgreSQL takes for the type of a value.
+    pub(super) fn domain_of(&self, value: &Expression) -> Option<Type> {
+        match &value.kind {
+            ExpressionKind::Checked { guard, .. } => guard.declared.as_domain(),
+            ExpressionKind::Subscript { array, .. } => {
+                let mut declared = self.domain_of(array);
+                // A domain over an array has the elements of that array.
+                while let Some(domain) = declared.take_if(|it| it.is_domain()) {
+                    declared = domain.parts().first().and_then(|it| it.as_domain());
+                }
+                declared.as_ref().unwrap_or(&array.ty).element().as_domain()
+            }
+            ExpressionKind::Column { .. } => self.visible_column(value)?.domain.clone(),
+            ExpressionKind::Scalar(query) => query.columns.first()?.domain.clone(),
+            ExpressionKind::Coalesce(values)
+            | ExpressionKind::Extreme {
+                arguments: values, ..
+            } => self.common_domain(values),
+            ExpressionKind::Case {
+                branches,
+                otherwise,
+                ..
+            } => self.common_domain(
+                branches
+                    .iter()
+                    .map(|it| &it.1)
+                    .chain([otherwise.as_deref()?]),
+            ),
+            _ => None,
+        }
+    }
+}
+
+/// If this is a domain over an array: the type of the elements in an array of it. Arrays without
+/// a domain would become its dimensions.
+pub(super) fn as_element(domain: Option<Type>) -> Option<Type> {
+    let array = Type::Array(Box::new(domain.filter(Type::is_domain)?)).base();
+    array.element().as_domain()
+}
+
+fn has_domain(ty: &Type) -> bool {
+    ty.is_domain() || ty.parts().into_iter().any(has_domain)
+}
+
+pub(super) fn checked(value: Expression, guard: Guard) -> Expression {
+    Expression {
+        ty: value.ty.clone(),
+        kind: ExpressionKind::Checked {
+            operand: Box::new(value),
+            guard: Arc::new(guard),
+        },
+    }
+}
+
+/// Removes the constraints of domains from an expression that replicas evaluate. They may
+/// depend on the time.
+pub(super) fn unchecked(value: &Expression) -> Expression {
+    fn strip(part: &mut Expression) {
+        walk::each_child(part, &mut strip);
+        if let ExpressionKind::Checked { operand, .. } = &part.kind {
+            *part = Expression::clone(operand);
+        }
+    }
+    let mut value = value.clone();
+    strip(&mut value);
+    value
+}
+
+/// Whether this is a cast from or to the label of an enum, which can be renamed.
+pub(super) fn uses_label(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Cast { operand, .. } if operand.ty.element().is_enum() || part.ty.element().is_enum())
+}

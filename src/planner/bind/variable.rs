@@ -1,0 +1,217 @@
+//! The variables of a script, which its statements get as parameters.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use pyql_base::error::{Result, SqlState};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_parser::parse::Parsed;
+use pyql_parser::script::{Conflict, Named, TRANSITION};
+use pyql_parser::syntax::{Alias, Call, Expr, Name, Node, Path, Place, Statement};
+use pyql_types::Type;
+
+use super::scope::{ItemColumn, Scope};
+use super::{Binder, Binding, dotted, plan};
+use crate::Plan;
+
+/// Plans a statement of a script. As in PostgreSQL, only queries, writes and CALL see its variables.
+pub fn plan_in_script(
+    parsed: &Parsed,
+    binding: &Binding<'_>,
+    variables: &Arc<[Named]>,
+) -> Result<Plan> {
+    use Statement::{Call, CreateTableAs, Delete, Explain, Insert, Merge, Query, Update};
+    if !matches!(
+        parsed.statement,
+        Query(_)
+            | Insert(_)
+            | Update(_)
+            | Delete(_)
+            | Merge(_)
+            | CreateTableAs(_)
+            | Explain { .. }
+            | Call(..)
+    ) {
+        return plan(parsed, binding, &[]);
+    }
+    let types: Vec<_> = variables.iter().map(|it| Some(it.ty.clone())).collect();
+    let mut binder = Binder::new(binding, &parsed.text, &types);
+    binder.variables = Some(variables.clone());
+    let (statement, columns) = binder.statement(&parsed.statement)?;
+    binder.finish(statement, columns)
+}
+
+impl Binding<'_> {
+    /// Makes an expression check the constraints of the domains in a variable's type.
+    pub fn checked_as(&self, value: Expression, domain: &Type) -> Result<Expression> {
+        Ok(super::typed_value::checked(value, self.guard(domain)?))
+    }
+}
+
+impl Binder<'_> {
+    /// Binds a name in an expression. One that is both a column and a variable is an error.
+    pub(super) fn column_or_variable(&mut self, path: &Path, place: Place) -> Result<Expression> {
+        let column = match self.column(path, place) {
+            Err(error) if error.state() == SqlState::UNDEFINED_COLUMN => {
+                self.computed_column(path, place)?.ok_or(error)
+            }
+            column => column,
+        };
+        let Some(Named { conflict, .. }) = self.visible_variables().first() else {
+            return column;
+        };
+        let conflict = *conflict;
+        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let is_missing = |state| {
+            matches!(
+                state,
+                SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE
+            )
+        };
+        match (self.variable(&names), column) {
+            (Some(variable), Err(error)) if is_missing(error.state()) => Ok(variable),
+            (Some(variable), _) if conflict == Conflict::Variable => Ok(variable),
+            (Some(_), Ok(_)) if conflict == Conflict::Error => {
+                let message = format!("column reference \"{}\" is ambiguous", dotted(path));
+                let error = self.error(SqlState::AMBIGUOUS_COLUMN, place, message);
+                Err(error.detail("It could refer to either a PL/pgSQL variable or a table column."))
+            }
+            (None, Err(error)) if error.state() == SqlState::UNDEFINED_TABLE => {
+                let [record, field] = names[..] else {
+                    return Err(error);
+                };
+                Err(match self.variable(&[record]).map(|it| it.ty) {
+                    Some(Type::Record) => pyql_parser::script::not_assigned(record),
+                    Some(ty) if ty.is_record() => pyql_parser::script::no_field(record, field),
+                    _ => error,
+                })
+            }
+            (_, column) => column,
+        }
+    }
+
+    /// The fields that `record.*` stands for, if a variable has this name and no table.
+    pub(super) fn variable_fields(&self, path: &Path) -> Option<Vec<ItemColumn>> {
+        let names: Vec<&str> = path.iter().map(|it| it.text.as_str()).collect();
+        let record = self
+            .variable(&names)
+            .filter(|_| self.qualified_item(path, path).is_err())?;
+        let fields = record.ty.fields()?.iter().map(|(name, _)| {
+            Some(ItemColumn {
+                name: name.clone(),
+                expression: self.variable(&[&names[..], &[name.as_str()]].concat())?,
+                origin: None,
+                domain: None,
+                hidden: false,
+            })
+        });
+        fields.collect()
+    }
+
+    /// The rows of VALUES, with the fields in the place of `variable.*` and `(record).*`.
+    pub(super) fn expanded_rows<'r>(
+        &mut self,
+        rows: &'r [Vec<Expr>],
+    ) -> Result<Cow<'r, [Vec<Expr>]>> {
+        let is_star =
+            |it: &Expr| matches!(it.node, Node::Star(_) | Node::Field { field: None, .. });
+        let Some(star) = rows.iter().flatten().find(|it| is_star(it)) else {
+            return Ok(Cow::Borrowed(rows));
+        };
+        if self.notes.is_some() {
+            // Earlier versions have stored such definitions.
+            if self.stored {
+                return Ok(Cow::Borrowed(rows));
+            }
+            return self.unsupported("* in VALUES in a definition", star.place);
+        }
+        let mut expanded = Vec::with_capacity(rows.len());
+        for row in rows {
+            let items = row.iter().map(|it| self.expanded_item(it));
+            expanded.push(items.collect::<Result<Vec<_>>>()?.concat());
+        }
+        Ok(Cow::Owned(expanded))
+    }
+
+    fn expanded_item(&mut self, item: &Expr) -> Result<Vec<Expr>> {
+        let place = item.place;
+        let nodes: Vec<Node> = match &item.node {
+            Node::Star(path) if !self.stored => {
+                self.scopes.push(Scope::default());
+                let columns = self.star(path, place);
+                self.scopes.pop();
+                let names = columns?.into_iter().map(|it| Name {
+                    text: it.name,
+                    place,
+                });
+                names
+                    .map(|it| Node::Column([path.clone(), vec![it]].concat()))
+                    .collect()
+            }
+            Node::Field {
+                operand,
+                field: None,
+            } => {
+                self.scopes.push(Scope::default());
+                let fields = self.all_fields(operand);
+                self.scopes.pop();
+                let field = |(text, _)| Node::Field {
+                    operand: operand.clone(),
+                    field: Some(Name { text, place }),
+                };
+                fields?.into_iter().map(field).collect()
+            }
+            other => vec![other.clone()],
+        };
+        Ok(nodes.into_iter().map(|node| Expr { node, place }).collect())
+    }
+
+    /// The call that returns the rows of the transition table with this name, and its alias.
+    pub(super) fn transition_table(&self, path: &Path) -> Option<(Expr, Alias)> {
+        let ([name], [_, ..]) = (&path[..], self.visible_variables()) else {
+            return None;
+        };
+        let (variable, place) = (format!("{TRANSITION} {}", name.text), name.place);
+        self.variable(&[&variable])?;
+        let named = |text: &str| Name {
+            text: text.to_owned(),
+            place,
+        };
+        let rows = Expr {
+            node: Node::Column(vec![named(&variable)]),
+            place,
+        };
+        let call = Call::plain(vec![named("pg_catalog"), named("unnest")], vec![rows]);
+        let alias = Alias {
+            name: name.clone(),
+            columns: Vec::new(),
+            types: Vec::new(),
+        };
+        Some((
+            Expr {
+                node: Node::Call(Box::new(call)),
+                place,
+            },
+            alias,
+        ))
+    }
+
+    pub(super) fn variable(&self, names: &[&str]) -> Option<Expression> {
+        let at = self
+            .visible_variables()
+            .iter()
+            .position(|it| it.path == names)?;
+        Some(Expression {
+            kind: ExpressionKind::Parameter(at),
+            ty: self.parameters.get(at)?.clone()?,
+        })
+    }
+
+    /// The text of a view or default that the statement uses does not see them.
+    fn visible_variables(&self) -> &[Named] {
+        self.variables
+            .as_deref()
+            .filter(|_| !self.stored)
+            .unwrap_or_default()
+    }
+}

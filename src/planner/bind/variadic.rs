@@ -1,0 +1,46 @@
+//! VARIADIC before the last argument of `concat` and other functions that take any values.
+
+use pyql_base::error::{Result, SqlState};
+use pyql_expression::expression::Expression;
+use pyql_expression::function::{FunctionRef, resolve};
+use pyql_parser::syntax::{Call, Place};
+use pyql_types::{Type, Value};
+
+use super::Binder;
+use super::output::start;
+
+impl Binder<'_> {
+    /// Builds a call that passes the elements of the last argument on to `function`.
+    pub(super) fn spread_call(
+        &mut self,
+        function: FunctionRef,
+        call: &Call,
+        mut arguments: Vec<Expression>,
+        place: Place,
+    ) -> Result<Expression> {
+        self.only_plain(call, function.name, place)?;
+        let clause = self.scopes.last().map(|scope| scope.clause);
+        if self.as_written || clause.is_some_and(|it| it.forbids_subqueries().is_some()) {
+            // A definition is stored as the text of its plan.
+            return self.unsupported("VARIADIC at this place", place);
+        }
+        let Some(array) = arguments.pop_if(|it| matches!(it.ty, Type::Array(_))) else {
+            let place = call.arguments.last().map_or(place, start);
+            let message = "VARIADIC argument must be an array";
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, place, message));
+        };
+        let types = arguments
+            .iter()
+            .map(|it| &it.ty)
+            .chain([array.ty.element()]);
+        let resolved = resolve::function(function.name, &types.cloned().collect::<Vec<_>>())
+            .map_err(|error| error.with_position(self.position(place)))?;
+        let places = vec![place; arguments.len()];
+        let mut all = vec![Expression::constant(Value::text(function.name), Type::Text)];
+        all.extend(self.call_arguments(&resolved.arguments, arguments, &places)?);
+        all.push(array);
+        let mut spread = self.unnoted(|it| it.builtin("pyql_spread", all, place))?;
+        spread.ty = resolved.result;
+        Ok(spread)
+    }
+}

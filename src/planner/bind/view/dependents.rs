@@ -1,0 +1,249 @@
+//! DROP VIEW, and what happens to views when the objects in their queries change.
+
+use std::collections::BTreeSet;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::routine::called_in;
+use pyql_catalog::schema::{Column, Table, View};
+use pyql_parser::syntax::Drop;
+use pyql_types::id::{ObjectId, TableId};
+use pyql_types::ty::Defined;
+
+use crate::bind::canonical::Analysed;
+use crate::bind::define::Definer;
+use crate::bind::drop::{SEVERAL, has_dependents};
+
+impl Definer<'_> {
+    pub(in crate::bind) fn drop_views(&mut self, drop: &Drop, kind: &str) -> Result<()> {
+        let mut going = Vec::new();
+        for path in &drop.paths {
+            self.expect_kind(path, kind)?;
+            match self.heading(path)? {
+                Some(heading) if going.contains(&heading.id.0) => {}
+                Some(heading) => going.push(heading.id.0),
+                None => self.nothing_there(kind, path, drop)?,
+            }
+        }
+        self.drop_views_over(&going, drop.cascade)?;
+        going
+            .into_iter()
+            .try_for_each(|oid| self.drop_view(TableId(oid)))
+    }
+
+    fn drop_view(&mut self, id: TableId) -> Result<()> {
+        self.change(SchemaChange::DropView(id))?;
+        match self.schema.table(id) {
+            Some(_) => self.change(SchemaChange::DropTable(id)),
+            None => Ok(()),
+        }
+    }
+
+    /// The other views that depend on these objects, directly or not, each with the object
+    /// that it names.
+    pub(super) fn views_over(&self, objects: &[u32]) -> Vec<(TableId, u32)> {
+        let mut seen: BTreeSet<u32> = objects.iter().copied().collect();
+        let (mut open, mut found) = (objects.to_vec(), Vec::new());
+        while let Some(oid) = open.pop() {
+            for view in self.schema.views.values() {
+                if view.depends_on(oid) && seen.insert(view.id.0) {
+                    open.push(view.id.0);
+                    found.push((view.id, oid));
+                }
+            }
+        }
+        found
+    }
+
+    /// The kind and name of a relation in messages.
+    fn relation_in_words(&self, oid: u32) -> String {
+        let relation = self.schema.relation_with(oid);
+        let name = relation.map(|it| self.shown(*it.namespace, it.name));
+        format!("{} {}", self.schema.kind_of(oid), name.unwrap_or_default())
+    }
+
+    /// Drops the views over relations that are being dropped. Without CASCADE, they are an
+    /// error.
+    pub(in crate::bind) fn drop_views_over(&mut self, going: &[u32], cascade: bool) -> Result<()> {
+        let found = self.views_over(going).into_iter();
+        let found: Vec<_> = found
+            .map(|(id, on)| (id, self.relation_in_words(on)))
+            .collect();
+        match going {
+            _ if found.is_empty() => Ok(()),
+            [one] => self.drop_found(found, &self.relation_in_words(*one), cascade),
+            _ => self.drop_found(found, SEVERAL, cascade),
+        }
+    }
+
+    /// The same for the views that use the object `what`, as `uses` finds them.
+    pub(in crate::bind) fn drop_views_using(
+        &mut self,
+        what: &str,
+        cascade: bool,
+        uses: impl Fn(&View) -> bool,
+    ) -> Result<()> {
+        let direct: Vec<u32> = self
+            .schema
+            .views
+            .values()
+            .filter(|it| uses(it))
+            .map(|it| it.id.0)
+            .collect();
+        let further = self
+            .views_over(&direct)
+            .into_iter()
+            .map(|(id, on)| (id, self.relation_in_words(on)));
+        let found = direct
+            .iter()
+            .map(|oid| (TableId(*oid), what.to_owned()))
+            .chain(further)
+            .collect();
+        self.drop_found(found, what, cascade)
+    }
+
+    fn drop_found(
+        &mut self,
+        found: Vec<(TableId, String)>,
+        what: &str,
+        cascade: bool,
+    ) -> Result<()> {
+        if !cascade && !found.is_empty() {
+            let lines = found
+                .iter()
+                .map(|(id, on)| format!("{} depends on {on}", self.relation_in_words(id.0)));
+            return Err(has_dependents(what, &lines.collect::<Vec<_>>()));
+        }
+        for (id, _) in found {
+            self.notices
+                .push(format!("drop cascades to {}", self.relation_in_words(id.0)));
+            self.drop_view(id)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a view uses a column whose type is to change.
+    pub(in crate::bind) fn expect_no_view_of(&self, table: &Table, column: &Column) -> Result<()> {
+        let Some(view) = self
+            .schema
+            .views
+            .values()
+            .find(|it| it.uses_column(table, column.id))
+        else {
+            return Ok(());
+        };
+        let detail = format!(
+            "rule _RETURN on {} depends on column \"{}\"",
+            self.relation_in_words(view.id.0),
+            column.name
+        );
+        Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot alter type of a column used by a view or rule",
+        )
+        .detail(detail))
+    }
+
+    /// Writes the names that the statement has changed into the queries of views. Fails if
+    /// it has taken away something that one needs.
+    pub(in crate::bind) fn rewrite_views(&mut self) -> Result<()> {
+        for old in self.binding.schema.views.values() {
+            let view = self
+                .schema
+                .views
+                .get(&old.id)
+                .filter(|it| it.query == old.query);
+            let Some((view, heading)) = view.cloned().zip(self.schema.heading(old.id).cloned())
+            else {
+                continue;
+            };
+            if !view
+                .uses
+                .keys()
+                .chain([&view.id.0])
+                .any(|oid| self.has_changed(*oid))
+                && view
+                    .types
+                    .iter()
+                    .all(|oid| self.schema.type_with(*oid) == self.binding.schema.type_with(*oid))
+                && !self.has_other_results(&view.query)
+            {
+                continue;
+            }
+            let query = match Analysed::stored(&view.query, &self.binding) {
+                // One that was broken before must not keep others from changing the schema.
+                Err(error) if error.state().class() == *b"42" => continue,
+                query => query?,
+            };
+            match self.define_view(&query, &heading, view.kind.clone()) {
+                Err(error) if error.state().class() == *b"42" => {
+                    let message = format!(
+                        "cannot make this change because {} depends on it",
+                        self.relation_in_words(view.id.0)
+                    );
+                    return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                        .detail(error.message().to_owned()));
+                }
+                view => self.put_view(view?)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the statement may have changed something of a relation that queries rely on.
+    pub(in crate::bind) fn has_changed(&self, oid: u32) -> bool {
+        let [old, new] = [self.binding.schema, &self.schema].map(|schema| {
+            let heading = schema.heading(TableId(oid));
+            (
+                heading.map(|it| (&it.namespace, &it.name, &it.columns, &it.key)),
+                schema.sequences.get(&ObjectId(oid)),
+            )
+        });
+        old != new || old == (None, None)
+    }
+
+    /// Whether the statement has changed the result type of a routine that a stored text calls.
+    pub(in crate::bind) fn has_other_results(&self, text: &str) -> bool {
+        let before = self.binding.schema;
+        called_in(text)
+            .filter_map(|id| before.routines.get(&id))
+            .any(|it| before.type_with(it.result) != self.schema.type_with(it.result))
+    }
+
+    /// Fails if a view uses an attribute of a composite type that is to be dropped or changed.
+    pub(in crate::bind) fn expect_no_view_of_attribute(
+        &mut self,
+        ty: &Defined,
+        name: &str,
+        is_dropped: bool,
+    ) -> Result<()> {
+        let Some((number, ..)) = ty.attributes().find(|it| it.1 == name) else {
+            return Ok(());
+        };
+        let uses = |view: &View| view.attributes.contains(&(ty.oid, number));
+        if !is_dropped && self.schema.views.values().any(|it| uses(it)) {
+            let message = "cannot alter type of a column used by a view or rule";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let what = format!("column {name} of composite type {}", ty.name);
+        self.drop_views_using(&what, false, uses)
+    }
+
+    /// Replaces several notices about CASCADE by one, as PostgreSQL does.
+    pub(in crate::bind) fn count_cascades(&mut self) {
+        let objects = |notice: &String| {
+            let rest = notice.strip_prefix("drop cascades to ")?;
+            Some(
+                rest.trim_end_matches(" other objects")
+                    .parse()
+                    .unwrap_or(1_usize),
+            )
+        };
+        let count: usize = self.notices.iter().filter_map(objects).sum();
+        if count > 1 {
+            self.notices.retain(|it| objects(it).is_none());
+            self.notices
+                .push(format!("drop cascades to {count} other objects"));
+        }
+    }
+}

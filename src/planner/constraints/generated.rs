@@ -1,0 +1,103 @@
+//! Computes generated columns, and brings keys into the form in which they are stored.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::{IndexKey, Table};
+use pyql_expression::coerce::{Strength, coerce};
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, Total};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::RelationId;
+use pyql_expression::visit;
+use pyql_types::id::ColumnId;
+use pyql_types::{Row, Type};
+
+use crate::bind;
+use crate::bind::Binding;
+
+const OWN_ROW: RelationId = RelationId(0);
+
+/// The generated columns of a table.
+#[derive(Default)]
+pub struct Generated {
+    /// The position of each, and its value over the row.
+    values: Vec<(usize, Expression, RelationId)>,
+    /// Their positions and those of the columns that they are computed from.
+    involved: BTreeSet<usize>,
+}
+
+impl Generated {
+    pub(super) fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Generated> {
+        let mut all = Generated::default();
+        for (place, column) in table.visible() {
+            if column.ty == Type::Char(None)
+                && column.generated.is_none()
+                && is_in_key(table, column.id)
+            {
+                all.values.push((place, trimmed(place), OWN_ROW));
+            }
+            let Some(text) = &column.generated else {
+                continue;
+            };
+            let (value, relation) = bind::table_expression(text, table, binding)?;
+            let value = coerce(
+                value,
+                &column.ty,
+                Strength::Assignment,
+                binding.context.io(),
+            )?;
+            all.involved.insert(place);
+            visit::columns(&value, &mut |_, input| all.involved.extend([input]));
+            all.values.push((place, value, relation));
+        }
+        Ok(all)
+    }
+
+    /// Whether they must be computed again after an assignment to a column.
+    pub fn involves(&self, place: usize) -> bool {
+        self.involved.contains(&place)
+    }
+
+    /// Computes them in a new or changed row.
+    pub fn fill(&self, row: &mut Row, context: &Context) -> Result<()> {
+        let mut total = Total::default();
+        for (place, value, relation) in &self.values {
+            let scope = RowScope {
+                relation: *relation,
+                row,
+                parameters: &[],
+            };
+            row[*place] = total.evaluate(value, &scope, context)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_in_key(table: &Table, column: ColumnId) -> bool {
+    let uniques = table
+        .indexes
+        .iter()
+        .filter(|it| it.unique || it.is_exclusion());
+    table.primary_key().is_some_and(|it| it.contains(&column))
+        || table
+            .foreign_keys
+            .iter()
+            .any(|it| it.columns.contains(&column))
+        || uniques
+            .flat_map(|it| &it.columns)
+            .any(|it| it.key == IndexKey::Column(column))
+}
+
+/// A column of plain bpchar without its trailing blanks, since engines compare keys by their bytes.
+fn trimmed(place: usize) -> Expression {
+    let operand = Box::new(Expression::column(OWN_ROW, place, Type::Char(None)));
+    Expression {
+        kind: ExpressionKind::Cast {
+            operand,
+            explicit: false,
+        },
+        ty: Type::Text,
+    }
+}

@@ -1,0 +1,221 @@
+//! Foreign keys, compiled once per schema version.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::{Action, ForeignKey, IndexKey, PrimaryKey, Schema, Table};
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_types::claim::{ClaimKey, PRIMARY_KEY};
+use pyql_types::id::ObjectId;
+use pyql_types::{Numeric, Row, Type, Value};
+
+use super::lookup::lookup;
+use super::violation::{self, columns_text};
+
+/// A foreign key with both of its tables. If it references a partitioned table, its child has one
+/// reference to that table, and each partition has one of its own.
+pub struct Reference {
+    pub key: ForeignKey,
+    pub child: Arc<Table>,
+    pub child_places: Vec<usize>,
+    pub parent: Arc<Table>,
+    pub parent_places: Vec<usize>,
+    /// The referenced unique key, as used in claims, and the order of its
+    /// columns as positions in `parent_places`.
+    pub unique: ObjectId,
+    pub unique_order: Vec<usize>,
+    /// Returns the referencing rows for values of the foreign key.
+    pub children: Arc<Query>,
+    /// Returns the referenced row for values of the foreign key.
+    pub parents: Arc<Query>,
+}
+
+impl Reference {
+    /// Those from a table.
+    pub(super) fn all_from(table: &Arc<Table>, schema: &Schema) -> Result<Vec<Arc<Reference>>> {
+        let all = table.foreign_keys.iter().map(|key| {
+            let parent = schema.table(key.parent).ok_or_else(|| missing(key))?;
+            reference(&in_effect(key, table, schema), table, parent)
+        });
+        all.collect()
+    }
+
+    /// Those to a table, and to the tables of which it is a part.
+    pub(super) fn all_to(table: &Arc<Table>, schema: &Schema) -> Result<Vec<Arc<Reference>>> {
+        let all = schema.references_to(table.id).map(|(child, key)| {
+            let mut key = in_effect(key, child, schema);
+            if key.parent != table.id {
+                let whole = schema.table(key.parent);
+                let own = whole.and_then(|it| table.same_columns(it, &key.parent_columns));
+                key.parent_columns = own.ok_or_else(|| missing(&key))?;
+            }
+            reference(&key, child, table)
+        });
+        all.collect()
+    }
+
+    /// Returns a row of the parent that has only the referenced values.
+    pub fn parent_row(&self, values: &[Value]) -> Row {
+        let mut row = vec![Value::Null; self.parent.columns.len()];
+        for (place, value) in self.parent_places.iter().zip(values) {
+            row[*place] = as_key_of(&self.parent.columns[*place].ty, value);
+        }
+        row
+    }
+
+    /// The positions of the columns that the action sets if the parent row is deleted or changed.
+    pub fn set_places(&self, is_deleted: bool) -> Vec<usize> {
+        let named = &self.key.delete_columns;
+        match is_deleted && !named.is_empty() {
+            true => named
+                .iter()
+                .filter_map(|it| self.child.position(*it))
+                .collect(),
+            false => self.child_places.clone(),
+        }
+    }
+
+    /// Returns the values of a referencing row in the foreign key. Returns
+    /// `None` if the row references nothing because of a null.
+    pub fn child_values(&self, row: &Row) -> Result<Option<Vec<Value>>> {
+        let values: Vec<Value> = self
+            .child_places
+            .iter()
+            .map(|place| row[*place].clone())
+            .collect();
+        let nulls = values.iter().filter(|value| value.is_null()).count();
+        if nulls == 0 {
+            return Ok(Some(values));
+        }
+        if self.key.match_full && nulls < values.len() {
+            return Err(violation::mixed_nulls(&self.child, &self.key.name));
+        }
+        Ok(None)
+    }
+
+    pub fn parent_values(&self, row: &Row) -> Vec<Value> {
+        self.parent_places
+            .iter()
+            .map(|place| row[*place].clone())
+            .collect()
+    }
+
+    /// Returns the claim key of the referenced row with these values.
+    pub fn parent_claim(&self, values: &[Value]) -> ClaimKey {
+        ClaimKey::of(self.parent.id, self.unique, &self.ordered(values))
+    }
+
+    /// Returns the referenced values with the order and the types of the unique key's columns.
+    pub fn ordered(&self, values: &[Value]) -> Vec<Value> {
+        let converted = self.unique_order.iter().map(|place| {
+            let ty = &self.parent.columns[self.parent_places[*place]].ty;
+            as_key_of(ty, &values[*place])
+        });
+        converted.collect()
+    }
+
+    /// Returns the error 23503 for a row that references a missing row.
+    pub fn no_parent(&self, values: &[Value], context: &Context) -> Error {
+        let key = columns_text(&self.child, &self.child_places, values, context.io());
+        violation::no_parent(&self.child, &self.key.name, &self.parent, &key)
+    }
+
+    /// Returns the error 23503 for a referenced row that is changed or deleted.
+    pub fn still_referenced(&self, values: &[Value], context: &Context) -> Error {
+        let key = columns_text(&self.parent, &self.parent_places, values, context.io());
+        let (child, declared) = context.schema.declared_key(&self.child, &self.key);
+        violation::still_referenced(&self.parent, child, &declared.name, &key)
+    }
+}
+
+/// Returns the equal value of a type, if there is one. A foreign key may link an integer and a
+/// numeric, whose keys are encoded differently.
+fn as_key_of(ty: &Type, value: &Value) -> Value {
+    match (value, ty) {
+        (Value::Int(number), Type::Numeric(_)) => Value::Numeric(Numeric::from_i64(*number)),
+        (Value::Numeric(number), _) if ty.is_integer() => {
+            let integer = number.trimmed().to_string().parse();
+            integer.map_or_else(|_| value.clone(), Value::Int)
+        }
+        _ => value.clone(),
+    }
+}
+
+/// Returns a foreign key as DISABLE TRIGGER ALL leaves it. Replicas rely on every row having
+/// its parent, so it is deferred where PostgreSQL would not check it at all.
+fn in_effect(key: &ForeignKey, child: &Table, schema: &Schema) -> ForeignKey {
+    let mut key = key.clone();
+    let [of_child, of_parent] =
+        [child.id, key.parent].map(|it| schema.disabled_triggers.contains(&it));
+    if of_child || of_parent {
+        (key.deferrable, key.initially_deferred) = (true, true);
+    }
+    if of_parent {
+        (key.on_delete, key.on_update) = (Action::NoAction, Action::NoAction);
+    }
+    key
+}
+
+fn missing(key: &ForeignKey) -> Error {
+    Error::internal(format!("foreign key \"{}\" refers to no table", key.name))
+}
+
+fn reference(key: &ForeignKey, child: &Arc<Table>, parent: &Arc<Table>) -> Result<Arc<Reference>> {
+    let place = |table: &Table, id| table.position(id).ok_or_else(|| missing(key));
+    let child_places: Vec<usize> = key
+        .columns
+        .iter()
+        .map(|id| place(child, *id))
+        .collect::<Result<_>>()?;
+    let parent_places: Vec<usize> = key
+        .parent_columns
+        .iter()
+        .map(|id| place(parent, *id))
+        .collect::<Result<_>>()?;
+    let (unique, order) = referenced(parent, &parent_places).ok_or_else(|| missing(key))?;
+    let unique_order = order
+        .iter()
+        .filter_map(|place| parent_places.iter().position(|other| other == place))
+        .collect();
+    Ok(Arc::new(Reference {
+        key: key.clone(),
+        child: child.clone(),
+        parent: parent.clone(),
+        children: lookup(child, &child_places)?,
+        parents: lookup(parent, &parent_places)?,
+        child_places,
+        parent_places,
+        unique,
+        unique_order,
+    }))
+}
+
+/// Returns the unique key that has exactly these columns, and its columns in
+/// their own order.
+fn referenced(parent: &Table, places: &[usize]) -> Option<(ObjectId, Vec<usize>)> {
+    let same = |columns: &[usize]| {
+        columns.len() == places.len() && columns.iter().all(|column| places.contains(column))
+    };
+    let key = parent.key_positions();
+    if matches!(parent.key, PrimaryKey::Declared { .. }) && same(&key) {
+        return Some((PRIMARY_KEY, key));
+    }
+    parent
+        .indexes
+        .iter()
+        .filter(|index| index.unique && index.predicate.is_none() && !index.options.deferrable)
+        .find_map(|index| {
+            let columns: Option<Vec<usize>> = index
+                .columns
+                .iter()
+                .map(|column| match &column.key {
+                    IndexKey::Column(id) => parent.position(*id),
+                    IndexKey::Expression(..) => None,
+                })
+                .collect();
+            columns
+                .filter(|columns| same(columns))
+                .map(|columns| (index.id, columns))
+        })
+}

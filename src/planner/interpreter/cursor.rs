@@ -1,0 +1,165 @@
+//! The cursors of a script. They belong to the session, and a variable has only the name of one.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_parser::command::FetchCount;
+use pyql_parser::script::{Argument, BoundCursor, CursorAction, Direction, Source, Target};
+use pyql_types::Value;
+use pyql_types::packed::Kind;
+
+use super::host::Opening;
+use super::variables::Typed;
+use super::{Script, null};
+use crate::Plan;
+use crate::statement::Statement;
+
+impl Script<'_> {
+    pub(super) async fn use_cursor(
+        &mut self,
+        cursor: &Target,
+        action: &CursorAction,
+    ) -> Result<()> {
+        match action {
+            CursorAction::OpenBound(arguments) => {
+                self.open_bound(cursor, arguments, false).await.map(drop)
+            }
+            CursorAction::Open(scroll, source) => {
+                let planned = match source {
+                    Source::Written(sql) => self.plan(sql)?,
+                    Source::Computed { text, parameters } => {
+                        let (sql, values) = self.computed(text, parameters).await?;
+                        self.plan_with(&sql, &values)?
+                    }
+                };
+                self.open(cursor, planned, (*scroll, false)).await.map(drop)
+            }
+            CursorAction::Fetch(direction, count, targets) => {
+                let name = self.open_name(cursor)?;
+                let count = self
+                    .integer(count, "relative or absolute cursor position")
+                    .await?;
+                let count = match direction {
+                    Direction::Forward => FetchCount::Rows(count),
+                    Direction::Backward => FetchCount::Rows(-count),
+                    Direction::Absolute => FetchCount::Absolute(count),
+                    Direction::Relative => FetchCount::Relative(count),
+                };
+                self.row_count = self.fetch(&name, count, targets).await?;
+                self.variables.set_found(self.row_count > 0);
+                Ok(())
+            }
+            CursorAction::Close => {
+                let name = self.open_name(cursor)?;
+                self.host.close(&name, false)
+            }
+        }
+    }
+
+    /// Opens a cursor that was declared with a query, and returns its name.
+    pub(super) async fn open_bound(
+        &mut self,
+        cursor: &Target,
+        arguments: &[Argument],
+        is_of_loop: bool,
+    ) -> Result<String> {
+        let place = self.cursor_place(cursor)?;
+        let variable = self.variables.at(place);
+        let bound = variable.cursor.clone().ok_or_else(|| {
+            let message = format!("cursor \"{}\" is not bound to a query", variable.name);
+            Error::new(SqlState::SYNTAX_ERROR, message)
+        })?;
+        let mut values = Vec::with_capacity(arguments.len());
+        for query in bound.in_order(&variable.name, arguments)? {
+            values.push(self.value(query).await?);
+        }
+        // The query sees the variables that were declared before the cursor.
+        let later = self.variables.split_off(place + 1);
+        let planned = self.plan_bound(&bound, values).await;
+        self.variables.keep(place + 1);
+        later.into_iter().for_each(|it| self.variables.add(it));
+        self.open(cursor, planned?, (bound.scroll, is_of_loop))
+            .await
+    }
+
+    async fn plan_bound(
+        &mut self,
+        bound: &BoundCursor,
+        values: Vec<Typed>,
+    ) -> Result<(Arc<Plan>, Vec<Value>)> {
+        for (parameter, value) in bound.parameters.iter().zip(values) {
+            self.declare(parameter, None).await?;
+            self.set((self.variables.count() - 1, None), value)?;
+        }
+        self.plan(&bound.query)
+    }
+
+    async fn open(
+        &mut self,
+        cursor: &Target,
+        (plan, parameters): (Arc<Plan>, Vec<Value>),
+        (scroll, is_of_loop): (Option<bool>, bool),
+    ) -> Result<String> {
+        if !matches!(plan.statement, Statement::Query(_)) {
+            return Err(Error::unsupported(
+                "a cursor over a statement that is no plain query",
+            ));
+        }
+        self.check_allowed(&plan, parameters.len())?;
+        let place = self.cursor_place(cursor)?;
+        let (value, ty) = self.variables.get((place, None));
+        if value.is_null() {
+            // The variable will be assigned the name, so it must not be a constant.
+            self.variables.find(cursor)?;
+        }
+        let opening = Opening {
+            name: value.cursor_name().map(str::to_owned),
+            plan,
+            parameters,
+            scroll,
+            is_of_loop,
+        };
+        let name = self.host.open(opening).await?;
+        self.variables.put(place, (Value::cursor(&name), ty));
+        self.context = self.host.context()?;
+        Ok(name)
+    }
+
+    /// Moves a cursor, and assigns its row if there are targets. Returns the number of rows.
+    pub(super) async fn fetch(
+        &mut self,
+        name: &str,
+        count: FetchCount,
+        targets: &[Target],
+    ) -> Result<u64> {
+        let mut found = self.host.fetch(name, count, targets.is_empty()).await?;
+        if let Some(ty) = found.ty {
+            let row = found.rows.pop();
+            self.store_row(
+                targets,
+                (row.map_or(Value::Null, |it| Value::Record(it.into())), ty),
+            )?;
+        }
+        Ok(found.count)
+    }
+
+    fn cursor_place(&self, cursor: &Target) -> Result<usize> {
+        let (place, _) = self.variables.named(cursor)?;
+        let variable = self.variables.at(place);
+        if variable.ty.kind() == Some(Kind::Refcursor) {
+            return Ok(place);
+        }
+        let message = format!(
+            "variable \"{}\" must be of type cursor or refcursor",
+            variable.name
+        );
+        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    /// The name of a cursor that should be open.
+    fn open_name(&self, cursor: &Target) -> Result<String> {
+        let variable = self.variables.at(self.cursor_place(cursor)?);
+        let name = variable.value.cursor_name().map(str::to_owned);
+        name.ok_or_else(|| null(&format!("cursor variable \"{}\" is null", variable.name)))
+    }
+}

@@ -1,0 +1,85 @@
+//! A parsed routine, and the plans of its statements.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use pyql_base::error::Result;
+use pyql_catalog::routine::Routine;
+use pyql_catalog::schema::Schema;
+use pyql_expression::context::Context;
+use pyql_parser::parse::parse_body;
+use pyql_parser::script::{Body, Named};
+use pyql_types::settings::Settings;
+
+use crate::Plan;
+
+/// The maximum number of names of variables that the plans of a script keep.
+const KEPT_NAMES_MAX: usize = 1 << 18;
+
+pub struct Program {
+    pub(super) routine: Arc<Routine>,
+    pub(super) body: Body,
+    pub(super) plans: Plans,
+    /// Whether it may use TG_OP and its relatives, which are otherwise not declared.
+    pub(super) asks_trigger: bool,
+}
+
+/// At most one plan for each statement and expression in the text of a script.
+#[derive(Default)]
+pub(super) struct Plans(Mutex<HashMap<String, Planned>>);
+
+/// A plan with what it was made for.
+struct Planned {
+    plan: Arc<Plan>,
+    schema: Weak<Schema>,
+    settings: Arc<Settings>,
+}
+
+impl Program {
+    pub(super) fn of(routine: &Arc<Routine>) -> Result<Program> {
+        Ok(Program {
+            routine: routine.clone(),
+            body: parse_body(routine)?,
+            plans: Plans::default(),
+            asks_trigger: routine.body.to_ascii_lowercase().contains("tg_"),
+        })
+    }
+}
+
+impl Plans {
+    pub(super) fn get(
+        &self,
+        sql: &str,
+        variables: &Arc<[Named]>,
+        context: &Context,
+    ) -> Option<Arc<Plan>> {
+        let plans = self.0.lock();
+        let Planned {
+            plan,
+            schema,
+            settings,
+        } = plans.get(sql)?;
+        let is_valid = schema.as_ptr() == Arc::as_ptr(&context.schema)
+            && (Arc::ptr_eq(settings, &context.settings) || *settings == context.settings)
+            && plan.is_for(&context.actor)
+            && plan
+                .variables
+                .as_ref()
+                .is_none_or(|it| Arc::ptr_eq(it, variables) || it == variables);
+        is_valid.then(|| plan.clone())
+    }
+
+    pub(super) fn keep(&self, sql: &str, plan: &Arc<Plan>, context: &Context) {
+        let planned = Planned {
+            plan: plan.clone(),
+            schema: Arc::downgrade(&context.schema),
+            settings: context.settings.clone(),
+        };
+        let mut plans = self.0.lock();
+        if plans.len() * plan.variables.as_ref().map_or(0, |it| it.len()) > KEPT_NAMES_MAX {
+            plans.clear();
+        }
+        plans.insert(sql.to_owned(), planned);
+    }
+}

@@ -1,0 +1,240 @@
+//! Plans: every request is converted to a [`Plan`]. Planning does no I/O and
+//! reads no clock.
+//!
+//! [`bind`] resolves the names and types of a syntax tree, and [`pyql`] translates PYQL JSON. A
+//! plan is only data: the crate `dispatch` runs it. This crate knows no engine and no session.
+
+mod barrier;
+pub mod bind;
+pub mod constraints;
+pub mod cursor;
+pub mod evaluation;
+pub mod interpreter;
+pub mod memory_table;
+pub mod needs;
+pub mod partition;
+pub mod point;
+pub mod pyql;
+mod reach;
+mod reads;
+pub mod settling;
+pub mod statement;
+#[cfg(test)]
+mod testing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use evaluation::Evaluation;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::actor::Actor;
+use pyql_catalog::authors::Authors;
+use pyql_expression::query::{OutputColumn, Query};
+use pyql_expression::visit;
+use pyql_parser::script;
+use pyql_types::Type;
+use pyql_types::id::{SchemaVersion, TableId};
+use statement::Statement;
+
+/// A planned statement.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The SQL text of the statement, to plan it again after a schema change.
+    /// Empty for PYQL.
+    pub text: Arc<str>,
+    pub statement: Statement,
+    /// The types of `$1` and following, inferred or specified by the client.
+    pub parameters: Vec<Type>,
+    /// The names of the parameters, if the statement is part of a script.
+    pub variables: Option<Arc<[script::Named]>>,
+    /// The result columns; empty if the statement returns no rows.
+    pub columns: Vec<OutputColumn>,
+    /// The user tables that the statement reads or writes.
+    pub tables: Vec<TableId>,
+    /// The partitioned ones among them, each with all tables below it.
+    pub partitions: BTreeMap<TableId, Vec<TableId>>,
+    /// Whether the statement uses system relations.
+    pub system: bool,
+    /// Whether it shows or resets what followers know of their reads.
+    pub concerns_followers: bool,
+    /// Whether a query in the statement, at any depth, has FOR UPDATE or a
+    /// similar clause.
+    pub locking: bool,
+    /// Whether it has WHERE CURRENT OF, so that [`cursor::positioned`] must complete it.
+    pub uses_cursor: bool,
+    /// Whether it may call routines that need the session, also by triggers.
+    pub needs_session: bool,
+    /// Whether one of those in its own expressions may change something.
+    pub calls_writer: bool,
+    /// Whether checks or generated columns call such routines.
+    pub checks_in_session: bool,
+    /// The version of the schema that the statement was planned with.
+    pub schema_version: SchemaVersion,
+    /// The `search_path` with which names were resolved.
+    pub search_path: Vec<String>,
+    /// The role whose rights were checked and applied; `None` if it needs none.
+    pub actor: Option<Arc<Actor>>,
+    /// Those who have written the stored code that the statement runs.
+    pub authors: Authors,
+    pub derived: Derived,
+}
+
+/// The message of the error with which drivers learn that they must prepare a
+/// statement again.
+pub const CHANGED_RESULT: &str = "cached plan must not change result type";
+
+/// Values derived from a plan, computed when they are first needed.
+#[derive(Clone, Debug, Default)]
+pub struct Derived {
+    query: OnceLock<Arc<Query>>,
+    evaluation: OnceLock<Arc<Evaluation>>,
+    tables_read: OnceLock<BTreeSet<TableId>>,
+    is_stable: OnceLock<bool>,
+    has_effects: OnceLock<bool>,
+}
+
+impl Plan {
+    /// Fails if the result columns differ from those of an earlier plan of the
+    /// same statement.
+    pub fn check_columns(&self, earlier: &[OutputColumn]) -> Result<()> {
+        let pairs = self.columns.iter().zip(earlier);
+        let same = self.columns.len() == earlier.len() && { pairs }.all(|(new, old)| {
+            new.name == old.name
+                && new.ty.same_base(&old.ty)
+                && new.ty.modifier() == old.ty.modifier()
+        });
+        match same {
+            true => Ok(()),
+            false => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)),
+        }
+    }
+
+    /// Whether a role may run it. For any other it must be planned again.
+    pub fn is_for(&self, actor: &Actor) -> bool {
+        self.actor.as_deref().is_none_or(|it| it == actor)
+    }
+
+    /// Returns the plan of an empty statement.
+    pub fn empty() -> Plan {
+        Plan {
+            text: Arc::from(""),
+            statement: Statement::Empty,
+            parameters: Vec::new(),
+            variables: None,
+            columns: Vec::new(),
+            tables: Vec::new(),
+            partitions: BTreeMap::new(),
+            system: false,
+            concerns_followers: false,
+            locking: false,
+            uses_cursor: false,
+            needs_session: false,
+            calls_writer: false,
+            checks_in_session: false,
+            schema_version: SchemaVersion::default(),
+            search_path: Vec::new(),
+            actor: None,
+            authors: Authors::default(),
+            derived: Derived::default(),
+        }
+    }
+
+    /// Whether this is a query that reads only system relations and therefore
+    /// needs no replica.
+    pub fn is_system_query(&self) -> bool {
+        let reads = match &self.statement {
+            Statement::Query(_) => true,
+            Statement::Copy(copy) => !copy.is_in(),
+            Statement::Explain { plan, .. } => return plan.is_system_query(),
+            _ => false,
+        };
+        self.system && self.tables.is_empty() && reads
+    }
+
+    /// Returns the statement's query as a shared value. Engines recognise it by
+    /// its pointer.
+    pub fn shared_query(&self, query: &Query) -> Arc<Query> {
+        self.query_once(query).clone()
+    }
+
+    fn query_once(&self, query: &Query) -> &Arc<Query> {
+        self.derived.query.get_or_init(|| Arc::new(query.clone()))
+    }
+
+    /// Returns the query if the statement is a query of user tables only,
+    /// locks no rows and needs no session.
+    pub fn plain_query(&self) -> Option<&Arc<Query>> {
+        match &self.statement {
+            Statement::Query(query) if !self.system && !self.locking && !self.needs_session => {
+                Some(self.query_once(query))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this is a plain query without volatile functions, so that it changes
+    /// nothing, not even in the session.
+    pub fn is_stable_query(&self) -> bool {
+        let Some(query) = self.plain_query() else {
+            return false;
+        };
+        let check = || !visit::is_volatile_query(query);
+        *self.derived.is_stable.get_or_init(check)
+    }
+
+    pub fn uses_temporary(&self) -> bool {
+        self.tables.iter().any(|table| table.is_temporary())
+    }
+
+    /// Whether the statement changes or locks nothing but rows of temporary tables, which a
+    /// read-only transaction may do.
+    pub fn writes_only_temporary(&self) -> bool {
+        let locks_stored = self.locking && !self.tables.iter().all(|it| it.is_temporary());
+        !locks_stored
+            && match &self.statement {
+                Statement::Query(_) => true,
+                Statement::Insert(it) => it.table.id.is_temporary(),
+                Statement::Update(it) => it.table.id.is_temporary(),
+                Statement::Delete(it) => it.table.id.is_temporary(),
+                Statement::Compound(it) => {
+                    it.steps.iter().all(|it| it.plan.writes_only_temporary())
+                }
+                _ => false,
+            }
+    }
+
+    /// Whether the statement calls a function that acts on its session or transaction.
+    pub fn has_effects(&self) -> bool {
+        *self
+            .derived
+            .has_effects
+            .get_or_init(|| reads::calls(&self.statement).has_effects)
+    }
+
+    /// Whether it calls a STABLE routine, which must not see what the statement writes.
+    pub fn needs_frozen_rows(&self) -> bool {
+        let writes = self.calls_writer
+            || !matches!(self.statement, Statement::Query(_) | Statement::Schema(_));
+        self.checks_in_session || writes && reads::calls(&self.statement).has_stable
+    }
+
+    /// Returns the tables whose rows the statement reads.
+    pub fn tables_read(&self) -> &BTreeSet<TableId> {
+        let tables = &self.derived.tables_read;
+        tables.get_or_init(|| {
+            let named = reads::tables_read(&self.statement);
+            let below = named.iter().filter_map(|it| self.partitions.get(it));
+            named.iter().chain(below.flatten()).copied().collect()
+        })
+    }
+
+    /// Returns how the statement is evaluated. Calls `make` if that is not
+    /// known yet.
+    pub fn evaluation(&self, make: impl FnOnce() -> Result<Evaluation>) -> Result<Arc<Evaluation>> {
+        if let Some(made) = self.derived.evaluation.get() {
+            return Ok(made.clone());
+        }
+        let made = Arc::new(make()?);
+        Ok(self.derived.evaluation.get_or_init(|| made).clone())
+    }
+}

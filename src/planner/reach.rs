@@ -1,0 +1,197 @@
+//! Finds out what a routine needs in order to run, from its text and that of all that it may
+//! call.
+
+use std::collections::BTreeSet;
+
+use pyql_catalog::routine::{Routine, called_in, stored_id, stored_name};
+use pyql_catalog::schema::{Action, Schema};
+use pyql_expression::function::{Volatility, registry};
+use pyql_parser::parse::parse_body;
+use pyql_parser::parse::uses::Uses;
+use pyql_parser::script::{Source, Step};
+use pyql_types::id::{ObjectId, TableId};
+
+use super::statement::Statement;
+
+/// What a routine may do besides computing its result from its arguments.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Reach {
+    /// Whether it runs statements or sends notices. Otherwise it can run on any thread and node.
+    pub needs_session: bool,
+    /// Whether it calls a volatile built-in function.
+    pub is_volatile: bool,
+    /// Whether it may change rows, sequences, locks or its session.
+    pub changes: bool,
+    /// Whether it has EXECUTE or cursors, of which the text does not tell what they do.
+    pub is_opaque: bool,
+}
+
+impl Reach {
+    pub(crate) fn of(routine: &Routine, schema: &Schema) -> Reach {
+        Reach::of_all(vec![routine.id], schema)
+    }
+
+    /// The same for what the triggers of a table call.
+    pub(crate) fn of_triggers(table: TableId, schema: &Schema) -> Reach {
+        let triggers = schema
+            .triggers_of(table)
+            .iter()
+            .filter(|it| it.is_enabled());
+        let may_defer = triggers.clone().any(|it| it.options.deferrable);
+        let called = triggers.flat_map(|it| {
+            it.condition
+                .iter()
+                .flat_map(|it| called_in(it))
+                .chain([it.routine])
+        });
+        let mut reach = Reach::of_all(called.collect(), schema);
+        reach.needs_session |= may_defer;
+        reach
+    }
+
+    /// The same for what its checks and generated columns call.
+    pub(crate) fn of_constraints(table: TableId, schema: &Schema) -> Reach {
+        let texts = schema.table(table).into_iter().flat_map(|table| {
+            let generated = table.columns.iter().flat_map(|it| &it.generated);
+            generated.chain(table.checks.iter().map(|it| &it.expression))
+        });
+        Reach::of_all(texts.flat_map(|it| called_in(it)).collect(), schema)
+    }
+
+    fn of_all(mut due: Vec<ObjectId>, schema: &Schema) -> Reach {
+        let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
+        while let Some(id) = due.pop() {
+            let mut uses = Uses::default();
+            match (schema.routines.get(&id), schema.views.get(&TableId(id.0))) {
+                _ if !seen.insert(id) => {}
+                (Some(routine), _) => reach.add_routine(routine, &mut uses),
+                (_, Some(view)) => uses.add_statement(&view.query),
+                _ => {}
+            }
+            reach.add_built_in(&uses);
+            due.extend(uses.calls.iter().filter_map(|it| stored_id(it)));
+            let called = schema
+                .routines
+                .values()
+                .filter(|it| uses.calls.contains(&it.name));
+            due.extend(called.map(|it| it.id));
+            if uses.has_clauses {
+                let views = schema.views.values().filter_map(|it| it.heading());
+                due.extend(
+                    views
+                        .filter(|it| uses.names.contains(&it.name))
+                        .map(|it| ObjectId(it.id.0)),
+                );
+            }
+        }
+        reach
+    }
+
+    fn add_routine(&mut self, routine: &Routine, uses: &mut Uses) {
+        if routine.aggregate.is_some() {
+            // Only a query can call it.
+            self.needs_session = true;
+            uses.calls.extend(routine.callees().map(stored_name));
+            return;
+        }
+        let mut settings = routine.options.settings.iter();
+        self.needs_session |= routine.returns_set || settings.any(|it| it.0 != "search_path");
+        for default in routine.parameters.iter().flat_map(|it| &it.default) {
+            uses.add_statement(&format!("SELECT {default}"));
+        }
+        // The error is reported when it runs.
+        let Ok(body) = parse_body(routine) else {
+            return;
+        };
+        body.block.defaults().for_each(|it| uses.add_statement(it));
+        body.block.each_step(&mut |step| {
+            step.queries()
+                .into_iter()
+                .for_each(|it| uses.add_statement(it));
+            self.is_opaque |= step.changes_session();
+            match step.source() {
+                Some(Source::Written(sql)) => uses.add_statement(sql),
+                Some(Source::Computed { .. }) => self.is_opaque = true,
+                None => {
+                    self.needs_session |= matches!(step, Step::Raise(it) if it.level != "exception")
+                }
+            }
+        });
+    }
+
+    fn add_built_in(&mut self, uses: &Uses) {
+        self.needs_session |= uses.has_clauses || uses.has_changes || self.is_opaque;
+        self.changes |= uses.has_changes;
+        for function in uses.calls.iter().flat_map(|it| registry::named(it)) {
+            self.needs_session |= !function.is_scalar()
+                || function.has_effects
+                || function.is_outward
+                || function.waits();
+            self.is_volatile |= function.volatility == Volatility::Volatile;
+            self.changes |= function.changes() || function.waits();
+        }
+    }
+}
+
+/// Whether a statement may fire a trigger that needs the session.
+pub(crate) fn fires_in_session(statement: &Statement, schema: &Schema) -> bool {
+    !schema.triggers.is_empty() && reaches_session(statement, schema, Reach::of_triggers)
+}
+
+/// The same for checks and generated columns.
+pub(crate) fn checks_in_session(statement: &Statement, schema: &Schema) -> bool {
+    !schema.routines.is_empty() && reaches_session(statement, schema, Reach::of_constraints)
+}
+
+/// Whether something of a table to which the statement may write needs the session.
+fn reaches_session(
+    statement: &Statement,
+    schema: &Schema,
+    reach: fn(TableId, &Schema) -> Reach,
+) -> bool {
+    let mut tables = written_tables(statement, schema).into_iter();
+    tables.any(|table| reach(table, schema).needs_session)
+}
+
+/// The tables to which a statement may write, also as partitions and by foreign-key actions.
+pub(crate) fn written_tables(statement: &Statement, schema: &Schema) -> BTreeSet<TableId> {
+    let (mut due, mut seen) = (Vec::new(), BTreeSet::new());
+    add_targets(statement, &mut due);
+    while let Some((table, has_actions)) = due.pop() {
+        if !seen.insert((table, has_actions)) {
+            continue;
+        }
+        due.extend(
+            schema
+                .partitions_of(table)
+                .iter()
+                .map(|it| (it.0, has_actions)),
+        );
+        let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
+        let children = schema
+            .references_to(table)
+            .filter(|(_, key)| has_actions && (acts(key.on_delete) || acts(key.on_update)));
+        due.extend(children.map(|(child, _)| (child.id, true)));
+    }
+    seen.into_iter().map(|(table, _)| table).collect()
+}
+
+/// Adds each table with whether foreign-key actions may follow.
+fn add_targets(statement: &Statement, tables: &mut Vec<(TableId, bool)>) {
+    match statement {
+        Statement::Insert(insert) => tables.push((insert.table.id, insert.on_conflict.is_some())),
+        Statement::Update(update) => tables.push((update.table.id, true)),
+        Statement::Delete(delete) => tables.push((delete.table.id, true)),
+        Statement::Truncate { tables: all, .. } => tables.extend(all.iter().map(|it| (*it, false))),
+        Statement::Explain {
+            plan,
+            analyze: true,
+            ..
+        } => add_targets(&plan.statement, tables),
+        Statement::Compound(compound) => compound
+            .steps
+            .iter()
+            .for_each(|it| add_targets(&it.plan.statement, tables)),
+        _ => {}
+    }
+}

@@ -1,0 +1,440 @@
+//! The planned statements.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::routine::Routine;
+use pyql_catalog::schema::Table;
+use pyql_catalog::temporary::OnCommit;
+use pyql_expression::expression::Expression;
+use pyql_expression::procedure::Procedure;
+use pyql_expression::query::{CommonTable, From, OutputColumn, Query, RelationId};
+use pyql_parser::admin::AdminStatement;
+use pyql_parser::command::{SessionStatement, TransactionStatement};
+use pyql_parser::keywords::{CopyForce, CopyFormat, CopyHeader, ExplainFormat};
+use pyql_types::encoding::Encoding;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+
+use super::Plan;
+use super::memory_table::MemoryQuery;
+
+#[derive(Clone, Debug)]
+pub enum Statement {
+    Query(Box<Query>),
+    Insert(Box<Insert>),
+    Update(Box<Update>),
+    Delete(Box<Delete>),
+    Compound(Box<Compound>),
+    Truncate {
+        tables: Vec<TableId>,
+        restart_identity: bool,
+    },
+    Schema(SchemaStatement),
+    Copy(Copy),
+    Explain {
+        plan: Arc<Plan>,
+        analyze: bool,
+        format: ExplainFormat,
+    },
+    Transaction(TransactionStatement),
+    Session(SessionStatement),
+    Admin(AdminStatement),
+    Call(ProcedureCall),
+    /// CALL of a user's procedure.
+    Procedure(Box<RoutineCall>),
+    /// VACUUM, ANALYZE, CHECKPOINT, REINDEX and CLUSTER, which are accepted and
+    /// change no result.
+    Maintenance {
+        tag: &'static str,
+        /// Whether PostgreSQL refuses it in a transaction block.
+        needs_own_transaction: bool,
+    },
+    /// A statement with nothing to do, for example because of IF NOT EXISTS or
+    /// IF EXISTS.
+    Nothing {
+        tag: &'static str,
+        notice: Option<String>,
+    },
+    /// An empty statement.
+    Empty,
+}
+
+/// CALL, with an argument for each parameter of the procedure.
+#[derive(Clone, Debug)]
+pub struct ProcedureCall {
+    pub procedure: Procedure,
+    pub arguments: Vec<Expression>,
+}
+
+#[derive(Clone, Debug)]
+pub struct RoutineCall {
+    pub routine: Arc<Routine>,
+    /// A query that returns a value for each input.
+    pub arguments: Arc<Plan>,
+    /// As for a function with the same parameters.
+    pub result: pyql_types::Type,
+    /// For each output the parameter of the statement that is its argument, if it is one.
+    pub targets: Vec<Option<usize>>,
+}
+
+/// INSERT. Every row is complete: defaults and generated keys are included as
+/// expressions.
+#[derive(Clone, Debug)]
+pub struct Insert {
+    pub with: Vec<CommonTable>,
+    pub table: Arc<Table>,
+    /// Refers to the new row in RETURNING and to the existing row in ON
+    /// CONFLICT.
+    pub relation: RelationId,
+    pub source: InsertSource,
+    /// The columns that are computed after the others in each row of a VALUES
+    /// list.
+    pub defaults_last: Vec<usize>,
+    pub checks: Vec<ViewCheck>,
+    pub on_conflict: Option<OnConflict>,
+    pub returning: Option<Returning>,
+}
+
+/// A statement whose WITH contains writing statements, split into several
+/// statements that use the same snapshot. A step sees the changes of another
+/// only through its RETURNING. A MERGE has steps, too.
+#[derive(Clone, Debug)]
+pub struct Compound {
+    /// The steps in execution order.
+    pub steps: Vec<Step>,
+    /// The position of the main statement in `steps`.
+    pub main: usize,
+    /// `None` unless the steps are those of a MERGE.
+    pub merge: Option<Merge>,
+}
+
+/// How the steps of a MERGE work together. The first is a query that joins the source and the
+/// table. Each other step is the INSERT, UPDATE or DELETE of a WHEN clause. It does not find rows
+/// itself, but gets those of the query for which its clause is the first that applies.
+#[derive(Clone, Debug)]
+pub struct Merge {
+    pub table: Arc<Table>,
+    pub relation: RelationId,
+    /// For each WHEN clause with a step, the checks of the row that it changes.
+    pub checks: Vec<Vec<ViewCheck>>,
+    /// The query returns the table's row, followed by the columns of this relation. The first of
+    /// these is a record that begins with the position of the step, or NULL for DO NOTHING.
+    pub results: RelationId,
+}
+
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub plan: Arc<Plan>,
+    /// The in-memory table through which later steps read the rows that this
+    /// step returns.
+    pub gives: Option<TableId>,
+}
+
+impl Compound {
+    /// The statement to which the WITH belongs.
+    pub fn main(&self) -> &Statement {
+        &self.steps[self.main].plan.statement
+    }
+
+    /// Whether it is a MERGE, with or without a WITH that writes.
+    pub fn is_merge(&self) -> bool {
+        self.merge.is_some() || matches!(self.main(), Statement::Compound(it) if it.is_merge())
+    }
+
+    pub fn is_query(&self) -> bool {
+        self.merge.is_none() && matches!(self.main(), Statement::Query(_))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum InsertSource {
+    /// Complete rows in the column order of the table.
+    Values(Vec<Vec<Expression>>),
+    /// For each column of the table, its position in the query's result or an
+    /// expression that is computed once per row.
+    Query {
+        query: Box<Query>,
+        /// Refers to a row of the result in `computed`.
+        results: RelationId,
+        /// Values that are computed when the row is inserted, with their
+        /// positions in the result.
+        computed: Vec<(usize, Expression)>,
+        columns: Vec<InsertColumn>,
+    },
+}
+
+impl InsertSource {
+    /// The columns that do not come from the query.
+    pub fn computed_columns(&mut self) -> impl Iterator<Item = &mut Expression> {
+        let columns = match self {
+            InsertSource::Query { columns, .. } => columns.as_mut_slice(),
+            InsertSource::Values(_) => &mut [],
+        };
+        columns.iter_mut().filter_map(|column| match column {
+            InsertColumn::Default(value) => Some(value),
+            InsertColumn::Result(_) => None,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum InsertColumn {
+    /// A position in the query's result, which already has the column's type.
+    Result(usize),
+    /// A default or, in MERGE, an expression over the result.
+    Default(Expression),
+}
+
+#[derive(Clone, Debug)]
+pub struct OnConflict {
+    /// The unique indexes or the primary key that ON CONFLICT applies to.
+    /// `None` stands for all of them. Each has a condition over the parameters, on which it
+    /// may depend whether a partial index is meant.
+    pub target: Option<Vec<(ObjectId, Expression)>>,
+    /// `None` stands for DO NOTHING.
+    pub update: Option<ConflictUpdate>,
+}
+
+impl OnConflict {
+    /// The error if the target means no index.
+    pub fn no_arbiter() -> Error {
+        let message =
+            "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        Error::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct ConflictUpdate {
+    /// Refers to the row proposed for insertion.
+    pub excluded: RelationId,
+    pub set: Vec<(usize, Expression)>,
+    pub filter: Option<Expression>,
+    /// A query that returns the new values in the order of `set`, followed by
+    /// the condition. `None` if they can be computed from the two rows alone.
+    pub query: Option<MemoryQuery>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Update {
+    pub with: Vec<CommonTable>,
+    pub table: Arc<Table>,
+    pub relation: RelationId,
+    pub alias: String,
+    /// A barrier that stands for the table, unless the statement sees all of its rows.
+    pub visible: Option<From>,
+    /// The positions of the columns and their new values, which have the
+    /// columns' types.
+    pub set: Vec<(usize, Expression)>,
+    pub checks: Vec<ViewCheck>,
+    pub from: Vec<From>,
+    pub filter: Option<Expression>,
+    pub returning: Option<Returning>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Delete {
+    pub with: Vec<CommonTable>,
+    pub table: Arc<Table>,
+    pub relation: RelationId,
+    pub alias: String,
+    /// As in [`Update::visible`].
+    pub visible: Option<From>,
+    pub using: Vec<From>,
+    pub filter: Option<Expression>,
+    pub returning: Option<Returning>,
+}
+
+/// The rows of a write that a check applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckedRow {
+    /// Each that was written, for WITH CHECK OPTION. The others are for policies.
+    OfView,
+    /// Each that is about to be inserted or updated.
+    New,
+    /// The existing row of ON CONFLICT DO UPDATE, which a view must show.
+    ConflictingInView,
+    /// The same row for policies.
+    Conflicting,
+    /// What that row is about to become.
+    Upserted,
+    /// The existing row that MERGE is about to update or delete.
+    Merged,
+}
+
+/// The condition of a view WITH CHECK OPTION or of policies, which must be true for each row.
+#[derive(Clone, Debug)]
+pub struct ViewCheck {
+    pub row: CheckedRow,
+    /// That of the view or of a restrictive policy; empty for permissive ones.
+    pub name: String,
+    pub condition: Expression,
+    /// A query that returns the condition. `None` if it can be computed from the row alone.
+    pub query: Option<MemoryQuery>,
+}
+
+/// RETURNING: expressions over the written row and, for UPDATE and DELETE, over
+/// the other relations of the statement.
+#[derive(Clone, Debug)]
+pub struct Returning {
+    pub expressions: Vec<Expression>,
+    pub columns: Vec<OutputColumn>,
+    /// A query that returns the expressions. `None` if they can be computed
+    /// from the row alone.
+    pub query: Option<MemoryQuery>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SchemaStatement {
+    pub changes: Vec<SchemaChange>,
+    /// Conditions that must hold before the change is written to the log. They
+    /// are checked on a replica.
+    pub checks: Vec<SchemaCheck>,
+    /// Conditions on the tables as they are after the change.
+    pub later_checks: Vec<SchemaCheck>,
+    pub tag: &'static str,
+    pub notices: Vec<String>,
+    /// A new temporary table with an ON COMMIT clause.
+    pub on_commit: Option<(TableId, OnCommit)>,
+    /// The query of CREATE TABLE AS, which fills the visible columns of the new
+    /// table in `changes`. The command tag is then SELECT with the number of
+    /// rows.
+    pub fill: Option<Box<Query>>,
+    /// The table of a materialized view that is refreshed. It loses its rows, and gets
+    /// those of `fill`.
+    pub emptied: Option<TableId>,
+    /// Added columns whose values differ from row to row, because of a
+    /// generated key or a volatile default. They are written in the same
+    /// transaction.
+    pub column_fills: Vec<ColumnFill>,
+    /// Sequences that are restarted, with their next value.
+    pub restarts: Vec<(ObjectId, i64)>,
+    /// Whether it has CONCURRENTLY, which is not allowed in a transaction block.
+    pub is_concurrent: bool,
+}
+
+impl SchemaStatement {
+    /// The command tag after it has written so many rows.
+    pub fn tag_with(&self, rows: u64) -> String {
+        match self.tag {
+            "SELECT" => format!("SELECT {rows}"),
+            tag => tag.to_owned(),
+        }
+    }
+
+    /// Whether it changes temporary objects and no others.
+    pub fn is_temporary(&self) -> bool {
+        let restarts = self.restarts.iter().map(|(id, _)| id.is_temporary());
+        let all = self
+            .changes
+            .iter()
+            .map(SchemaChange::is_temporary)
+            .chain(restarts);
+        all.reduce(|a, b| a && b) == Some(true)
+    }
+}
+
+/// An added column. Each row gets its own result of `value`.
+#[derive(Clone, Debug)]
+pub struct ColumnFill {
+    pub table: TableId,
+    pub column: ColumnId,
+    /// Refers to the row in `value`.
+    pub relation: RelationId,
+    pub value: Expression,
+}
+
+/// A condition that existing rows must satisfy.
+#[derive(Clone, Debug)]
+pub enum SchemaCheck {
+    /// These columns have no duplicates, as a unique index or key requires.
+    Unique {
+        table: TableId,
+        columns: Vec<Expression>,
+        relation: RelationId,
+        filter: Option<Expression>,
+        nulls_not_distinct: bool,
+        name: String,
+    },
+    NotNull {
+        table: TableId,
+        column: usize,
+    },
+    /// The table has no rows, since a NOT NULL column with this name is added
+    /// without a value. Otherwise the statement fails with SQLSTATE 23502.
+    NoRows {
+        table: TableId,
+        column: String,
+    },
+    /// The condition is true or null for all rows.
+    Holds {
+        table: TableId,
+        relation: RelationId,
+        condition: Expression,
+        constraint: String,
+    },
+    /// The condition of a partition is true for all rows of this table, which is that partition or
+    /// one below it.
+    Partition {
+        table: TableId,
+        relation: RelationId,
+        condition: Expression,
+        /// Whether it is the default partition, which another one takes values from.
+        is_default: bool,
+    },
+    /// No two rows conflict under the exclusion constraint with this id, if it still exists.
+    Exclusion(TableId, ObjectId),
+    /// Each row has a parent row for the foreign key.
+    ForeignKey {
+        table: TableId,
+        relation: RelationId,
+        /// The columns of the key, with their values as expressions over the
+        /// existing rows.
+        columns: Vec<(String, Expression)>,
+        parent: TableId,
+        parent_columns: Vec<usize>,
+        constraint: String,
+        match_full: bool,
+        /// Whether `parent` is a partition that is detached, so that no row may reference it.
+        is_detached: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub struct Copy {
+    pub direction: CopyDirection,
+    pub format: CopyFormat,
+    pub delimiter: u8,
+    pub null: String,
+    pub header: CopyHeader,
+    pub quote: u8,
+    pub escape: u8,
+    /// `None` stands for that of the client.
+    pub encoding: Option<Encoding>,
+    /// The FORCE options, each with a position among the copied columns.
+    pub forced: BTreeSet<(CopyForce, usize)>,
+    /// The WHERE condition of COPY FROM, and the relation that is the complete new row.
+    pub filter: Option<Box<(Expression, RelationId)>>,
+}
+
+impl Copy {
+    /// Whether this is COPY FROM.
+    pub fn is_in(&self) -> bool {
+        matches!(self.direction, CopyDirection::In { .. })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum CopyDirection {
+    /// COPY table FROM STDIN: the columns that the input contains, in its
+    /// order. The other columns get `defaults`.
+    In {
+        table: Arc<Table>,
+        columns: Vec<usize>,
+        defaults: Vec<(usize, Expression)>,
+    },
+    /// COPY … TO STDOUT.
+    Out { query: Box<Query> },
+}

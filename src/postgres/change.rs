@@ -1,0 +1,483 @@
+//! Applies schema changes, one step after another, in the open transaction.
+//!
+//! Whether existing rows satisfy a new constraint was checked before the entry
+//! was logged. Values that get another type are converted by pyql, because a
+//! cast of the server could give another value.
+
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
+use pyql_db_server::connection::{Schemas, table_of};
+use pyql_db_server::pages::Pages;
+use pyql_executor::layout::{has_side_table, key_columns};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::{Conversion, SideEntries};
+use pyql_types::Value;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::name::quote;
+
+use super::room::{has_dependents, make_room};
+use super::rows::{insert, next_page};
+use super::schema::{
+    add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
+    drop_folded_key, drop_namespace, key_name, literal, names, side_table,
+};
+use super::session::Session;
+use super::write::insert_entries;
+use super::{edits, failed, privileges, stored};
+
+/// The temporary name of a table whose rows are being converted.
+const REBUILT: &str = "_pyql_rebuilt";
+
+pub(super) async fn apply(
+    session: &mut Session,
+    change: &SchemaChange,
+    schemas: Schemas<'_>,
+) -> Result<(), StorageError> {
+    let Schemas {
+        first,
+        before,
+        after,
+    } = schemas;
+    Step {
+        session,
+        entry: first,
+        before,
+        after,
+    }
+    .run(change)
+    .await
+}
+
+/// Creates a table with its indexes.
+async fn create(
+    session: &mut Session,
+    schema: &Arc<Schema>,
+    table: &Arc<Table>,
+) -> Result<(), StorageError> {
+    privileges::save(session, table.namespace, &table.name).await?;
+    make_room(session, table.namespace, &table.name).await?;
+    session
+        .run(&create_table(table, &table.qualified()))
+        .await?;
+    finish(session, schema, table).await
+}
+
+/// Adds the primary key, the indexes, the trigger and earlier privileges to a table that
+/// may have rows.
+pub(super) async fn finish(
+    session: &mut Session,
+    schema: &Arc<Schema>,
+    table: &Arc<Table>,
+) -> Result<(), StorageError> {
+    if let Some(sql) = add_primary_key(table) {
+        make_room(session, table.namespace, &key_name(table)).await?;
+        session.run(&sql).await?;
+    }
+    for index in &table.indexes {
+        add_index(session, schema, table, index).await?;
+    }
+    let (trigger, privileges) = (
+        edits::create_trigger(table),
+        privileges::restore(table.namespace, &table.name),
+    );
+    session.run(&format!("{trigger}; {privileges}")).await
+}
+
+async fn add_index(
+    session: &mut Session,
+    schema: &Arc<Schema>,
+    table: &Arc<Table>,
+    index: &Index,
+) -> Result<(), StorageError> {
+    if let Some(sql) = create_index(table, index) {
+        make_room(session, table.namespace, &index.name).await?;
+        session.run(&sql).await?;
+    }
+    create_entries(session, schema, table, index).await
+}
+
+/// Creates and fills the side table of an index, if it needs one.
+async fn create_entries(
+    session: &mut Session,
+    schema: &Arc<Schema>,
+    table: &Arc<Table>,
+    index: &Index,
+) -> Result<(), StorageError> {
+    if !has_side_table(index) {
+        return Ok(());
+    }
+    session.run(&create_side_table(index.id)).await?;
+    let entries = SideEntries::new(index, table, schema).map_err(failed)?;
+    let mut pages = Pages::after(None);
+    loop {
+        let rows = next_page(session, table, &mut pages).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let found = entries.of_all(&rows).map_err(failed)?;
+        insert_entries(session, &side_table(index.id), &found).await?;
+    }
+}
+
+/// Drops a table with its side tables, unless another program has done so. If
+/// views or foreign keys of other programs depend on it, it is moved out of the
+/// way with them.
+pub(super) async fn drop_table(session: &mut Session, table: &Table) -> Result<(), StorageError> {
+    drop_entries(session, table).await?;
+    if has_dependents(session, table.namespace, &table.name).await? {
+        return make_room(session, table.namespace, &table.name).await;
+    }
+    session
+        .run(&format!("DROP TABLE IF EXISTS {}", table.qualified()))
+        .await
+}
+
+pub(super) async fn drop_entries(session: &mut Session, table: &Table) -> Result<(), StorageError> {
+    for index in table.indexes.iter().filter(|index| has_side_table(index)) {
+        let name = side_table(index.id);
+        session.run(&format!("DROP TABLE IF EXISTS {name}")).await?;
+    }
+    Ok(())
+}
+
+/// One change between two schemas.
+struct Step<'a> {
+    session: &'a mut Session,
+    /// The schema before all of the entry's changes.
+    entry: &'a Schema,
+    before: &'a Arc<Schema>,
+    after: &'a Arc<Schema>,
+}
+
+impl Step<'_> {
+    async fn run(mut self, change: &SchemaChange) -> Result<(), StorageError> {
+        match change {
+            SchemaChange::CreateTable(table) => {
+                let table = self.table_after(table.id)?;
+                create(self.session, self.after, &table).await
+            }
+            SchemaChange::DropTable(id) => {
+                let table = self.table_before(*id)?;
+                drop_table(self.session, &table).await
+            }
+            SchemaChange::CreateNamespace(namespace) => {
+                self.session.run(&create_namespace(*namespace)).await
+            }
+            SchemaChange::DropNamespace(namespace) => {
+                self.session.run(&drop_namespace(*namespace)).await
+            }
+            SchemaChange::SetNamespace { table, .. } => self.move_table(*table).await,
+            SchemaChange::RenameTable { table, name } => self.rename_table(*table, name).await,
+            SchemaChange::RenameColumn { .. }
+            | SchemaChange::AddColumn { .. }
+            | SchemaChange::DropColumn { .. }
+            | SchemaChange::SetType { .. }
+            | SchemaChange::SetNotNull { .. }
+            | SchemaChange::AddPrimaryKey { .. }
+            | SchemaChange::DropPrimaryKey { .. }
+            | SchemaChange::AddIndex { .. }
+            | SchemaChange::DropIndex { .. }
+            | SchemaChange::RenameIndex { .. }
+            | SchemaChange::RenameConstraint { .. } => self.run_within_table(change).await,
+            SchemaChange::SetDefault { .. }
+            | SchemaChange::SetGenerated { .. }
+            | SchemaChange::Redeclare { .. }
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
+            | SchemaChange::SetIdentity { .. }
+            | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::SetTriggers { .. }
+            | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutPartitioning { .. }
+            | SchemaChange::PutRoutine(_)
+            | SchemaChange::Rights(_)
+            | SchemaChange::DropRoutine(_)
+            | SchemaChange::Validate { .. }
+            | SchemaChange::AddCheck { .. }
+            | SchemaChange::DropConstraint { .. }
+            | SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
+            | SchemaChange::AlterSequence(_)
+            | SchemaChange::DropSequence(_)
+            | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
+            | SchemaChange::Comment { .. } => Ok(()),
+        }
+    }
+
+    async fn run_within_table(mut self, change: &SchemaChange) -> Result<(), StorageError> {
+        match change {
+            SchemaChange::RenameColumn {
+                table,
+                column,
+                name,
+            } => {
+                let old = self.table_before(*table)?;
+                let column = names(&old, &[*column]);
+                let change = format!("RENAME COLUMN {column} TO {}", quote(name));
+                self.alter(*table, &change).await
+            }
+            SchemaChange::AddColumn {
+                table,
+                column,
+                fill,
+            } => self.add_column(*table, column, fill).await,
+            SchemaChange::DropColumn { table, column } => {
+                let old = self.table_before(*table)?;
+                let column = names(&old, &[*column]);
+                self.alter(*table, &format!("DROP COLUMN {column}")).await
+            }
+            SchemaChange::SetType {
+                table,
+                column,
+                using,
+                ..
+            } => self.set_type(*table, *column, using).await,
+            SchemaChange::SetNotNull { table, column, .. } => {
+                self.set_not_null(*table, &[*column]).await
+            }
+            SchemaChange::AddPrimaryKey { table, .. } => self.declare_key(*table).await,
+            SchemaChange::DropPrimaryKey { table, .. } => self.hide_key(*table).await,
+            SchemaChange::AddIndex { table, index } => {
+                let table = self.table_after(*table)?;
+                add_index(self.session, self.after, &table, index).await
+            }
+            SchemaChange::DropIndex { table, index } => self.drop_index(*table, *index).await,
+            SchemaChange::RenameIndex { table, index, name }
+            | SchemaChange::RenameConstraint {
+                table,
+                constraint: index,
+                name,
+            } => self.rename_index(*table, *index, name).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn rename_table(&mut self, id: TableId, name: &str) -> Result<(), StorageError> {
+        let namespace = self.table_after(id)?.namespace;
+        privileges::save(self.session, namespace, name).await?;
+        make_room(self.session, namespace, name).await?;
+        self.alter(id, &format!("RENAME TO {}", quote(name)))
+            .await?;
+        self.session
+            .run(&privileges::restore(namespace, name))
+            .await
+    }
+
+    async fn move_table(&mut self, id: TableId) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        let names: Vec<&str> = table.relations().map(|it| it.name).collect();
+        for name in names {
+            make_room(self.session, table.namespace, name).await?;
+        }
+        self.alter(id, &format!("SET SCHEMA {}", quote(table.namespace.name())))
+            .await
+    }
+
+    /// Adds a column with the same constant in all rows. The rows are not
+    /// rewritten.
+    async fn add_column(
+        &mut self,
+        id: TableId,
+        column: &Column,
+        fill: &Value,
+    ) -> Result<(), StorageError> {
+        if fill.is_null() {
+            // Rows that the same entry writes may fill it.
+            let column = Column {
+                not_null: false,
+                ..column.clone()
+            };
+            let change = format!("ADD COLUMN {}", definition(&column));
+            return self.alter(id, &change).await;
+        }
+        let (name, fill) = (quote(&column.name), literal(fill, &column.ty));
+        let change = format!("ADD COLUMN {} DEFAULT {fill}", definition(column));
+        self.alter(id, &change).await?;
+        self.alter(id, &format!("ALTER COLUMN {name} DROP DEFAULT"))
+            .await
+    }
+
+    /// Changes the type of a column by evaluating the expression for each row,
+    /// and inserting the rows into a new table.
+    async fn set_type(
+        &mut self,
+        id: TableId,
+        column: ColumnId,
+        using: &str,
+    ) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let place = new.position(column);
+        let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
+        let ty = &new.columns[place].ty;
+        let conversion = Conversion::parse(using, &old, self.before, ty).map_err(failed)?;
+        let mut filled = Table::clone(&new);
+        for column in &mut filled.columns {
+            column.not_null &= self.is_filled(id, column.id);
+        }
+        let rebuilt = new.namespace.qualify(REBUILT);
+        self.session.run(&create_table(&filled, &rebuilt)).await?;
+        let mut pages = Pages::after(None);
+        loop {
+            let mut rows = next_page(self.session, &old, &mut pages).await?;
+            if rows.is_empty() {
+                break;
+            }
+            for row in &mut rows {
+                row[place] = conversion.of(row).map_err(failed)?;
+            }
+            insert(self.session, &new, &rebuilt, &rows).await?;
+        }
+        privileges::save(self.session, old.namespace, &old.name).await?;
+        drop_table(self.session, &old).await?;
+        let name = quote(&new.name);
+        self.session
+            .run(&format!("ALTER TABLE {rebuilt} RENAME TO {name}"))
+            .await?;
+        finish(self.session, self.after, &new).await
+    }
+
+    /// Whether the column of all existing rows was filled before this entry.
+    fn is_filled(&self, table: TableId, column: ColumnId) -> bool {
+        let rows = self.entry.table(table);
+        rows.is_none_or(|rows| rows.column(column).is_some())
+    }
+
+    /// Declares or removes NOT NULL according to the new schema.
+    async fn set_not_null(
+        &mut self,
+        id: TableId,
+        columns: &[ColumnId],
+    ) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        let key = key_columns(&table);
+        for column in columns.iter().filter_map(|id| table.column(*id)) {
+            let not_null = column.not_null || key.contains(&column.id);
+            if not_null && !self.is_filled(id, column.id) {
+                continue;
+            }
+            let change = if not_null { "SET" } else { "DROP" };
+            let name = quote(&column.name);
+            let change = format!("ALTER COLUMN {name} {change} NOT NULL");
+            self.alter(id, &change).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the hidden key by a declared one.
+    async fn declare_key(&mut self, id: TableId) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let hidden = names(&old, &key_columns(&old));
+        self.alter(id, &format!("DROP COLUMN {hidden}")).await?;
+        self.take_key(&old, &new).await
+    }
+
+    /// Replaces the declared key by a hidden one. It numbers the rows in the
+    /// order of the old key, so that every replica uses the same numbers.
+    async fn hide_key(&mut self, id: TableId) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let PrimaryKey::Hidden { column, .. } = &new.key else {
+            return Err(StorageError::failed("the new key is not hidden"));
+        };
+        let column = new.column(*column);
+        let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
+        let (name, table) = (quote(&column.name), old.qualified());
+        let old_key = key_columns(&old);
+        let (key, order) = (names(&old, &old_key), stored::key_order(&old));
+        let parts = old_key.iter().filter_map(|id| old.column(*id));
+        let same = parts.map(|it| quote(&it.name));
+        let same: Vec<String> = same.map(|it| format!("t.{it} = n.{it}")).collect();
+        let nullable = Column {
+            not_null: false,
+            ..column.clone()
+        };
+        let sql = format!(
+            "ALTER TABLE {table} ADD COLUMN {}; \
+             UPDATE {table} AS t SET {name} = n.number FROM ( \
+             SELECT {key}, row_number() OVER (ORDER BY {order}) AS number FROM {table}) AS n \
+             WHERE {}; \
+             ALTER TABLE {table} DROP CONSTRAINT {}",
+            definition(&nullable),
+            same.join(" AND "),
+            quote(&key_name(&old)),
+        );
+        self.session.run(&sql).await?;
+        if let Some(sql) = drop_folded_key(&old) {
+            self.session.run(&sql).await?;
+        }
+        self.take_key(&old, &new).await?;
+        self.set_not_null(id, &old_key).await
+    }
+
+    /// Adds the new primary key. The side tables are filled again, because their
+    /// entries contain the keys of the rows.
+    async fn take_key(&mut self, old: &Table, new: &Arc<Table>) -> Result<(), StorageError> {
+        if let Some(sql) = add_primary_key(new) {
+            make_room(self.session, new.namespace, &key_name(new)).await?;
+            self.session.run(&sql).await?;
+        }
+        drop_entries(self.session, old).await?;
+        for index in &new.indexes {
+            create_entries(self.session, self.after, new, index).await?;
+        }
+        Ok(())
+    }
+
+    async fn drop_index(&mut self, table: TableId, id: ObjectId) -> Result<(), StorageError> {
+        let table = self.table_before(table)?;
+        let index = table.indexes.iter().find(|index| index.id == id);
+        let index = index.ok_or_else(|| StorageError::failed("no such index"))?;
+        let mut dropped = Vec::new();
+        if has_side_table(index) {
+            dropped.push(format!("DROP TABLE {}", side_table(id)));
+        }
+        if create_index(&table, index).is_some() {
+            dropped.push(format!(
+                "DROP INDEX {}",
+                table.namespace.qualify(&index.name)
+            ));
+        }
+        self.session.run(&dropped.join("; ")).await
+    }
+
+    /// Renames an index or the primary key. Other constraints have no
+    /// counterpart in the database.
+    async fn rename_index(
+        &mut self,
+        table: TableId,
+        id: ObjectId,
+        name: &str,
+    ) -> Result<(), StorageError> {
+        let table = self.table_before(table)?;
+        let index = table.indexes.iter().find(|index| index.id == id);
+        let index = index.filter(|index| create_index(&table, index).is_some());
+        let old = match (&table.key, index) {
+            (PrimaryKey::Declared { id: key, name, .. }, _) if *key == id => name,
+            (_, Some(index)) => &index.name,
+            _ => return Ok(()),
+        };
+        let (old, new) = (table.namespace.qualify(old), quote(name));
+        make_room(self.session, table.namespace, name).await?;
+        self.session
+            .run(&format!("ALTER INDEX {old} RENAME TO {new}"))
+            .await
+    }
+
+    async fn alter(&mut self, table: TableId, change: &str) -> Result<(), StorageError> {
+        let name = self.table_before(table)?.qualified();
+        self.session
+            .run(&format!("ALTER TABLE {name} {change}"))
+            .await
+    }
+
+    fn table_before(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
+        table_of(self.before, id).cloned()
+    }
+
+    fn table_after(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
+        table_of(self.after, id).cloned()
+    }
+}

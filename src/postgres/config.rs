@@ -1,0 +1,62 @@
+//! The address of a database, and how its connections are protected.
+
+use std::path::PathBuf;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
+use tokio_postgres::config::Host;
+
+/// The parameters of a URL that the driver reads.
+const OF_DRIVER: &[&str] = &[
+    "application_name",
+    "channel_binding",
+    "connect_timeout",
+    "dbname",
+    "host",
+    "hostaddr",
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_retries",
+    "load_balance_hosts",
+    "options",
+    "password",
+    "port",
+    "sslnegotiation",
+    "target_session_attrs",
+    "tcp_user_timeout",
+    "user",
+];
+
+/// The address of a database, with user and password.
+#[derive(Clone)]
+pub struct Config {
+    pub driver: tokio_postgres::Config,
+    pub(super) tls: ClientTls,
+}
+
+impl Config {
+    /// Parses `postgres://user:password@host:5432/name`. As in libpq, `PGSSLMODE`, `PGSSLROOTCERT`
+    /// and `~/.postgresql/root.crt` stand in for missing parameters. Fails with 22023.
+    pub fn parse(url: &str) -> Result<Config> {
+        let (given, rest) = TlsParameters::split(url, OF_DRIVER)?;
+        // The parser's message may contain parts of the password.
+        let driver: tokio_postgres::Config = rest.parse().map_err(|_| {
+            let message = "the address of the database is not like postgres://user@host:5432/name";
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })?;
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let parameters = TlsParameters {
+            mode: given.mode.or_else(|| variable("PGSSLMODE")),
+            roots: given.roots.or_else(|| variable("PGSSLROOTCERT")),
+        };
+        let home = variable("HOME").map(PathBuf::from);
+        let mut tls = parameters.resolve(home.map(|home| home.join(".postgresql/root.crt")))?;
+        let is_socket = |host: &Host| matches!(host, Host::Unix(_));
+        if driver.get_hostaddrs().is_empty() && driver.get_hosts().iter().all(is_socket) {
+            // A server has no TLS on a Unix socket.
+            tls.encryption = Encryption::Disabled;
+        }
+        Ok(Config { driver, tls })
+    }
+}

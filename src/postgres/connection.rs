@@ -1,0 +1,145 @@
+//! Opens connections to the server, and notices when one has fallen silent.
+//!
+//! TCP's keep-alive messages find a network that drops packets. They do not find a proxy
+//! that accepts bytes and passes none on. So while an answer is late, another connection
+//! asks the server whether it is working on one.
+
+use std::time::Duration;
+
+use pyql_base::limits::network::transfer_max;
+use pyql_base::runtime::{Runtime, Task};
+use pyql_sqlite::StorageError;
+use tokio_postgres::Client;
+
+use super::config::Config;
+use super::tls;
+use crate::errors::{Fields, storage_error};
+
+/// The time after which a connection without an answer to keep-alive messages is lost.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The same for the server's end, whose locks are in the way of a new connection.
+pub(super) const KEEP_ALIVE: &str = "
+SET tcp_keepalives_idle = 5;
+SET tcp_keepalives_interval = 2;
+SET tcp_keepalives_count = 3;";
+
+/// The time for a short message to arrive, and the interval at which the server is asked
+/// about a late answer.
+const TRAVEL_MAX: Duration = Duration::from_secs(4);
+
+/// The time limit for sending or receiving one part of a table.
+const TRANSFER_MAX: Duration = Duration::from_secs(120);
+
+/// Identifies a process of the server in `pg_stat_activity`.
+const PROCESS: &str = "pid || ' ' || extract(epoch FROM backend_start)";
+
+pub(super) struct Connection {
+    pub(super) client: Client,
+    /// Transfers the messages; ends with the connection.
+    messages: Task<()>,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        config: &Config,
+        runtime: &Runtime,
+    ) -> Result<Connection, tokio_postgres::Error> {
+        let mut driver = config.driver.clone();
+        driver.keepalives_idle(SILENCE_MAX / 2);
+        driver.keepalives_interval(SILENCE_MAX / 4);
+        driver.keepalives_retries(2);
+        driver.tcp_user_timeout(SILENCE_MAX);
+        let (client, connection) = Box::pin(tls::connect(driver, &config.tls)).await?;
+        let messages = runtime.spawn("postgres-connection", async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "connection to PostgreSQL");
+            }
+        });
+        Ok(Connection { client, messages })
+    }
+}
+
+/// A connection on which no answer is waited for in vain.
+pub(super) struct Watched {
+    connection: Connection,
+    config: Config,
+    runtime: Runtime,
+    /// Its process on the server, as [`PROCESS`] names it. `None` if the session has a
+    /// default role that may not see it; then only TCP watches.
+    process: Option<String>,
+}
+
+impl Watched {
+    pub(super) async fn open(config: Config, runtime: &Runtime) -> Result<Watched, StorageError> {
+        let connection = Connection::open(&config, runtime)
+            .await
+            .map_err(storage_error)?;
+        let sql = format!("SELECT {PROCESS} FROM pg_stat_get_activity(pg_backend_pid())");
+        let process = connection
+            .client
+            .query_one(&sql, &[])
+            .await
+            .map_err(storage_error)?
+            .field(0)?;
+        Ok(Watched {
+            connection,
+            config,
+            runtime: runtime.clone(),
+            process,
+        })
+    }
+
+    pub(super) fn client(&self) -> &Client {
+        &self.connection.client
+    }
+
+    /// Waits for the answer to a request of so many bytes. If it will not come, ends the
+    /// connection.
+    pub(super) async fn wait<T>(
+        &self,
+        bytes: usize,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, StorageError> {
+        let travel = TRAVEL_MAX + transfer_max(bytes);
+        if self.process.is_none() {
+            return Ok(answer.await);
+        }
+        let lost = async {
+            let began = self.runtime.now();
+            loop {
+                self.runtime.sleep(travel).await;
+                let is_overdue = self.runtime.now().since(began) > travel + TRANSFER_MAX;
+                let asked = Box::pin(self.end_if_idle(travel, is_overdue));
+                if let Ok(Ok(true)) = self.runtime.timeout(TRAVEL_MAX, asked).await {
+                    return self.connection.messages.abort();
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            () = lost => Err(StorageError::failed("the connection to PostgreSQL is silent")),
+        }
+    }
+
+    /// Ends the server's process if it has had nothing to do for this time, or if it waits
+    /// for the network although the answer `is_overdue`. Returns whether it is gone.
+    async fn end_if_idle(
+        &self,
+        time: Duration,
+        is_overdue: bool,
+    ) -> Result<bool, tokio_postgres::Error> {
+        let other = Connection::open(&self.config, &self.runtime).await?;
+        let sql = format!(
+            "SELECT CASE WHEN state LIKE 'idle%' AND now() - state_change > make_interval(secs => $2) \
+             OR $3 AND wait_event_type = 'Client' \
+             THEN pg_terminate_backend(pid) ELSE false END FROM pg_stat_activity WHERE {PROCESS} = $1"
+        );
+        let found = other
+            .client
+            .query_opt(&sql, &[&self.process, &time.as_secs_f64(), &is_overdue])
+            .await?;
+        found.map_or(Ok(true), |row| row.try_get(0))
+    }
+}

@@ -1,0 +1,88 @@
+//! Replaces the tables of a replica by those of a file, in one transaction.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::Schema;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::hash::key_of;
+use pyql_sqlite::transfer::Source;
+use pyql_types::id::Index;
+
+use super::bulk::Bulk;
+use super::change::{drop_entries, drop_table, finish};
+use super::room::make_room;
+use super::schema::{create_namespace, create_table, drop_namespace};
+use super::session::Session;
+use super::{edits, position, privileges};
+
+pub(super) async fn replace(
+    session: &mut Session,
+    old: Option<&Schema>,
+    source: &mut Source,
+    tell: &(dyn Fn(u64) + Sync),
+) -> Result<(), StorageError> {
+    session
+        .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
+        .await?;
+    session.exclude_snapshots().await?;
+    for table in source.schema.tables.values() {
+        // A table that was dropped and made again in the meantime inherits no privileges.
+        let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));
+        if earlier.is_none_or(|it| it.id == table.id) {
+            privileges::save(session, table.namespace, &table.name).await?;
+        }
+        drop_entries(session, table).await?;
+    }
+    for table in old.iter().flat_map(|old| old.tables.values()) {
+        drop_table(session, table).await?;
+    }
+    let namespaces = &source.schema.created_namespaces;
+    let gone = old
+        .iter()
+        .flat_map(|old| old.created_namespaces.difference(namespaces));
+    let mut statements: Vec<String> = gone.copied().map(drop_namespace).collect();
+    statements.extend(namespaces.iter().copied().map(create_namespace));
+    session.run(&statements.join("; ")).await?;
+    copy_tables(session, source, tell).await?;
+    session.run(edits::FORGET).await?;
+    position::store_schema(session, &source.schema).await?;
+    position::store(session, &source.standing).await?;
+    session.run("COMMIT").await
+}
+
+async fn copy_tables(
+    session: &mut Session,
+    source: &mut Source,
+    tell: &(dyn Fn(u64) + Sync),
+) -> Result<(), StorageError> {
+    let schema = Arc::clone(&source.schema);
+    let mut copied = 0;
+    for table in schema.tables.values() {
+        let name = table.qualified();
+        make_room(session, table.namespace, &table.name).await?;
+        session.run(&create_table(table, &name)).await?;
+        let mut bulk = Bulk::begin(session, table, &name, true).await?;
+        let mut after = None;
+        loop {
+            let rows = source.rows(table, after.take())?;
+            let Some(last) = rows.last() else { break };
+            after = Some(key_of(table, last));
+            bulk.add(&rows).await?;
+            copied += rows.len() as u64;
+            tell(copied);
+        }
+        bulk.finish().await?;
+        finish(session, &schema, table).await?;
+    }
+    session.run("DELETE FROM pyql.outcomes").await?;
+    let mut after = Index(0);
+    loop {
+        let outcomes = source.outcomes(after)?;
+        let Some((last, _)) = outcomes.last() else {
+            return Ok(());
+        };
+        after = *last;
+        position::store_outcomes(session, outcomes).await?;
+        session.send().await?;
+    }
+}

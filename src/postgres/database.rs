@@ -1,0 +1,415 @@
+//! Runs the statements of the REST API on a PostgreSQL database.
+//!
+//! Parameters are sent as text, whose type the server infers from the column, so
+//! that columns of any type can be written. Results of types that pyql does not
+//! know are read as text.
+
+use std::error::Error as StdError;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::BytesMut;
+use futures::TryStreamExt;
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Schema;
+use pyql_existing::Existing;
+use pyql_existing::database::{
+    BATCHES, Batch, Database, Places, STATEMENT_LIMIT, Selected, outcome_unknown, stored_uuid,
+    too_slow, unreadable,
+};
+use pyql_planner::pyql::Translation;
+use pyql_sqlite::StorageError;
+use pyql_types::settings::{Io, Settings};
+use pyql_types::{Row, Type, Value, text};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio_postgres::types::{Format, IsNull, ToSql, Type as ServerType, to_sql_checked};
+use tokio_postgres::{Client, RowStream, Statement};
+use uuid::Uuid;
+
+use super::config::Config;
+use super::connection::Connection;
+use super::existing::{self, with_modifier};
+use super::session::Session;
+use super::values::receive;
+use crate::errors::storage_error;
+
+/// The time limit for a connection. Requests fail after it while the server is away.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// The time limit for an answer of the server, which is longer than the one that the
+/// server itself applies to a statement.
+const ANSWER_MAX: Duration = Duration::from_secs(STATEMENT_LIMIT.as_secs() + 5);
+
+/// Settings of every connection, so that the form of values does not depend on the
+/// server's. The time zone and `search_path` stay as other programs have them, since
+/// defaults and triggers may use them.
+const SETTINGS: &str = "
+SET datestyle = 'ISO, MDY';
+SET intervalstyle = 'postgres';
+SET extra_float_digits = 1;
+SET standard_conforming_strings = on;
+SET idle_in_transaction_session_timeout = 0;";
+
+const NO_ANSWER: &str = "the database does not answer";
+
+const FIND_IDENTITY: &str = "SELECT uuid FROM pyql.identity WHERE id = 0";
+
+const CREATE_IDENTITY: &str = "
+SET client_min_messages = warning;
+CREATE SCHEMA IF NOT EXISTS pyql;
+CREATE TABLE IF NOT EXISTS pyql.identity (
+    id int PRIMARY KEY CHECK (id = 0),
+    uuid text NOT NULL
+);
+RESET client_min_messages";
+
+/// A PostgreSQL database with a limited number of connections.
+pub struct PostgresDatabase {
+    config: Config,
+    runtime: Runtime,
+    places: Places,
+    idle: Arc<Mutex<Vec<Connection>>>,
+    /// Reads the schema. It has other settings than the other connections.
+    schema: tokio::sync::Mutex<Option<Session>>,
+}
+
+/// A connection that a request uses.
+struct Lent {
+    connection: Connection,
+    place: OwnedSemaphorePermit,
+}
+
+impl PostgresDatabase {
+    /// Reads the address of a database, such as `postgres://user@host/name`, and
+    /// returns the database with its name. Does not connect.
+    pub fn at(url: &str, runtime: &Runtime) -> Result<(PostgresDatabase, String)> {
+        let mut config = Config::parse(url)?;
+        let driver = &mut config.driver;
+        driver.application_name("pyql rest");
+        driver.connect_timeout(CONNECT_MAX);
+        let name = driver.get_dbname().or(driver.get_user());
+        let name = name.unwrap_or("postgres").to_owned();
+        let database = PostgresDatabase {
+            config,
+            runtime: runtime.clone(),
+            places: Places::new(runtime),
+            idle: Arc::default(),
+            schema: tokio::sync::Mutex::default(),
+        };
+        Ok((database, name))
+    }
+
+    /// Returns an idle connection, or opens one.
+    async fn lend(&self) -> Result<Lent> {
+        let place = self.places.take().await?;
+        loop {
+            let idle = self.idle.lock().pop();
+            match idle {
+                Some(connection) if connection.client.is_closed() => {}
+                Some(connection) => return Ok(Lent { connection, place }),
+                None => break,
+            }
+        }
+        let connected = self.runtime.timeout(CONNECT_MAX, self.connect()).await;
+        let connected = connected.map_err(|_| Error::unavailable(NO_ANSWER));
+        let connection = connected??;
+        Ok(Lent { connection, place })
+    }
+
+    async fn connect(&self) -> Result<Connection> {
+        let connected = Connection::open(&self.config, &self.runtime).await;
+        let connection = connected.map_err(|error| match error.as_db_error() {
+            Some(_) => reported(error),
+            None if super::tls::is_mismatch(&error) => Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                format!("cannot connect to the database: {}", storage_error(error)),
+            ),
+            None => {
+                tracing::warn!(error = %storage_error(error), "cannot connect");
+                Error::unavailable("the database cannot be reached")
+            }
+        })?;
+        let client = &connection.client;
+        let limit = STATEMENT_LIMIT.as_millis();
+        let settings = format!("{SETTINGS} SET statement_timeout = {limit}");
+        client.batch_execute(&settings).await.map_err(reported)?;
+        // Ends the query of a client that is gone. Version 13 does not have it.
+        let check = "SET client_connection_check_interval = '1s'";
+        let _ = client.batch_execute(check).await;
+        Ok(connection)
+    }
+
+    /// Prepares a statement. Another connection is tried if the server has closed
+    /// the first one in the meantime, which has no effect.
+    async fn prepare(&self, statement: &Translation) -> Result<(Lent, Statement)> {
+        let types: Vec<ServerType> = statement.types.iter().map(declared_type).collect();
+        loop {
+            // It is not the fault of a request if the server refuses the login.
+            let lent = self.lend().await.map_err(|error| {
+                tracing::warn!(%error, "no connection to the database");
+                Error::unavailable("the database cannot be used")
+            })?;
+            let client = &lent.connection.client;
+            let prepared = client.prepare_typed(&statement.sql, &types);
+            let prepared = self.runtime.timeout(ANSWER_MAX, prepared).await;
+            let prepared = prepared.map_err(|_| Error::unavailable(NO_ANSWER))?;
+            match prepared {
+                Ok(prepared) => return Ok((lent, prepared)),
+                Err(error) if has_ended(&error, client) => {}
+                Err(error) => {
+                    let error = reported(error);
+                    self.release(lent);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    fn release(&self, lent: Lent) {
+        self.idle.lock().push(lent.connection);
+        drop(lent.place);
+    }
+}
+
+#[async_trait]
+impl Database for PostgresDatabase {
+    async fn identify(&self, new: Uuid) -> Result<Uuid> {
+        let lent = self.lend().await?;
+        let client = &lent.connection.client;
+        let found = async {
+            // Not every user may create a schema, even if it exists.
+            if let Ok(Some(row)) = client.query_opt(FIND_IDENTITY, &[]).await {
+                return row.try_get::<_, String>(0);
+            }
+            client.batch_execute(CREATE_IDENTITY).await?;
+            let insert = "INSERT INTO pyql.identity VALUES (0, $1) ON CONFLICT DO NOTHING";
+            client.execute(insert, &[&new.to_string()]).await?;
+            client.query_one(FIND_IDENTITY, &[]).await?.try_get(0)
+        };
+        let found = found.await.map_err(reported)?;
+        self.release(lent);
+        stored_uuid(&found, "pyql.identity")
+    }
+
+    async fn existing(&self) -> Result<Existing> {
+        let mut kept = self.schema.lock().await;
+        let read = async {
+            let mut session = match kept.take() {
+                Some(session) if !session.is_closed() => session,
+                _ => Session::connect(&self.config, &self.runtime).await?,
+            };
+            let found = existing::read(&mut session).await?;
+            Ok::<_, StorageError>((session, found))
+        };
+        let read = self.runtime.timeout(2 * CONNECT_MAX, read).await;
+        let (session, found) = read
+            .map_err(|_| unreadable("no answer"))?
+            .map_err(unreadable)?;
+        *kept = Some(session);
+        Ok(found)
+    }
+
+    async fn create(&self, _: &str, _: &Schema, sql: &str) -> Result<()> {
+        self.execute(Translation::of(sql.to_owned())).await
+    }
+
+    async fn select(&self, mut statement: Translation) -> Result<Selected> {
+        let (mut lent, mut prepared) = self.prepare(&statement).await?;
+        if let Some(sql) = with_known_types(&statement.sql, &prepared) {
+            self.release(lent);
+            statement.sql = sql;
+            (lent, prepared) = self.prepare(&statement).await?;
+        }
+        let types: Vec<Type> = prepared.columns().iter().map(result_type).collect();
+        let parameters = parameters(&statement);
+        let rows = lent.connection.client.query_raw(&prepared, parameters);
+        let rows = self.runtime.timeout(ANSWER_MAX, rows).await;
+        let rows = rows.map_err(|_| Error::unavailable(NO_ANSWER))?;
+        let rows = rows.map_err(reported)?;
+        let (sender, receiver) = mpsc::channel(BATCHES);
+        let (idle, known) = (self.idle.clone(), types.clone());
+        let clock = self.runtime.clone();
+        // The task ends with the response. The connection is closed if it still has
+        // rows.
+        let sending = self.runtime.spawn("rows", async move {
+            let _place = lent.place;
+            let sent = clock.timeout(STATEMENT_LIMIT, send_rows(rows, &known, &sender));
+            if sent.await.map_err(|_| too_slow())? {
+                idle.lock().push(lent.connection);
+            }
+            Ok(())
+        });
+        Ok(Selected {
+            types,
+            rows: receiver,
+            sending,
+        })
+    }
+
+    async fn execute(&self, statement: Translation) -> Result<()> {
+        let (lent, prepared) = self.prepare(&statement).await?;
+        let client = &lent.connection.client;
+        let done = client.execute_raw(&prepared, parameters(&statement));
+        match self.runtime.timeout(ANSWER_MAX, done).await {
+            Err(_) => Err(outcome_unknown(NO_ANSWER)),
+            Ok(Ok(_)) => {
+                self.release(lent);
+                Ok(())
+            }
+            Ok(Err(error)) if error.as_db_error().is_none() => {
+                Err(outcome_unknown(storage_error(error)))
+            }
+            Ok(Err(error)) => {
+                self.release(lent);
+                Err(reported(error))
+            }
+        }
+    }
+}
+
+/// Whether a connection has ended, with or without the server's farewell.
+fn has_ended(error: &tokio_postgres::Error, client: &Client) -> bool {
+    use tokio_postgres::error::SqlState;
+    match error.code() {
+        Some(code) => [SqlState::ADMIN_SHUTDOWN, SqlState::CRASH_SHUTDOWN].contains(code),
+        None => client.is_closed(),
+    }
+}
+
+/// Sends all rows. Returns whether the result was read to its end.
+async fn send_rows(
+    rows: RowStream,
+    types: &[Type],
+    sender: &mpsc::Sender<Result<Vec<Row>>>,
+) -> bool {
+    let mut rows = std::pin::pin!(rows);
+    let mut batch = Batch::default();
+    let failure = loop {
+        let row = match rows.try_next().await {
+            Ok(Some(row)) => row,
+            Ok(None) => return sender.send(Ok(batch.rest())).await.is_ok(),
+            Err(error) => break reported(error),
+        };
+        let places = types.iter().enumerate();
+        let values = places.map(|(place, ty)| receive(&row, place, ty));
+        match values.collect::<Result<Row, StorageError>>() {
+            Ok(row) => {
+                if let Some(full) = batch.add(row)
+                    && sender.send(Ok(full)).await.is_err()
+                {
+                    return false;
+                }
+            }
+            Err(error) => break Error::of_database(SqlState::INTERNAL_ERROR, error.to_string()),
+        }
+    };
+    let _ = sender.send(Err(failure)).await;
+    false
+}
+
+/// Returns a query that reads columns of unknown types as text, if there are any.
+fn with_known_types(sql: &str, prepared: &Statement) -> Option<String> {
+    let columns = prepared.columns();
+    let is_known = |column: &tokio_postgres::Column| Type::from_oid(column.type_().oid()).is_some();
+    if columns.iter().all(is_known) {
+        return None;
+    }
+    let names: Vec<String> = (1..=columns.len())
+        .map(|place| format!("c{place}"))
+        .collect();
+    let selected = names
+        .iter()
+        .zip(columns)
+        .map(|(name, column)| match is_known(column) {
+            true => name.clone(),
+            false => format!("{name}::text"),
+        });
+    let (selected, names) = (selected.collect::<Vec<_>>().join(", "), names.join(", "));
+    Some(format!("SELECT {selected} FROM ({sql}) AS r ({names})"))
+}
+
+/// The type of a result column, with its modifier.
+fn result_type(column: &tokio_postgres::Column) -> Type {
+    let ty = Type::from_oid(column.type_().oid()).unwrap_or(Type::Text);
+    with_modifier(ty, column.type_modifier())
+}
+
+/// The type that a parameter has for the server. Texts get the type of the column
+/// that they are compared with or assigned to.
+fn declared_type(ty: &Option<Type>) -> ServerType {
+    let ty = ty.as_ref().filter(|ty| !ty.is_string());
+    let found = ty.and_then(|ty| ServerType::from_oid(ty.oid()));
+    found.unwrap_or(ServerType::UNKNOWN)
+}
+
+fn parameters(statement: &Translation) -> Vec<TextParameter> {
+    let settings = Settings::default();
+    let io = Io {
+        settings: &settings,
+        transaction_time: 0,
+    };
+    let pairs = statement.parameters.iter().zip(&statement.types);
+    let texts = pairs.map(|(value, ty)| {
+        let ty = ty.as_ref().unwrap_or(&Type::Text);
+        TextParameter((*value != Value::Null).then(|| text::to_text(value, ty, io)))
+    });
+    texts.collect()
+}
+
+/// A parameter in the text format.
+#[derive(Debug)]
+struct TextParameter(Option<String>);
+
+impl ToSql for TextParameter {
+    fn to_sql(
+        &self,
+        _: &ServerType,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
+        let Some(text) = &self.0 else {
+            return Ok(IsNull::Yes);
+        };
+        out.extend_from_slice(text.as_bytes());
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &ServerType) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &ServerType) -> Format {
+        Format::Text
+    }
+
+    to_sql_checked!();
+}
+
+/// Converts an error of the server. Without one, the connection was lost.
+fn reported(error: tokio_postgres::Error) -> Error {
+    let Some(found) = error.as_db_error() else {
+        tracing::warn!(error = %storage_error(error), "the connection broke off");
+        return Error::unavailable("the connection to the database was lost");
+    };
+    let state = <[u8; 5]>::try_from(found.code().code().as_bytes());
+    let state = state.map_or(SqlState::INTERNAL_ERROR, SqlState);
+    let mut reported = Error::of_database(state, found.message().to_owned());
+    if reported.kind() == pyql_base::error::Kind::Internal {
+        return reported;
+    }
+    if let Some(detail) = found.detail() {
+        reported = reported.detail(detail);
+    }
+    if let Some(hint) = found.hint() {
+        reported = reported.hint(hint);
+    }
+    if let Some(column) = found.column() {
+        reported = reported.column(column);
+    }
+    if let Some(constraint) = found.constraint() {
+        reported = reported.constraint(constraint);
+    }
+    reported
+}

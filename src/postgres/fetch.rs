@@ -1,0 +1,292 @@
+//! Fetches the rows that decide the outcomes of entries.
+//!
+//! Each search is one statement for all its values, which looks them up one by
+//! one in an index.
+
+use pyql_catalog::schema::Table;
+use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, Searched};
+use pyql_db_server::pages::{FIRST_ROWS, fitting};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::Search;
+use pyql_types::fetch::Condition;
+use pyql_types::id::Index;
+use pyql_types::name::{joined, quote};
+use pyql_types::{Row, Type, Value};
+
+use super::schema::{all_names, array_type, side_table};
+use super::session::Session;
+use super::values::{Parameter, receive, receive_row};
+use super::{edits, stored};
+use crate::errors::storage_error;
+
+/// Returns the results of searches, which are sent together.
+pub(super) async fn search(
+    session: &mut Session,
+    all: &[Searched<'_>],
+) -> Result<Vec<Vec<Row>>, StorageError> {
+    for searched in all {
+        let (sql, types) = statement(searched.search, searched.table);
+        session
+            .queue(&sql, lists(searched.limit, searched.values, &types))
+            .await?;
+    }
+    let mut results = session.send().await?;
+    // Other statements may have been queued before the searches.
+    let results = results.split_off(results.len() - all.len());
+    let found = all.iter().zip(results).map(|(searched, rows)| {
+        let rows = rows.iter().map(|row| match searched.search {
+            Search::Rows { .. } => receive_row(row, searched.table),
+            Search::Entries { .. } => {
+                let bytes = |place| receive(row, place, &Type::Bytea);
+                Ok(vec![bytes(0)?, bytes(1)?])
+            }
+        });
+        rows.collect()
+    });
+    found.collect()
+}
+
+/// The parameters of a [`statement`].
+fn lists(limit: u64, values: &[Row], types: &[Type]) -> Vec<Parameter> {
+    let lists = types
+        .iter()
+        .enumerate()
+        .map(|(place, ty)| Parameter::column(values, place, ty));
+    std::iter::once(Parameter::integer(limit))
+        .chain(lists)
+        .collect()
+}
+
+/// Returns the rows that have one of these lists of values in the columns at
+/// `places`, at most `limit` for each list.
+pub(super) async fn rows_with(
+    session: &mut Session,
+    table: &Table,
+    places: &[usize],
+    values: &[Row],
+    limit: u64,
+) -> Result<Vec<Row>, StorageError> {
+    let (sql, parameters) = search_rows(table, places, values, limit);
+    let rows = session.fetch(&sql, parameters).await?;
+    rows.iter().map(|row| receive_row(row, table)).collect()
+}
+
+/// The statement for [`rows_with`], and its parameters.
+fn search_rows(
+    table: &Table,
+    places: &[usize],
+    values: &[Row],
+    limit: u64,
+) -> (String, Vec<Parameter>) {
+    let search = Search::Rows {
+        table: table.id,
+        places: places.to_vec(),
+        nulls: Vec::new(),
+    };
+    let (sql, types) = statement(&search, table);
+    (sql, lists(limit, values, &types))
+}
+
+/// Like [`search_rows`] for one column, in a form for which the server has less to set up.
+/// The caller applies the limit.
+fn search_column(
+    table: &Table,
+    place: usize,
+    values: &[Row],
+    limit: u64,
+) -> (String, Vec<Parameter>) {
+    let column = &table.columns[place];
+    let (name, list) = (quote(&column.name), array_type(&column.ty));
+    let (columns, from) = (all_names(table), table.qualified());
+    let sql = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
+    (
+        sql,
+        vec![
+            Parameter::integer(limit),
+            Parameter::column(values, 0, &column.ty),
+        ],
+    )
+}
+
+/// Looks up rows by lists of values in one round trip, outside of a transaction. Each
+/// search sees a state of its own, and reads its position, too.
+///
+/// Returns `None` if one of these states lacks the entry `applied` or was edited, or if
+/// there are many rows.
+pub(super) async fn look_up(
+    session: &mut Session,
+    all: &[LookUp<'_>],
+    applied: Index,
+) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
+    for &LookUp {
+        table,
+        places,
+        values,
+    } in all
+    {
+        let limit = LOOK_UP_ROWS_MAX as u64;
+        let (rows, parameters) = match places[..] {
+            [place] if !stored::is_listed_as_text(&table.columns[place].ty) => {
+                search_column(table, place, values, limit)
+            }
+            _ => search_rows(table, places, values, limit),
+        };
+        let sql = format!(
+            "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
+             WHERE p.id = 0 AND {} LIMIT $1::int8",
+            edits::NONE
+        );
+        session.queue(&sql, parameters).await?;
+    }
+    let mut found = Vec::with_capacity(all.len());
+    for (LookUp { table, .. }, rows) in all.iter().zip(session.send().await?) {
+        let position = rows
+            .first()
+            .map(|row| row.try_get::<_, i64>(table.columns.len()));
+        let is_current = position
+            .transpose()
+            .map_err(storage_error)?
+            .is_some_and(|it| Index(it as u64) >= applied);
+        if !is_current || rows.len() >= LOOK_UP_ROWS_MAX {
+            return Ok(None);
+        }
+        let rows = rows.iter().map(|row| receive_row(row, table));
+        let mut rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
+        // Without any match, the join returns NULLs. Real rows have a key.
+        rows.retain(|row| !row.iter().all(Value::is_null));
+        found.push(rows);
+    }
+    Ok(Some(found))
+}
+
+/// The rows of a table that satisfy conditions, which are read with a cursor.
+pub(super) struct RowsWhere {
+    cursor: String,
+    /// The number of rows that are read next.
+    limit: usize,
+    /// Whether the last rows were fewer than they could have been.
+    is_at_end: bool,
+}
+
+impl RowsWhere {
+    /// Opens the cursor in the current transaction, which must have no other one for
+    /// the table.
+    pub(super) async fn open(
+        session: &mut Session,
+        table: &Table,
+        conditions: &[Condition],
+    ) -> Result<RowsWhere, StorageError> {
+        let (mut terms, mut parameters) = (Vec::new(), Vec::new());
+        for (condition, number) in conditions.iter().zip(1..) {
+            let column = table.columns.get(condition.place);
+            let column =
+                column.ok_or_else(|| StorageError::failed("a table without this column"))?;
+            // The value may be outside of the range of a smaller type.
+            let ty = match column.ty.is_integer() {
+                true => Type::Int8,
+                false => column.ty.without_modifier(),
+            };
+            let (name, operator) = (quote(&column.name), condition.comparison.operator());
+            let value = format!("${number}::{}", stored::server_type(&ty));
+            let (name, value) = (stored::compared(&name, &ty), stored::compared(&value, &ty));
+            terms.push(format!("{name} {operator} {value}"));
+            parameters.push(Parameter::value(&condition.value, &ty));
+        }
+        // The name belongs to one table, because a prepared FETCH has fixed columns.
+        let cursor = format!("pyql_rows_{}", table.id);
+        let declare = format!(
+            "DECLARE {cursor} NO SCROLL CURSOR FOR SELECT {} FROM {} WHERE {}",
+            all_names(table),
+            table.qualified(),
+            terms.join(" AND ")
+        );
+        session.fetch(&declare, parameters).await?;
+        Ok(RowsWhere {
+            cursor,
+            limit: FIRST_ROWS,
+            is_at_end: false,
+        })
+    }
+
+    /// Reads the next rows. There are none at the end.
+    pub(super) async fn next(
+        &mut self,
+        session: &mut Session,
+        table: &Table,
+    ) -> Result<Vec<Row>, StorageError> {
+        if self.is_at_end {
+            return Ok(Vec::new());
+        }
+        let fetch = format!("FETCH {} FROM {}", self.limit, self.cursor);
+        let rows = session.fetch(&fetch, Vec::new()).await?;
+        let rows = rows.iter().map(|row| receive_row(row, table));
+        let rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
+        self.is_at_end = rows.len() < self.limit;
+        // Few different limits, since each is a prepared statement.
+        let limit = fitting(self.limit, &rows);
+        self.limit = 1 << limit.ilog2();
+        Ok(rows)
+    }
+
+    pub(super) async fn close(self, session: &mut Session) -> Result<(), StorageError> {
+        let close = format!("CLOSE {}", self.cursor);
+        session.fetch(&close, Vec::new()).await.map(drop)
+    }
+}
+
+/// The statement of a search and the types of its values. The first parameter
+/// is the number of rows for each list of values.
+fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
+    let column = |place: &usize| &table.columns[*place];
+    let (from, selected, names, types, nulls): (_, _, Vec<String>, Vec<Type>, _) = match search {
+        Search::Rows { places, nulls, .. } => (
+            table.qualified(),
+            all_names(table),
+            places.iter().map(|it| quote(&column(it).name)).collect(),
+            places.iter().map(|it| column(it).ty.clone()).collect(),
+            &nulls[..],
+        ),
+        Search::Entries { index, .. } => (
+            side_table(*index),
+            "entry, owner".to_owned(),
+            vec!["entry".to_owned()],
+            vec![Type::Bytea],
+            &[][..],
+        ),
+    };
+    let numbered = || names.iter().zip(1_usize..);
+    let conditions =
+        numbered().map(|(name, number)| stored::equals_listed(name, number, &types[number - 1]));
+    let nulls = nulls
+        .iter()
+        .map(|it| format!("{} IS NULL", quote(&column(it).name)));
+    let conditions: Vec<String> = conditions.chain(nulls).collect();
+    let rows = format!(
+        "SELECT {selected} FROM {from} AS t WHERE {} LIMIT $1::int8",
+        conditions.join(" AND ")
+    );
+    if types.is_empty() {
+        return (rows, types);
+    }
+    let lists = types.iter().zip(2..);
+    let lists = lists.map(|(ty, number)| format!("${number}::{}", array_type(ty)));
+    let keys = numbered().map(|(_, number)| format!("k{number}"));
+    let sql = format!(
+        "SELECT r.* FROM unnest({}) AS k ({}) CROSS JOIN LATERAL ({rows}) AS r",
+        joined(lists),
+        joined(keys)
+    );
+    (sql, types)
+}
+
+/// The number of rows in the table with this qualified name.
+pub(super) async fn count(session: &mut Session, name: &str) -> Result<u64, StorageError> {
+    let sql = format!("SELECT count(*) FROM {name}");
+    let rows = session.fetch(&sql, Vec::new()).await?;
+    let count = rows.first().map(|row| row.try_get::<_, i64>(0));
+    Ok(count
+        .transpose()
+        .map_err(storage_error)?
+        .unwrap_or(0)
+        .unsigned_abs())
+}

@@ -1,0 +1,203 @@
+//! Stores the replication state of a replica in the schema `pyql` of its
+//! database, with the same contents as in the file of an embedded replica.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::{Outcomes, unless_damaged};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::{LogPosition, pack, unpack};
+use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
+
+use super::session::Session;
+use super::values::Parameter;
+use super::{edits, privileges};
+use crate::errors::{Fields, storage_error};
+
+/// The version of these tables' layout.
+const LAYOUT: i64 = 1;
+
+const CREATE: &str = "
+SET client_min_messages = warning;
+CREATE SCHEMA IF NOT EXISTS pyql;
+CREATE TABLE IF NOT EXISTS pyql.position (
+    id int PRIMARY KEY CHECK (id = 0),
+    layout int8 NOT NULL,
+    applied int8 NOT NULL,
+    term int8 NOT NULL,
+    chain bytea NOT NULL,
+    schema_version int8 NOT NULL,
+    cluster text
+) WITH (fillfactor = 10);
+CREATE TABLE IF NOT EXISTS pyql.schema (
+    id int PRIMARY KEY CHECK (id = 0),
+    content bytea NOT NULL
+);
+CREATE TABLE IF NOT EXISTS pyql.outcomes (
+    log_index int8 PRIMARY KEY,
+    outcomes bytea NOT NULL
+);";
+
+/// Returns statements that undo what other programs have done to the definitions of these
+/// tables. One that lacks a column is dropped, and so counts as lost.
+const UNDO: &str = "
+WITH own (name, columns) AS (VALUES
+    (to_regclass('pyql.position'), '{id integer, layout bigint, applied bigint, term bigint, \
+        chain bytea, schema_version bigint, cluster text}'::text[]),
+    (to_regclass('pyql.schema'), '{id integer, content bytea}'),
+    (to_regclass('pyql.outcomes'), '{log_index bigint, outcomes bytea}')),
+found AS (SELECT own.*, attname, attnum, attname || ' ' || format_type(atttypid, atttypmod) AS shown
+    FROM own JOIN pg_attribute ON attrelid = name AND attnum > 0 AND NOT attisdropped)
+SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', name, conname), 1
+FROM own JOIN pg_constraint ON conrelid = name
+WHERE contype IN ('c', 'f', 'u') AND conname NOT IN ('position_id_check', 'schema_id_check')
+UNION ALL
+SELECT format('ALTER TABLE %s DROP COLUMN IF EXISTS %I CASCADE', name, attname), 2
+FROM found WHERE shown <> ALL (columns)
+UNION ALL
+SELECT format('DROP TABLE %s CASCADE', name), 3 FROM found GROUP BY name, columns
+HAVING array_agg(shown ORDER BY attnum) FILTER (WHERE shown = ANY (columns)) IS DISTINCT FROM columns
+ORDER BY 2";
+
+/// Fails if another version has made the tables, whose columns may differ.
+async fn check_layout(session: &mut Session) -> Result<(), StorageError> {
+    let sql = "SELECT to_jsonb(p) ->> 'layout' FROM pyql.position AS p";
+    for row in session.fetch(sql, Vec::new()).await? {
+        let layout: Option<&str> = row.field(0)?;
+        if let Some(other) = layout.filter(|it| it.parse() != Ok(LAYOUT)) {
+            let message = format!("the database has layout {other}, this version reads {LAYOUT}");
+            return Err(StorageError::failed(message));
+        }
+    }
+    Ok(())
+}
+
+/// Creates the tables in a new database, and checks those of an existing one.
+pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), StorageError> {
+    // A dump creates the keys after the rows.
+    let sql = "SELECT FROM pg_class WHERE oid = to_regclass('pyql.position') AND NOT relhasindex";
+    if !session.fetch(sql, Vec::new()).await?.is_empty() {
+        return Err(StorageError::failed(
+            "a dump is being restored: pyql.position has no key yet",
+        ));
+    }
+    session.run("BEGIN").await?;
+    session.run(CREATE).await?;
+    check_layout(session).await?;
+    for row in session.fetch(UNDO, Vec::new()).await? {
+        let statement: &str = row.field(0)?;
+        tracing::warn!(statement, "another program has changed the schema pyql");
+        session.run(&format!("{statement}; {CREATE}")).await?;
+    }
+    session.run(edits::CREATE_GUARD).await?;
+    session.run(edits::CREATE).await?;
+    session.run(privileges::CREATE).await?;
+    session.run(&super::stored::CREATE_FOLD_CASE).await?;
+    let position = format!(
+        "INSERT INTO pyql.position VALUES (0, {LAYOUT}, $1, 0, $2, 0, NULL) ON CONFLICT DO NOTHING"
+    );
+    let chain = Parameter::bytes(vec![0; 16]);
+    session
+        .queue(&position, vec![Parameter::integer(born.0), chain])
+        .await?;
+    let schema = "INSERT INTO pyql.schema VALUES (0, $1) ON CONFLICT DO NOTHING";
+    let empty = Parameter::bytes(pack(&Schema::empty())?);
+    session.queue(schema, vec![empty]).await?;
+    session.run("COMMIT").await
+}
+
+pub(super) async fn load(session: &mut Session) -> Result<LogPosition, StorageError> {
+    let sql = "SELECT applied, term, chain, schema_version FROM pyql.position WHERE id = 0";
+    let rows = session.fetch(sql, Vec::new()).await?;
+    let row = rows.first().ok_or_else(|| missing("position"))?;
+    let number = |place| row.try_get::<_, i64>(place).map(|it| it as u64);
+    let chain = <[u8; 16]>::try_from(row.field::<&[u8]>(2)?);
+    Ok(LogPosition {
+        applied: Index(number(0).map_err(storage_error)?),
+        term: Term(number(1).map_err(storage_error)?),
+        chain: u128::from_be_bytes(chain.map_err(|_| missing("chain hash"))?),
+        schema: SchemaVersion(number(3).map_err(storage_error)?),
+    })
+}
+
+pub(super) async fn store(
+    session: &mut Session,
+    standing: &LogPosition,
+) -> Result<(), StorageError> {
+    let sql = "UPDATE pyql.position \
+               SET applied = $1, term = $2, chain = $3, schema_version = $4 WHERE id = 0";
+    let parameters = vec![
+        Parameter::integer(standing.applied.0),
+        Parameter::integer(standing.term.0),
+        Parameter::bytes(standing.chain.to_be_bytes().to_vec()),
+        Parameter::integer(standing.schema.0),
+    ];
+    session.queue(sql, parameters).await
+}
+
+/// The data cluster whose rows the database has; `None` in a new one.
+pub(super) async fn load_cluster(session: &mut Session) -> Result<Option<ClusterId>, StorageError> {
+    let sql = "SELECT cluster FROM pyql.position WHERE id = 0";
+    let rows = session.fetch(sql, Vec::new()).await?;
+    let text = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
+    let id = text
+        .transpose()
+        .map_err(storage_error)?
+        .flatten()
+        .and_then(|text| text.parse().ok());
+    Ok(id.map(ClusterId))
+}
+
+pub(super) async fn store_cluster(
+    session: &mut Session,
+    cluster: ClusterId,
+) -> Result<(), StorageError> {
+    let sql = "UPDATE pyql.position SET cluster = $1 WHERE id = 0";
+    let text = cluster.0.to_string().into_bytes();
+    session.queue(sql, vec![Parameter::bytes(text)]).await
+}
+
+pub(super) async fn load_schema(session: &mut Session) -> Result<Arc<Schema>, StorageError> {
+    let sql = "SELECT content FROM pyql.schema WHERE id = 0";
+    let rows = session.fetch(sql, Vec::new()).await?;
+    let row = rows.first().ok_or_else(|| missing("schema"))?;
+    unpack(row.field(0)?)
+        .map(Arc::new)
+        .map_err(|_| missing("schema"))
+}
+
+/// The position with its schema; `None` if another program has damaged one of them.
+pub(super) async fn load_intact(
+    session: &mut Session,
+) -> Result<Option<(LogPosition, Arc<Schema>)>, StorageError> {
+    let both = async { Ok((load(session).await?, load_schema(session).await?)) };
+    Ok(unless_damaged(both.await)?.filter(|(standing, schema)| standing.schema == schema.version))
+}
+
+pub(super) async fn store_schema(
+    session: &mut Session,
+    schema: &Schema,
+) -> Result<(), StorageError> {
+    let sql = "UPDATE pyql.schema SET content = $1 WHERE id = 0";
+    let content = Parameter::bytes(pack(schema)?);
+    session.queue(sql, vec![content]).await
+}
+
+/// Stores the outcomes of each entry.
+pub(super) async fn store_outcomes(
+    session: &mut Session,
+    outcomes: Outcomes,
+) -> Result<(), StorageError> {
+    let sql = "INSERT INTO pyql.outcomes VALUES ($1, $2) \
+               ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
+    for (index, outcomes) in outcomes {
+        let content = Parameter::bytes(outcomes);
+        let parameters = vec![Parameter::integer(index.0), content];
+        session.queue(sql, parameters).await?;
+    }
+    Ok(())
+}
+
+fn missing(what: &str) -> StorageError {
+    StorageError::Unreadable(format!("the database lacks the {what}"))
+}

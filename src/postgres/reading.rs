@@ -1,0 +1,158 @@
+//! A connection that reads a replica's database.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use futures::stream::{BoxStream, Fuse, try_unfold};
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{LookUp, Outcomes, Reading, Result, SMALL_BYTES};
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::transfer::READ_BYTES;
+use pyql_types::fetch::Condition;
+use pyql_types::id::{Index, ObjectId};
+use pyql_types::{Row, row_bytes};
+use tokio_postgres::RowStream;
+
+use super::fetch::{self, RowsWhere};
+use super::schema::side_table;
+use super::session::Session;
+use super::values::{Parameter, receive_row};
+use super::{edits, position, rows};
+use crate::errors::{Fields, storage_error};
+
+pub(super) struct Reader {
+    pub(super) session: Session,
+    /// The open cursor, if some of the rows that satisfy conditions were read.
+    pub(super) cursor: Option<RowsWhere>,
+}
+
+#[async_trait]
+impl Reading for Reader {
+    fn is_closed(&self) -> bool {
+        self.session.is_closed()
+    }
+
+    async fn ping(&mut self) -> Result<()> {
+        self.session.ping().await
+    }
+
+    async fn open_snapshot(&mut self) -> Result<LogPosition> {
+        self.session.open_snapshot().await?;
+        edits::expect_none(&mut self.session, Index(0)).await?;
+        position::load(&mut self.session).await
+    }
+
+    async fn close_snapshot(&mut self) -> Result<()> {
+        self.cursor = None;
+        self.session.close_snapshot().await
+    }
+
+    async fn load_schema(&mut self) -> Result<Arc<Schema>> {
+        self.session.forget_statements();
+        position::load_schema(&mut self.session).await
+    }
+
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>> {
+        fetch::look_up(&mut self.session, all, applied).await
+    }
+
+    async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
+        fetch::rows_with(&mut self.session, it.table, it.places, it.values, limit).await
+    }
+
+    async fn rows_where(
+        &mut self,
+        table: &Arc<Table>,
+        conditions: &[Condition],
+    ) -> Result<Option<Vec<Row>>> {
+        let session = &mut self.session;
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => cursor,
+            None => RowsWhere::open(session, table, conditions).await?,
+        };
+        let rows = cursor.next(session, table).await?;
+        if rows.is_empty() {
+            return cursor.close(session).await.map(|()| None);
+        }
+        self.cursor = Some(cursor);
+        Ok(Some(rows))
+    }
+
+    async fn page(
+        &mut self,
+        table: &Arc<Table>,
+        after: Option<&Row>,
+        limit: usize,
+    ) -> Result<Vec<Row>> {
+        rows::page(&mut self.session, table, after, limit).await
+    }
+
+    async fn scan<'a>(
+        &'a mut self,
+        table: &'a Arc<Table>,
+        after: Option<Row>,
+        limit: u64,
+    ) -> Result<BoxStream<'a, Result<Vec<Row>>>> {
+        let (sql, parameters) = rows::select(table, after.as_ref(), limit);
+        let stream = Box::pin(self.session.stream(&sql, parameters).await?.fuse());
+        let session = &self.session;
+        let pages = try_unfold(stream, move |mut stream| async move {
+            let page = session.wait(next_page(stream.as_mut(), table)).await??;
+            Ok((!page.is_empty()).then_some((page, stream)))
+        });
+        Ok(pages.boxed())
+    }
+
+    async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {
+        let sql = "SELECT WHERE pg_relation_size($1::text::regclass) <= $2::int8";
+        for table in tables {
+            let name = Parameter::bytes(table.qualified().into_bytes());
+            self.session
+                .queue(sql, vec![name, Parameter::integer(SMALL_BYTES)])
+                .await?;
+        }
+        Ok(self
+            .session
+            .send()
+            .await?
+            .iter()
+            .map(|rows| !rows.is_empty())
+            .collect())
+    }
+
+    async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
+        fetch::count(&mut self.session, &table.qualified()).await
+    }
+
+    async fn count_entries(&mut self, index: ObjectId) -> Result<u64> {
+        fetch::count(&mut self.session, &side_table(index)).await
+    }
+
+    async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes> {
+        let sql = "SELECT log_index, outcomes FROM pyql.outcomes \
+                   WHERE log_index > $1 ORDER BY log_index LIMIT $2::int8";
+        let range = [after as u64, limit].map(Parameter::integer);
+        let rows = self.session.fetch(sql, range.into()).await?;
+        rows.iter()
+            .map(|row| Ok((Index(row.field::<i64>(0)? as u64), row.field(1)?)))
+            .collect()
+    }
+}
+
+async fn next_page(mut stream: Pin<&mut Fuse<RowStream>>, table: &Table) -> Result<Vec<Row>> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    while bytes < READ_BYTES
+        && let Some(row) = stream.next().await
+    {
+        let row = receive_row(&row.map_err(storage_error)?, table)?;
+        bytes += row_bytes(&row);
+        page.push(row);
+    }
+    Ok(page)
+}

@@ -1,0 +1,358 @@
+//! Gives the tables of a replica back to the owner of the database.
+//!
+//! A replica has only what pyql needs: columns, keys and indexes. Defaults,
+//! sequences, constraints and comments are added, so that other programs can go on
+//! with the tables as with those of the data cluster.
+//!
+//! Not handled: sequences that no column uses, whose position the replica does not
+//! know. Texts keep the collation "C".
+
+use std::sync::Arc;
+
+use pyql_catalog::Counters;
+use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
+use pyql_executor::layout::has_side_table;
+use pyql_existing::Existing;
+use pyql_expression::context::{Context, constant_context};
+use pyql_expression::function::string::quote_literal;
+use pyql_expression::function::{definitions, shown};
+use pyql_sqlite::StorageError;
+use pyql_types::id::ObjectId;
+use pyql_types::name::quote;
+
+use super::change::{drop_entries, drop_table};
+use super::existing::read_types;
+use super::schema::{create_index, drop_folded_key, names};
+use super::session::Session;
+use super::{edits, privileges, release_partitions};
+
+/// Ends the replica in a database.
+pub(super) async fn release(
+    session: &mut Session,
+    schema: &Arc<Schema>,
+    counters: &Counters,
+) -> Result<(), StorageError> {
+    let own = read_types(session).await?;
+    // Definitions name tables and sequences without their schema.
+    session.run("BEGIN; SET LOCAL search_path = public").await?;
+    session.exclude_snapshots().await?;
+    // This locks all tables, so that no later step fails for that reason.
+    session.run(edits::DROP).await?;
+    for table in schema
+        .tables
+        .values()
+        .filter(|it| schema.is_arriving(it.id.0))
+    {
+        drop_table(session, table).await?;
+    }
+    let schema = &Arc::new(schema.without_arrivals());
+    for table in schema.tables.values() {
+        drop_entries(session, table).await?;
+        if let PrimaryKey::Hidden { column, .. } = &table.key {
+            // Its owner could not insert rows without it.
+            let (name, hidden) = (table.qualified(), names(table, &[*column]));
+            let drop = format!("ALTER TABLE {name} DROP COLUMN {hidden}");
+            session.run(&drop).await?;
+        }
+    }
+    for statement in completion(schema, counters, &own) {
+        let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
+        if let Err(error) = session.run(&tried).await {
+            // Its owner may have an object with the same name.
+            tracing::warn!(%error, statement, "a part of a table's definition is left out");
+            session.run("ROLLBACK TO completion").await?;
+        }
+    }
+    // The function stays if an index over it could not be replaced.
+    let drop = "SAVEPOINT completion; DROP FUNCTION IF EXISTS pyql.fold_case";
+    if session.run(drop).await.is_err() {
+        session.run("ROLLBACK TO completion").await?;
+    }
+    session
+        .run("DROP TABLE pyql.position, pyql.schema, pyql.outcomes, pyql.privileges; COMMIT")
+        .await
+}
+
+/// The statements that add what the tables of a replica lack.
+fn completion(schema: &Arc<Schema>, counters: &Counters, own: &Existing) -> Vec<String> {
+    let context = constant_context(schema);
+    let mut statements = Vec::new();
+    let mut path = vec!["public".to_owned()];
+    for (name, extension) in &schema.extensions {
+        let (name, namespace) = (quote(name), quote(extension.namespace.name()));
+        statements.push(format!(
+            "CREATE EXTENSION IF NOT EXISTS {name} SCHEMA {namespace}"
+        ));
+        path.push(namespace);
+    }
+    // Stored texts name the objects of extensions without their schema.
+    statements.push(format!("SET LOCAL search_path = {}", path.join(", ")));
+    let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
+    for sequence in &sequences {
+        let is_used = counters.contains_key(&sequence.id)
+            || !columns_of(sequence, schema, &context).is_empty();
+        if is_used && !is_of_identity(sequence, schema) {
+            let (name, ty) = (sequence.qualified(), &sequence.ty);
+            // The one from which the tables came may still be there.
+            let create = "CREATE SEQUENCE IF NOT EXISTS";
+            statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
+        }
+    }
+    statements.extend(super::release_types::statements(schema, own));
+    for table in schema.tables.values() {
+        match release_partitions::replacement(table, &context) {
+            Some(replacement) => statements.extend(replacement),
+            None => add_indexes(table, &context, &mut statements),
+        }
+        add_columns(table, schema, &context, &mut statements);
+        for check in &table.checks {
+            add_constraint(table, (check.id, &check.name), &context, &mut statements);
+        }
+    }
+    connect_tables(schema, &context, &mut statements);
+    for sequence in sequences {
+        let name = sequence.qualified();
+        statements.push(privileges::restore(sequence.namespace, &sequence.name));
+        if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
+            && let Some(table) = schema.table(table)
+        {
+            let (column, table) = (names(table, &[column]), table.qualified());
+            statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
+        }
+        if let Some(counter) = counters.get(&sequence.id) {
+            let (name, last, called) =
+                (quote_literal(&name), counter.last_value, counter.is_called);
+            statements.push(format!("SELECT setval({name}, {last}, {called})"));
+        }
+        statements.extend(position(sequence, schema, &context));
+    }
+    add_views(schema, &context, &mut statements);
+    statements.extend(schema.comments.iter().filter_map(|(target, text)| {
+        let object = commented(*target, schema)?;
+        Some(format!("COMMENT ON {object} IS {}", quote_literal(text)))
+    }));
+    statements
+}
+
+/// Adds the foreign keys, and attaches the partitions.
+fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let mut to_partitions = Vec::new();
+    for table in schema.tables.values() {
+        for key in &table.foreign_keys {
+            if !key.to_partitions {
+                add_constraint(table, (key.id, &key.name), context, statements);
+            } else if schema.declared_key(table, key).1.id == key.id {
+                add_constraint(table, (key.id, &key.name), context, &mut to_partitions);
+            }
+        }
+    }
+    let tables = schema.tables.values();
+    statements.extend(tables.filter_map(|it| release_partitions::attachment(it, context)));
+    // The referenced rows are found only after that.
+    statements.append(&mut to_partitions);
+}
+
+/// Creates the views, each after those that it uses. Materialized ones stay tables.
+fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let mut waiting: Vec<_> = schema
+        .views
+        .values()
+        .filter_map(|it| Some((it, it.heading()?)))
+        .collect();
+    while let Some(at) = waiting
+        .iter()
+        .position(|(view, _)| waiting.iter().all(|(it, _)| !view.depends_on(it.id.0)))
+    {
+        let (view, heading) = waiting.remove(at);
+        let (name, query) = (
+            heading.qualified(),
+            shown::view_query(view, context, false, 0),
+        );
+        statements.push(format!(
+            "CREATE VIEW {name} AS {}",
+            query.trim_end_matches(';')
+        ));
+        for (option, value) in &view.options {
+            statements.push(format!(
+                "ALTER VIEW {name} SET ({option} = {})",
+                quote_literal(value)
+            ));
+        }
+        add_columns(heading, schema, context, statements);
+    }
+}
+
+fn add_columns(table: &Table, schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    for column in table.columns.iter().filter(|column| !column.hidden) {
+        let change = format!(
+            "ALTER TABLE {} ALTER COLUMN {}",
+            table.qualified(),
+            quote(&column.name)
+        );
+        if let Some(default) = definitions::default(context, column) {
+            statements.push(format!("{change} SET DEFAULT {default}"));
+        }
+        let identity = column.identity.as_ref();
+        let numbered = identity.and_then(|it| Some((it, schema.sequences.get(&it.sequence)?)));
+        if let Some((identity, sequence)) = numbered {
+            let when = if identity.always {
+                "ALWAYS"
+            } else {
+                "BY DEFAULT"
+            };
+            let (name, options) = (sequence.qualified(), options(sequence));
+            statements.push(format!(
+                "{change} ADD GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})"
+            ));
+        }
+    }
+}
+
+fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
+    statements.extend(drop_folded_key(table));
+    if let PrimaryKey::Declared {
+        id, name, include, ..
+    } = &table.key
+        && !include.is_empty()
+        && let Some(definition) = definitions::constraint(context, table, *id)
+    {
+        let (of, name) = (table.qualified(), quote(name));
+        statements.push(format!(
+            "ALTER TABLE {of} DROP CONSTRAINT {name}, ADD CONSTRAINT {name} {definition}"
+        ));
+    }
+    for index in &table.indexes {
+        let citext = index.columns.iter().find_map(|part| match &part.key {
+            IndexKey::Column(id) => table.column(*id).filter(|it| it.ty.is_citext()),
+            IndexKey::Expression(..) => None,
+        });
+        let is_plain =
+            index.options.include.is_empty() && index.options.classes.iter().all(Option::is_none);
+        let is_complete = is_plain && citext.is_none() && !has_side_table(index);
+        // On a server without citext this fails, and the index over `fold_case` stays.
+        let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));
+        let (name, of) = (quote(&index.name), table.qualified());
+        let qualified = table.namespace.qualify(&index.name);
+        let drop = format!("{required}DROP INDEX IF EXISTS {qualified}");
+        if index.constraint && index.unique && !index.options.deferrable && is_complete {
+            let kind = if index.options.primary {
+                "PRIMARY KEY"
+            } else {
+                "UNIQUE"
+            };
+            statements.push(format!(
+                "ALTER TABLE {of} ADD CONSTRAINT {name} {kind} USING INDEX {name}"
+            ));
+        } else if index.constraint {
+            let definition = definitions::constraint(context, table, index.id).unwrap_or_default();
+            statements.push(format!(
+                "{drop}; ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
+            ));
+        } else if !is_complete || create_index(table, index).is_none() {
+            let definition = definitions::index(context, index.id).unwrap_or_default();
+            statements.push(format!("{drop}; {definition}"));
+        }
+    }
+}
+
+fn add_constraint(
+    table: &Table,
+    (id, name): (ObjectId, &str),
+    context: &Context,
+    statements: &mut Vec<String>,
+) {
+    if let Some(definition) = definitions::constraint(context, table, id) {
+        let (of, name) = (table.qualified(), quote(name));
+        statements.push(format!(
+            "ALTER TABLE {of} ADD CONSTRAINT {name} {definition}"
+        ));
+    }
+}
+
+fn options(sequence: &Sequence) -> String {
+    format!(
+        "START WITH {} INCREMENT BY {} MINVALUE {} MAXVALUE {}{}",
+        sequence.start,
+        sequence.increment,
+        sequence.min,
+        sequence.max,
+        if sequence.cycle { " CYCLE" } else { "" }
+    )
+}
+
+/// Whether a sequence belongs to an identity column, which creates it.
+fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
+    let mut columns = schema.tables.values().flat_map(|table| &table.columns);
+    columns.any(|column| { column.identity.as_ref() }.is_some_and(|it| it.sequence == sequence.id))
+}
+
+/// The columns that a sequence numbers, each with its table.
+fn columns_of(sequence: &Sequence, schema: &Schema, context: &Context) -> Vec<(String, String)> {
+    let drawn = definitions::next_value(sequence);
+    let tables = schema.tables.values();
+    let columns = tables.flat_map(|table| table.columns.iter().map(move |column| (table, column)));
+    let uses = columns.filter(|(table, column)| {
+        let identity = column.identity.as_ref();
+        let default = definitions::default(context, column);
+        sequence.owner == Some((table.id, column.id))
+            || identity.is_some_and(|it| it.sequence == sequence.id)
+            || default.is_some_and(|it| it.contains(&drawn))
+    });
+    uses.map(|(table, column)| (table.qualified(), quote(&column.name)))
+        .collect()
+}
+
+/// Lets a sequence continue after the values in its columns, unless it is further.
+fn position(sequence: &Sequence, schema: &Schema, context: &Context) -> Option<String> {
+    let (last, beyond) = if sequence.increment > 0 {
+        ("max", ">=")
+    } else {
+        ("min", "<=")
+    };
+    let columns = columns_of(sequence, schema, context).into_iter();
+    let found = columns.map(|(table, column)| format!("SELECT {last}({column}) AS n FROM {table}"));
+    let found = found.collect::<Vec<_>>().join(" UNION ALL ");
+    (!found.is_empty()).then(|| {
+        let sequence = sequence.qualified();
+        let name = quote_literal(&sequence);
+        format!(
+            "SELECT setval({name}, {last}(n)) FROM ({found}) AS found, {sequence} \
+             WHERE n {beyond} last_value"
+        )
+    })
+}
+
+/// The object of a comment as COMMENT ON names it. `None` if the database has none.
+fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
+    let mut tables = schema.tables.values();
+    match target {
+        CommentTarget::Relation(id) => {
+            let kind = match () {
+                () if tables.any(|table| table.id.0 == id.0) => "TABLE",
+                () if schema.view_headings().any(|view| view.id.0 == id.0) => "VIEW",
+                () if schema.sequences.contains_key(&id) => "SEQUENCE",
+                () => "INDEX",
+            };
+            let relation = schema.relation_with(id.0)?;
+            Some(format!(
+                "{kind} {}",
+                relation.namespace.qualify(relation.name)
+            ))
+        }
+        CommentTarget::Type(id) => Some(format!("TYPE {}", schema.types.get(&id)?.ty())),
+        CommentTarget::Column(table, column) => {
+            let table = schema.heading(table)?;
+            let column = quote(&table.column(column)?.name);
+            Some(format!("COLUMN {}.{column}", table.qualified()))
+        }
+        CommentTarget::Constraint(id) => tables.find_map(|table| {
+            let checks = table.checks.iter().map(|it| (it.id, &it.name));
+            let keys = table.foreign_keys.iter().map(|it| (it.id, &it.name));
+            let mut constraints = checks.chain(keys);
+            let (_, name) = constraints.find(|(it, _)| *it == id)?;
+            let (name, table) = (quote(name), table.qualified());
+            Some(format!("CONSTRAINT {name} ON {table}"))
+        }),
+        CommentTarget::Schema | CommentTarget::Namespace(_) | CommentTarget::Database => None,
+    }
+}

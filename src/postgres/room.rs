@@ -1,0 +1,189 @@
+//! Makes room for tables and indexes whose names other programs use.
+//!
+//! A database that joins a data cluster may have tables of its own, and other
+//! programs may create some later. They are moved to the schema `pyql_kept`, so
+//! that nothing is lost and no schema change fails.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_db_server::connection::unless_damaged;
+use pyql_sqlite::StorageError;
+use pyql_types::id::ClusterId;
+use pyql_types::name::quote;
+
+use super::config::Config;
+use super::session::Session;
+use super::values::Parameter;
+use super::{position, privileges};
+use crate::errors::Fields;
+
+/// The schema for the objects that were in the way.
+pub const KEPT: &str = "pyql_kept";
+
+/// Moves or renames the object with this name, if there is one. It must not be
+/// one of pyql's.
+pub(super) async fn make_room(
+    session: &mut Session,
+    namespace: Namespace,
+    name: &str,
+) -> Result<(), StorageError> {
+    // Each table has a type of its name, so other types are in the way, too.
+    let sql = "WITH named AS ( \
+               SELECT relkind::text AS kind, oid, relnamespace AS schema FROM pg_class \
+               WHERE relname = $1::text UNION ALL \
+               SELECT 'c', oid, typnamespace FROM pg_type \
+               WHERE typname = $1::text AND typrelid = 0 AND typarray <> 0) \
+               SELECT kind, oid::int8, \
+               EXISTS (SELECT FROM named WHERE schema = to_regnamespace('pyql_kept')) \
+               FROM named WHERE schema = to_regnamespace(quote_ident($2::text))";
+    let named = Parameter::bytes(name.as_bytes().to_vec());
+    let rows = session
+        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
+        .await?;
+    let Some(row) = rows.first() else {
+        return Ok(());
+    };
+    let (kind, oid, is_taken): (&str, i64, bool) = (row.field(0)?, row.field(1)?, row.field(2)?);
+    let kind = match kind {
+        "v" => "VIEW",
+        "m" => "MATERIALIZED VIEW",
+        "f" => "FOREIGN TABLE",
+        "S" => "SEQUENCE",
+        "c" => "TYPE",
+        "i" | "I" => "INDEX",
+        _ => "TABLE",
+    };
+    tracing::info!(name, kind, "moved out of the way of a replica's table");
+    let (place, other) = (
+        namespace.qualify(name),
+        quote(&format!("kept_{oid}_{name}")),
+    );
+    let rename = format!("ALTER {kind} {place} RENAME TO {other}");
+    if kind == "INDEX" {
+        // Its schema is that of its table.
+        return session.run(&rename).await;
+    }
+    session
+        .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT}"))
+        .await?;
+    free_names(session, namespace, oid).await?;
+    let mut from = place;
+    if is_taken {
+        session.run(&rename).await?;
+        from = format!("{}.{other}", quote(namespace.name()));
+    }
+    session
+        .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT}"))
+        .await
+}
+
+/// The bytes of the tables in `public` with these names, with their indexes.
+pub async fn sizes(
+    session: &mut Session,
+    names: &[String],
+) -> Result<BTreeMap<String, u64>, StorageError> {
+    let mut sizes = BTreeMap::new();
+    if names.is_empty() {
+        return Ok(sizes);
+    }
+    // Measuring a table would wait for an exclusive lock on it, so statistics are used then.
+    let sql = "SELECT relname::text, coalesce(CASE WHEN oid IN (SELECT relation FROM pg_locks \
+               WHERE mode = 'AccessExclusiveLock') THEN relpages * 8192::int8 ELSE pg_total_relation_size(oid) END, 0) \
+               FROM pg_class WHERE relnamespace = to_regnamespace('public') AND relkind = 'r'";
+    for row in session.fetch(sql, Vec::new()).await? {
+        sizes.insert(row.field(0)?, row.field::<i64>(1)?.unsigned_abs());
+    }
+    sizes.retain(|name, _| names.contains(name));
+    Ok(sizes)
+}
+
+/// Whether views, foreign keys or functions of other programs use a table.
+pub(super) async fn has_dependents(
+    session: &mut Session,
+    namespace: Namespace,
+    table: &str,
+) -> Result<bool, StorageError> {
+    let sql = "SELECT EXISTS (SELECT FROM pg_depend AS d JOIN pg_class AS c ON c.oid = d.refobjid \
+               WHERE c.relnamespace = to_regnamespace(quote_ident($2::text)) AND c.relname = $1::text \
+               AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n')";
+    let named = Parameter::bytes(table.as_bytes().to_vec());
+    let rows = session
+        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
+        .await?;
+    match rows.first() {
+        Some(row) => Ok(row.field(0)?),
+        None => Ok(false),
+    }
+}
+
+/// Renames the indexes and sequences that move with a table, if objects that were
+/// moved earlier have their names.
+async fn free_names(
+    session: &mut Session,
+    namespace: Namespace,
+    table: i64,
+) -> Result<(), StorageError> {
+    let sql = "SELECT c.relname::text, c.relkind::text, c.oid::int8 FROM pg_class AS c \
+               WHERE (c.oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = $1::int8::oid) \
+               OR c.relkind = 'S' AND c.oid IN (SELECT objid FROM pg_depend \
+               WHERE refobjid = $1::int8::oid AND deptype IN ('a', 'i'))) \
+               AND EXISTS (SELECT FROM pg_class AS kept \
+               WHERE kept.relnamespace = 'pyql_kept'::regnamespace AND kept.relname = c.relname)";
+    let table = Parameter::integer(table.unsigned_abs());
+    for row in session.fetch(sql, vec![table]).await? {
+        let (name, kind, oid): (&str, &str, i64) = (row.field(0)?, row.field(1)?, row.field(2)?);
+        let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
+        let (place, other) = (
+            namespace.qualify(name),
+            quote(&format!("kept_{oid}_{name}")),
+        );
+        let rename = format!("ALTER {kind} {place} RENAME TO {other}");
+        session.run(&rename).await?;
+    }
+    Ok(())
+}
+
+/// The data cluster whose rows a database has, and its schema there; `None` if it is no
+/// replica.
+pub async fn replica(
+    session: &mut Session,
+) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
+    let sql = "SELECT FROM pg_class WHERE relname = 'position' \
+               AND relnamespace = to_regnamespace('pyql')";
+    if session.fetch(sql, Vec::new()).await?.is_empty() {
+        return Ok(None);
+    }
+    match position::load_cluster(session).await? {
+        Some(cluster) => {
+            // The program must start, so that a damaged replica can be repaired.
+            let schema = unless_damaged(position::load_schema(session).await)?;
+            Ok(Some((cluster, schema.unwrap_or_default())))
+        }
+        None => Ok(None),
+    }
+}
+
+/// The data cluster whose rows a database has, and the tables of other programs
+/// by their flat names. Fails if it cannot be a replica.
+pub async fn describe(
+    config: &Config,
+    runtime: &Runtime,
+) -> Result<(Option<ClusterId>, Vec<String>), StorageError> {
+    let mut session = Session::connect(config, runtime).await?;
+    privileges::check(&mut session).await?;
+    let (cluster, schema) = replica(&mut session).await?.unzip();
+    let own = schema.iter().flat_map(|schema| schema.tables.values());
+    let own: Vec<String> = own.map(|table| table.flat_name().into_owned()).collect();
+    let sql = "SELECT CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname \
+               FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace \
+               WHERE nspname !~ '^(pg_.*|information_schema|pyql|pyql_kept)$' \
+               AND relkind IN ('r', 'p', 'f', 'v', 'm') ORDER BY 1";
+    let rows = session.fetch(sql, Vec::new()).await?;
+    let names = rows.iter().map(|row| row.field(0));
+    let names: Result<Vec<String>, StorageError> = names.collect();
+    let others = names?.into_iter().filter(|it| !own.contains(it));
+    Ok((cluster, others.collect()))
+}

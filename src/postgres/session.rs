@@ -1,0 +1,297 @@
+//! A connection to the server.
+//!
+//! Statements are queued and sent together, so that a batch takes two round
+//! trips: one that begins the transaction and fetches rows, and one that writes
+//! and commits.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::{FutureExt, maybe_done};
+use pyql_base::runtime::Runtime;
+use pyql_sqlite::StorageError;
+use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
+
+use super::config::Config;
+use super::connection::{KEEP_ALIVE, Watched};
+use super::values::Parameter;
+use crate::errors::{Fields, storage_error};
+
+/// The oldest supported version of the server, as in `server_version_num`.
+const VERSION_MIN: i32 = 130_000;
+
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+/// The keys of the advisory locks: of the only endpoint that may write, and of
+/// snapshots, which a change of tables must not overlap.
+const LOCK_CLASS: i32 = i32::from_be_bytes(*b"pyql");
+const WRITER_LOCK: i32 = 1;
+const SNAPSHOT_LOCK: i32 = 2;
+
+/// Settings of every session. Rows are always looked up by index, and plans must
+/// not depend on statistics, which new tables lack.
+const SETTINGS: &str = "
+SET timezone = 'UTC';
+SET datestyle = 'ISO, MDY';
+SET intervalstyle = 'postgres';
+SET extra_float_digits = 1;
+SET standard_conforming_strings = on;
+SET search_path = pg_catalog;
+SET client_min_messages = warning;
+SET statement_timeout = 0;
+SET idle_in_transaction_session_timeout = 0;
+SET plan_cache_mode = force_generic_plan;
+SET enable_seqscan = off;
+SET enable_hashjoin = off;
+SET enable_mergejoin = off;
+SET jit = off;";
+
+/// Settings of the session that writes. A power loss may undo its last commits,
+/// which are then delivered again.
+const WRITER_SETTINGS: &str = "
+SET pyql.writer = on;
+SET lock_timeout = '2s';
+SET synchronous_commit = off;";
+
+/// Statements with one of these words use tables, side tables or cursors that a schema
+/// change may replace. The server adapts all others by itself.
+const CHANGING: [&str; 5] = ["public.", "\".\"", "pyql.unique_", "pyql_rows_", "seed"];
+
+/// About so many bytes may be on their way when the server has sent its last row.
+const SOCKET_BYTES: usize = 1 << 20;
+
+/// A connection with its prepared and queued statements.
+pub struct Session {
+    connection: Watched,
+    statements: HashMap<String, Statement>,
+    queue: Vec<Command>,
+}
+
+struct Command {
+    statement: Statement,
+    parameters: Vec<Parameter>,
+}
+
+impl Session {
+    /// Connects for reading.
+    pub async fn connect(config: &Config, runtime: &Runtime) -> Result<Session, StorageError> {
+        let mut config = config.clone();
+        config.driver.application_name("pyql");
+        let opened = runtime
+            .timeout(CONNECT_MAX, Watched::open(config, runtime))
+            .await;
+        let mut session = Session {
+            connection: opened
+                .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
+            statements: HashMap::new(),
+            queue: Vec::new(),
+        };
+        session.run(&format!("{SETTINGS}{KEEP_ALIVE}")).await?;
+        let sql = "SELECT current_setting('server_version_num')::int, \
+                   current_setting('server_encoding')";
+        let found = session.fetch(sql, Vec::new()).await?;
+        let found = found.first().ok_or_else(|| gone("settings"))?;
+        let (version, encoding): (i32, &str) = (found.field(0)?, found.field(1)?);
+        if version < VERSION_MIN || encoding != "UTF8" {
+            return Err(StorageError::failed(format!(
+                "PostgreSQL 13 or later with the encoding UTF8 is needed, this is {version} \
+                 with {encoding}"
+            )));
+        }
+        Ok(session)
+    }
+
+    /// Connects for writing. Fails if another session of pyql writes to the
+    /// database.
+    pub(super) async fn connect_writer(
+        config: &Config,
+        runtime: &Runtime,
+    ) -> Result<Session, StorageError> {
+        let mut session = Session::connect(config, runtime).await?;
+        session.run(WRITER_SETTINGS).await?;
+        // Triggers and foreign keys that users have added would change other
+        // rows. Not every user may switch them off.
+        let triggers = "SET session_replication_role = replica";
+        if let Err(error) = session.run(triggers).await {
+            tracing::warn!(%error, "triggers of the replica's tables stay enabled");
+        }
+        let lock = format!("SELECT pg_try_advisory_lock({LOCK_CLASS}, {WRITER_LOCK})");
+        let locked = session.fetch(&lock, Vec::new()).await?;
+        match locked.first().map(|row| row.try_get(0)) {
+            Some(Ok(true)) => Ok(session),
+            _ => Err(StorageError::failed(
+                "another endpoint writes to the database",
+            )),
+        }
+    }
+
+    /// Opens a snapshot that lasts until the end of the transaction. Changes of
+    /// tables wait for it or end the session, because such a change would make
+    /// the rows of the snapshot disappear.
+    pub(super) async fn open_snapshot(&mut self) -> Result<(), StorageError> {
+        let lock = format!("SELECT pg_advisory_lock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK})");
+        self.queue(&lock, Vec::new()).await?;
+        // The snapshot is taken by the next statement after it.
+        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY";
+        self.queue(begin, Vec::new()).await
+    }
+
+    /// Ends the snapshot.
+    pub(super) async fn close_snapshot(&mut self) -> Result<(), StorageError> {
+        self.queue("COMMIT", Vec::new()).await?;
+        let unlock = format!("SELECT pg_advisory_unlock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK})");
+        self.queue(&unlock, Vec::new()).await?;
+        self.send().await.map(drop)
+    }
+
+    /// Forgets the prepared statements whose tables may have changed.
+    pub(super) fn forget_statements(&mut self) {
+        let lasting = |sql: &str| !CHANGING.iter().any(|part| sql.contains(part));
+        self.statements.retain(|sql, _| lasting(sql));
+    }
+
+    /// Ends the sessions that have snapshots, and prevents others until the end
+    /// of the transaction.
+    pub(super) async fn exclude_snapshots(&mut self) -> Result<(), StorageError> {
+        let (class, object) = (LOCK_CLASS, SNAPSHOT_LOCK);
+        self.run(&format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_locks \
+             WHERE locktype = 'advisory' AND classid = {class}::oid AND objid = {object}::oid \
+             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+             AND pid <> pg_backend_pid(); \
+             SELECT pg_advisory_xact_lock({class}, {object})"
+        ))
+        .await
+    }
+
+    /// Succeeds if the server responds.
+    pub async fn ping(&mut self) -> Result<(), StorageError> {
+        self.ask("", |client| client.batch_execute("")).await
+    }
+
+    /// Whether the connection was lost.
+    pub fn is_closed(&self) -> bool {
+        self.connection.client().is_closed()
+    }
+
+    /// Runs statements without parameters, after the queued ones. They may change
+    /// tables, so the prepared statements over these are forgotten.
+    pub(super) async fn run(&mut self, sql: &str) -> Result<(), StorageError> {
+        self.send().await?;
+        self.forget_statements();
+        self.ask(sql, |client| client.batch_execute(sql)).await
+    }
+
+    /// Adds a statement to those that are sent together.
+    pub(super) async fn queue(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Parameter>,
+    ) -> Result<(), StorageError> {
+        let statement = match self.statements.get(sql) {
+            Some(statement) => statement.clone(),
+            None => {
+                let statement = self.ask(sql, |client| client.prepare(sql)).await?;
+                self.statements.insert(sql.to_owned(), statement.clone());
+                statement
+            }
+        };
+        self.queue.push(Command {
+            statement,
+            parameters,
+        });
+        Ok(())
+    }
+
+    /// Runs the queued statements, and returns the rows of each.
+    pub(super) async fn send(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
+        let commands = std::mem::take(&mut self.queue);
+        let client = self.connection.client();
+        let sent = commands.iter().map(|command| async move {
+            let rows = client.query_raw(&command.statement, &command.parameters);
+            rows.await?.try_collect::<Vec<Row>>().await
+        });
+        let mut running: Vec<_> = sent.map(|it| maybe_done(it.boxed())).collect();
+        // A statement is sent when it is first polled, so the order of the
+        // statements is that of the polls.
+        let answered = poll_fn(|context| {
+            let mut done = true;
+            for statement in &mut running {
+                done &= statement.poll_unpin(context).is_ready();
+            }
+            if done { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let parameters = commands.iter().flat_map(|command| &command.parameters);
+        let bytes = parameters.map(Parameter::size).sum();
+        self.connection.wait(bytes, answered).await?;
+        let results = running.iter_mut().filter_map(|it| {
+            let result = Pin::new(it).take_output();
+            result.map(|result| result.map_err(storage_error))
+        });
+        results.collect()
+    }
+
+    /// Runs a query after the queued statements, and returns its rows.
+    pub(super) async fn fetch(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Parameter>,
+    ) -> Result<Vec<Row>, StorageError> {
+        self.queue(sql, parameters).await?;
+        let mut results = self.send().await?;
+        results.pop().ok_or_else(|| gone("a result"))
+    }
+
+    /// Runs a query after the queued statements. The server sends
+    /// further rows while the first ones are used.
+    pub(super) async fn stream(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Parameter>,
+    ) -> Result<RowStream, StorageError> {
+        self.send().await?;
+        self.ask(sql, |client| client.query_raw(sql, parameters))
+            .await
+    }
+
+    /// Waits for rows to be received or sent, unless the connection falls silent.
+    pub(super) async fn wait<T>(&self, rows: impl Future<Output = T>) -> Result<T, StorageError> {
+        self.connection.wait(SOCKET_BYTES, rows).await
+    }
+
+    /// Begins a COPY FROM STDIN after the queued statements.
+    pub(super) async fn copy_in(&mut self, sql: &str) -> Result<CopyInSink<Bytes>, StorageError> {
+        self.send().await?;
+        self.ask(sql, |client| client.copy_in(sql)).await
+    }
+
+    /// Sends a statement and waits for its answer.
+    async fn ask<'a, T, F>(
+        &'a self,
+        sql: &str,
+        send: impl FnOnce(&'a Client) -> F,
+    ) -> Result<T, StorageError>
+    where
+        F: Future<Output = Result<T, tokio_postgres::Error>>,
+    {
+        let answer = send(self.connection.client());
+        self.connection
+            .wait(sql.len(), answer)
+            .await?
+            .map_err(storage_error)
+    }
+
+    /// Discards the queued statements.
+    pub(super) fn clear_queue(&mut self) {
+        self.queue.clear();
+    }
+}
+
+fn gone(what: &str) -> StorageError {
+    StorageError::failed(format!("PostgreSQL did not send {what}"))
+}

@@ -1,0 +1,143 @@
+//! How arrays and the types that a data cluster defines are stored, passed and compared.
+//!
+//! Arrays are native. Defined types are stored as text: the server's own enums could not use a
+//! label in the transaction that adds it, and would have other oids in each database.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::Table;
+use pyql_expression::function::string::quote_literal;
+use pyql_types::name::quote;
+use pyql_types::settings::Io;
+use pyql_types::ty::Shape;
+use pyql_types::{Array, Type, Value, binary, cast, label, text};
+
+/// The type that the server has for a type, without a modifier.
+pub(super) fn server_type(ty: &Type) -> Type {
+    match ty {
+        Type::Defined(_) => Type::Text,
+        Type::Array(element) => Type::Array(Box::new(server_type(element))),
+        other => other.without_modifier(),
+    }
+}
+
+/// Whether the values, or the elements of arrays, are stored as their text.
+pub(super) fn is_text(ty: &Type) -> bool {
+    ty.element().shape().is_some()
+}
+
+/// Converts a value to its text. NULL stays NULL.
+pub(super) fn printed(value: &Value, ty: &Type) -> Value {
+    match value {
+        Value::Null => Value::Null,
+        value => Value::text(text::to_text(value, ty, Io::stored())),
+    }
+}
+
+/// Appends a value as the server stores it, with one of the functions of [`binary`].
+pub(super) fn send(
+    value: &Value,
+    ty: &Type,
+    with: impl Fn(&Value, &Type, &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
+    let stored = match value {
+        _ if !is_text(ty) => return with(value, ty, out),
+        Value::Array(array) => Value::Array(Arc::new(Array {
+            element: Type::Text,
+            dimensions: array.dimensions.clone(),
+            values: array
+                .values
+                .iter()
+                .map(|it| printed(it, ty.element()))
+                .collect(),
+        })),
+        value => printed(value, ty),
+    };
+    with(&stored, &server_type(ty), out);
+}
+
+/// Reads a value as the server stores it.
+#[inline]
+pub(super) fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
+    if !is_text(ty) {
+        return binary::receive(bytes, ty);
+    }
+    let stored = server_type(ty);
+    cast::cast(
+        &binary::receive(bytes, &stored)?,
+        &stored,
+        ty,
+        false,
+        Io::stored(),
+    )
+}
+
+/// Whether a list of such values is passed as a list of texts. There are no arrays of arrays.
+pub(super) fn is_listed_as_text(ty: &Type) -> bool {
+    matches!(ty, Type::Array(_) | Type::Defined(_))
+}
+
+/// The value from the list with this number, in `unnest(…) AS k (k1, k2…)`.
+pub(super) fn listed(number: usize, ty: &Type) -> String {
+    match ty {
+        Type::Array(_) => format!("k.k{number}::{}", server_type(ty)),
+        _ => format!("k.k{number}"),
+    }
+}
+
+/// The expression by which the server finds equal values.
+pub(super) fn compared(value: &str, ty: &Type) -> String {
+    if ty.is_citext() {
+        format!("(pyql.fold_case({value}) COLLATE \"C\")")
+    } else {
+        value.to_owned()
+    }
+}
+
+/// Creates the function by which citext is compared. The server's own `lower` depends on its
+/// locale, so the function lists all letters that pyql puts in lower case.
+pub(super) static CREATE_FOLD_CASE: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+    // No later plane of Unicode has letters with case.
+    let pairs = ('A'..='\u{1ffff}').map(|c| (c, pyql_types::unicode::to_lower(c)));
+    let (upper, lower): (String, String) = pairs.filter(|(c, lower)| c != lower).unzip();
+    format!(
+        "CREATE OR REPLACE FUNCTION pyql.fold_case(text) RETURNS text \
+         LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE AS $$ BEGIN RETURN \
+         CASE WHEN octet_length($1) = length($1) THEN lower($1 COLLATE \"C\") \
+         ELSE translate($1, '{upper}', '{lower}') END; END $$"
+    )
+});
+
+/// The condition that a column of `t` equals the value from a list.
+pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {
+    let (column, value) = (format!("t.{quoted}"), listed(number, ty));
+    format!("{} = {}", compared(&column, ty), compared(&value, ty))
+}
+
+/// The expression by which the server sorts the values of a primary key as pyql does.
+pub(super) fn sorted(value: &str, ty: &Type) -> String {
+    let Some(Shape::Enum(labels)) = ty.shape() else {
+        return compared(value, ty);
+    };
+    let labels: Vec<String> = labels
+        .iter()
+        .map(|it| quote_literal(label::text(&it.value)))
+        .collect();
+    format!(
+        "array_position(ARRAY[{}]::text[], {value})",
+        labels.join(", ")
+    )
+}
+
+/// The sort keys of a table's primary key.
+pub(super) fn key_order(table: &Table) -> String {
+    let key = table
+        .key_positions()
+        .into_iter()
+        .map(|place| &table.columns[place]);
+    key.map(|it| sorted(&quote(&it.name), &it.ty))
+        .collect::<Vec<_>>()
+        .join(", ")
+}

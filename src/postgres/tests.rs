@@ -1,0 +1,22 @@
+//! Tests of what only PostgreSQL has. The others are those of all servers.
+
+mod bench;
+mod existing;
+mod faults;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::Table;
+use pyql_db_server::conformance::{Running, insert, open, portion};
+use pyql_db_server::writer::Writer;
+use pyql_sqlite::StorageError;
+use pyql_types::id::Index;
+use pyql_types::write::Write;
+use pyql_types::{Row, Value};
+
+use super::config::Config;
+use super::session::Session;
+use super::testing::Server;
+
+type Pair = pyql_db_server::conformance::Pair<Server>;
+
+pyql_db_server::conformance_tests!(Server);

@@ -1,0 +1,157 @@
+//! The connection that writes to a replica's database.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use pyql_catalog::Counters;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{Commit, Result, Schemas, Searched, Writing};
+use pyql_sqlite::StorageError;
+use pyql_sqlite::apply::{Step, TableChanges};
+use pyql_sqlite::position::LogPosition;
+use pyql_sqlite::transfer::Source;
+use pyql_types::Row;
+use pyql_types::id::{ClusterId, Index};
+
+use super::session::Session;
+use super::values::Parameter;
+use super::{change, copy, edits, fetch, locks, position, release, write};
+use crate::errors::{Fields, storage_error};
+
+#[async_trait]
+impl Writing for Session {
+    fn is_closed(&self) -> bool {
+        Session::is_closed(self)
+    }
+
+    async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>> {
+        self.clear_queue();
+        self.run("ROLLBACK").await?;
+        position::load_intact(self).await
+    }
+
+    async fn check(&mut self, applied: Index) -> Result<LogPosition> {
+        edits::expect_none(self, applied).await?;
+        position::load(self).await
+    }
+
+    async fn forget_edits(&mut self) -> Result<()> {
+        self.clear_queue();
+        self.run(edits::FORGET).await
+    }
+
+    async fn load_cluster(&mut self) -> Result<Option<ClusterId>> {
+        position::load_cluster(self).await
+    }
+
+    async fn store_cluster(&mut self, cluster: ClusterId) -> Result<()> {
+        position::store_cluster(self, cluster).await?;
+        self.send().await.map(drop)
+    }
+
+    async fn load_outcomes(&mut self, index: Index) -> Result<Option<Vec<u8>>> {
+        let sql = "SELECT outcomes FROM pyql.outcomes WHERE log_index = $1";
+        let rows = self.fetch(sql, vec![Parameter::integer(index.0)]).await?;
+        Ok(rows
+            .first()
+            .map(|row| row.try_get(0))
+            .transpose()
+            .map_err(storage_error)?)
+    }
+
+    async fn last_outcomes(&mut self) -> Result<Option<Index>> {
+        let sql = "SELECT max(log_index) FROM pyql.outcomes";
+        let rows = self.fetch(sql, Vec::new()).await?;
+        let last = rows.first().map(|row| row.try_get::<_, Option<i64>>(0));
+        Ok(last
+            .transpose()
+            .map_err(storage_error)?
+            .flatten()
+            .map(|last| Index(last as u64)))
+    }
+
+    async fn log_ends(&mut self) -> Result<(i64, i64)> {
+        let sql = "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::int8, \
+                   pg_wal_lsn_diff(pg_current_wal_flush_lsn(), '0/0')::int8";
+        let rows = self.fetch(sql, Vec::new()).await?;
+        let row = rows.first();
+        let row = row.ok_or_else(|| StorageError::failed("the server's log has no end"))?;
+        let (written, flushed): (i64, i64) = (row.field(0)?, row.field(1)?);
+        Ok((end_of_records(written), flushed))
+    }
+
+    async fn begin(&mut self, applied: Index) -> Result<()> {
+        self.queue("BEGIN ISOLATION LEVEL REPEATABLE READ", Vec::new())
+            .await?;
+        edits::expect_none(self, applied).await
+    }
+
+    async fn search(&mut self, all: &[Searched<'_>]) -> Result<Vec<Vec<Row>>> {
+        fetch::search(self, all).await
+    }
+
+    async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
+        fetch::count(self, &table.qualified()).await
+    }
+
+    async fn write(&mut self, changes: &TableChanges) -> Result<()> {
+        write::write(self, changes).await
+    }
+
+    async fn begin_steps(&mut self, _: &Schema, steps: &[Step<'_>]) -> Result<()> {
+        if steps
+            .iter()
+            .flat_map(|it| it.changes)
+            .any(|it| it.table().is_some())
+        {
+            self.exclude_snapshots().await?;
+        }
+        Ok(())
+    }
+
+    async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
+        change::apply(self, change, schemas).await
+    }
+
+    async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
+        if let Some(schema) = commit.schema {
+            position::store_schema(self, schema).await?;
+        }
+        position::store_outcomes(self, commit.outcomes).await?;
+        if let Some(oldest) = commit.oldest_outcomes {
+            let sql = "DELETE FROM pyql.outcomes WHERE log_index < $1";
+            self.queue(sql, vec![Parameter::integer(oldest.0)]).await?;
+        }
+        position::store(self, &commit.position).await?;
+        self.fetch("COMMIT", Vec::new()).await.map(drop)
+    }
+
+    async fn replace(
+        &mut self,
+        old: Option<&Schema>,
+        source: &mut Source,
+        tell: &(dyn Fn(u64) + Sync),
+    ) -> Result<()> {
+        copy::replace(self, old, source, tell).await
+    }
+
+    async fn release(&mut self, schema: &Arc<Schema>, counters: &Counters) -> Result<()> {
+        release::release(self, schema, counters).await
+    }
+
+    async fn lock_holders(&mut self) -> Result<Vec<String>> {
+        locks::holders(self).await
+    }
+}
+
+/// The end of the last record before a position in the server's log. A position
+/// in the header of a page is reported when the record before it fills its page.
+fn end_of_records(position: i64) -> i64 {
+    const PAGE_BYTES: i64 = 8192;
+    const HEADER_BYTES_MAX: i64 = 40;
+    match position % PAGE_BYTES {
+        header @ 0..=HEADER_BYTES_MAX => position - header,
+        _ => position,
+    }
+}

@@ -1,0 +1,185 @@
+//! The connection on which log entries are applied.
+//!
+//! All statements of an apply go through it. No other connection writes to the
+//! file, and nothing may interrupt this one.
+
+use pyql_vfs::work;
+use rusqlite::{CachedStatement, Connection, Params, Row, Statement, ffi};
+
+/// The connection on which log entries are applied. Tests can make its
+/// statements fail.
+pub(crate) struct Database {
+    connection: Connection,
+    is_users: bool,
+    #[cfg(test)]
+    pub(crate) injection: std::cell::RefCell<Option<Injection>>,
+}
+
+/// A failure for tests: the statement after `after` others ends with this code.
+#[cfg(test)]
+pub(crate) struct Injection {
+    pub(crate) after: usize,
+    pub(crate) code: std::ffi::c_int,
+    pub(crate) manner: Manner,
+}
+
+#[cfg(test)]
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Manner {
+    /// The statement is not executed.
+    Statement,
+    /// The whole transaction is rolled back, as SQLite does for some errors.
+    RollsBack,
+    /// The statement is executed and then returns the error.
+    Afterwards,
+}
+
+impl Database {
+    pub(crate) fn new(connection: Connection) -> Database {
+        Database::of_file(connection, false)
+    }
+
+    pub(crate) fn of_file(connection: Connection, is_users: bool) -> Database {
+        Database {
+            connection,
+            is_users,
+            #[cfg(test)]
+            injection: std::cell::RefCell::new(None),
+        }
+    }
+
+    /// Whether the file belongs to a user, who may have added objects to it.
+    pub(crate) fn is_users(&self) -> bool {
+        self.is_users
+    }
+
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    pub(crate) fn connection_mut(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+
+    /// Runs a statement and keeps it prepared for later calls.
+    pub(crate) fn execute(&self, sql: &str, values: impl Params) -> rusqlite::Result<usize> {
+        work::note();
+        let injected = self.before(sql)?;
+        let changed = self.connection.prepare_cached(sql)?.execute(values)?;
+        injected.map_or(Ok(changed), Err)
+    }
+
+    /// Prepares a statement that is run many times in a row.
+    pub(crate) fn prepare(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
+        self.connection.prepare_cached(sql)
+    }
+
+    pub(crate) fn execute_by(
+        &self,
+        statement: &mut Statement<'_>,
+        values: impl Params,
+    ) -> rusqlite::Result<usize> {
+        let injected = self.before("")?;
+        let changed = statement.execute(values)?;
+        injected.map_or(Ok(changed), Err)
+    }
+
+    /// Returns the first row of a query, if there is one.
+    pub(crate) fn first<T>(
+        &self,
+        sql: &str,
+        values: impl Params,
+        read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<Option<T>> {
+        work::note();
+        let injected = self.before(sql)?;
+        let mut statement = self.connection.prepare_cached(sql)?;
+        let first = first_of(&mut statement, values, read)?;
+        injected.map_or(Ok(first), Err)
+    }
+
+    /// Runs statements without keeping them prepared, such as `BEGIN` and DDL.
+    pub(crate) fn run(&self, sql: &str) -> rusqlite::Result<()> {
+        work::note();
+        let injected = self.before(sql)?;
+        self.connection.execute_batch(sql)?;
+        injected.map_or(Ok(()), Err)
+    }
+
+    /// Whether the transaction is still open. Some errors end it.
+    pub(crate) fn in_transaction(&self) -> bool {
+        !self.connection.is_autocommit()
+    }
+
+    pub(crate) fn rows_changed(&self) -> u64 {
+        self.connection.total_changes()
+    }
+
+    /// Whether there are violations of deferred foreign keys now.
+    pub(crate) fn has_unresolved_keys(&self) -> bool {
+        let (mut current, mut highest) = (0, 0);
+        // SAFETY: the handle lives as long as the connection, both integers
+        // outlive the call, and no other thread uses the connection during it.
+        let result = unsafe {
+            ffi::sqlite3_db_status(
+                self.connection.handle(),
+                ffi::SQLITE_DBSTATUS_DEFERRED_FKS,
+                &mut current,
+                &mut highest,
+                0,
+            )
+        };
+        // If the status cannot be read, assume a violation, so that the keys
+        // are checked.
+        result != ffi::SQLITE_OK || current != 0
+    }
+
+    #[cfg(not(test))]
+    fn before(&self, _sql: &str) -> rusqlite::Result<Option<rusqlite::Error>> {
+        Ok(None)
+    }
+
+    /// The injected error that is to be returned instead of running the
+    /// statement, or after it.
+    #[cfg(test)]
+    fn before(&self, sql: &str) -> rusqlite::Result<Option<rusqlite::Error>> {
+        let mut injection = self.injection.borrow_mut();
+        let Some(pending) = injection.as_mut().filter(|_| sql != "ROLLBACK") else {
+            return Ok(None);
+        };
+        if pending.after > 0 {
+            pending.after -= 1;
+            return Ok(None);
+        }
+        let manner = pending.manner;
+        let code = ffi::Error::new(pending.code);
+        let error = rusqlite::Error::SqliteFailure(code, Some("injected".to_owned()));
+        *injection = None;
+        match manner {
+            Manner::Afterwards => return Ok(Some(error)),
+            Manner::RollsBack if self.in_transaction() => {
+                self.connection.execute_batch("ROLLBACK")?;
+            }
+            _ => {}
+        }
+        Err(error)
+    }
+}
+
+fn first_of<T>(
+    statement: &mut Statement<'_>,
+    values: impl Params,
+    read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+) -> rusqlite::Result<Option<T>> {
+    let mut rows = statement.query(values)?;
+    match rows.next()? {
+        Some(row) => Ok(Some(read(row)?)),
+        None => Ok(None),
+    }
+}
+
+/// Whether the error is a constraint violation. SQLite has then undone the
+/// statement.
+pub(super) fn is_constraint(error: &rusqlite::Error) -> bool {
+    error.sqlite_error_code() == Some(rusqlite::ErrorCode::ConstraintViolation)
+}

@@ -1,0 +1,138 @@
+//! Finds the rows that violate foreign keys. SQLite only counts violations;
+//! when the count is not zero, this module finds the row and the constraint.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::{ForeignKey, Table};
+use pyql_executor::values;
+use pyql_planner::constraints::violation;
+use pyql_planner::constraints::violation::columns_text;
+use pyql_types::name::quote;
+use pyql_types::write::Failure;
+use pyql_types::{Row, Value};
+use rusqlite::params_from_iter;
+
+use super::database::Database;
+use super::table::{StoredTable, conditions};
+use super::violation::{places, with_io};
+use super::{Done, Stop};
+
+/// A row that the transaction has written, in a table with foreign keys or
+/// references to it.
+pub(super) struct Touched {
+    pub(super) table: Arc<StoredTable>,
+    pub(super) before: Option<Row>,
+    pub(super) after: Option<Row>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CheckTime {
+    EndOfStatement,
+    EndOfTransaction,
+}
+
+/// Fails if a foreign key is violated that must hold at this time.
+pub(super) fn check(
+    database: &Database,
+    schema: &pyql_catalog::schema::Schema,
+    touched: &[Touched],
+    time: CheckTime,
+) -> Done<()> {
+    if !database.has_unresolved_keys() {
+        return Ok(());
+    }
+    // A deferrable constraint may have been deferred in its session, which
+    // checks it then.
+    let due = |key: &ForeignKey| time == CheckTime::EndOfTransaction || !key.deferrable;
+    for touch in touched {
+        if let Some(failure) = orphaned_children(database, touch, &due)? {
+            return Err(Stop::Refused(Box::new(failure)));
+        }
+        if let Some(failure) = absent_parents(database, schema, touch, &due)? {
+            return Err(Stop::Refused(Box::new(failure)));
+        }
+    }
+    match time {
+        CheckTime::EndOfStatement => Ok(()),
+        CheckTime::EndOfTransaction => Err(Stop::Storage(
+            "a foreign key is unresolved that no written row explains".to_owned(),
+        )),
+    }
+}
+
+/// Finds a key that was removed from a parent table while a child row still
+/// refers to it.
+fn orphaned_children(
+    database: &Database,
+    touch: &Touched,
+    due: &impl Fn(&ForeignKey) -> bool,
+) -> Done<Option<Failure>> {
+    let Some(before) = &touch.before else {
+        return Ok(None);
+    };
+    let parent = &touch.table.table;
+    for (child, key) in touch.table.children.iter().filter(|(_, key)| due(key)) {
+        let parent_places = parent_places(parent, key);
+        let gone: Vec<&Value> = parent_places.iter().map(|place| &before[*place]).collect();
+        if gone.iter().any(|value| value.is_null())
+            || exists(database, parent, &parent_places, &gone)?
+            || !exists(database, child, &places(child, key), &gone)?
+        {
+            continue;
+        }
+        let key_text = with_io(|io| columns_text(parent, &parent_places, gone, io));
+        let error = violation::still_referenced(parent, child, &key.name, &key_text);
+        return Ok(Some(error.into()));
+    }
+    Ok(None)
+}
+
+/// Finds a foreign key of a written row that refers to no parent row.
+fn absent_parents(
+    database: &Database,
+    schema: &pyql_catalog::schema::Schema,
+    touch: &Touched,
+    due: &impl Fn(&ForeignKey) -> bool,
+) -> Done<Option<Failure>> {
+    let Some(after) = &touch.after else {
+        return Ok(None);
+    };
+    let table = &touch.table.table;
+    for key in table.valid_foreign_keys().filter(|key| due(key)) {
+        let Some(parent) = schema.table(key.parent) else {
+            continue;
+        };
+        let child_places = places(table, key);
+        let wanted: Vec<&Value> = child_places.iter().map(|place| &after[*place]).collect();
+        // A later write of the transaction may have changed or deleted the row.
+        let mut present = touch.table.key.clone();
+        present.extend(&child_places);
+        let row: Vec<&Value> = present.iter().map(|place| &after[*place]).collect();
+        if wanted.iter().any(|value| value.is_null())
+            || exists(database, parent, &parent_places(parent, key), &wanted)?
+            || !exists(database, table, &present, &row)?
+        {
+            continue;
+        }
+        let key_text = with_io(|io| columns_text(table, &child_places, wanted, io));
+        let error = violation::no_parent(table, &key.name, parent, &key_text);
+        return Ok(Some(error.into()));
+    }
+    Ok(None)
+}
+
+pub(super) fn parent_places(parent: &Table, key: &ForeignKey) -> Vec<usize> {
+    let places = key.parent_columns.iter();
+    places.filter_map(|id| parent.position(*id)).collect()
+}
+
+fn exists(database: &Database, table: &Table, places: &[usize], wanted: &[&Value]) -> Done<bool> {
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE {}",
+        quote(&table.flat_name()),
+        conditions(table, places, 1)
+    );
+    let parameters = wanted.iter().map(|value| values::encode(value));
+    let row = database.first(&sql, params_from_iter(parameters), |_| Ok(()))?;
+    Ok(row.is_some())
+}

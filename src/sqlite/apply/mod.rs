@@ -1,0 +1,519 @@
+//! Applies committed entries in log order. All entries of a delivery and the
+//! new position are written in one database transaction.
+//!
+//! The first try uses no savepoints. If a client transaction is refused after
+//! it has changed something, everything is rolled back and repeated with a
+//! savepoint around each client transaction. A refusal is an outcome that is
+//! the same on every replica: errors of class 22 and 23, and 40001 for rows
+//! that have changed since they were read. Any other error is a failure of this
+//! replica, and the whole delivery is rolled back.
+//!
+//! The chain hash depends only on the entries, not on how they are grouped into
+//! deliveries.
+
+mod database;
+mod deferred;
+mod expression;
+mod foreign;
+mod needs;
+mod partial;
+mod rows;
+mod searches;
+mod side;
+mod table;
+mod violation;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+pub(super) use database::Database;
+#[cfg(test)]
+pub(super) use database::{Injection, Manner};
+pub use expression::Conversion;
+use foreign::{CheckTime, Touched};
+pub use partial::{EntryChanges, Partial, TableChanges};
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::change::{SchemaChange, SchemaStep};
+use pyql_catalog::schema::Schema;
+use pyql_types::encode::encode_row;
+use pyql_types::id::{Index, SchemaVersion, TableId, TransactionId};
+use pyql_types::piece::Pieces;
+use pyql_types::write::{Applied, Failure, Outcome, RowHash, Transaction, Write};
+use pyql_types::{Row, Value};
+pub use searches::Search;
+pub use side::SideEntries;
+pub(super) use side::{SideLookup, fill as fill_side_table};
+use table::StoredTable;
+pub(super) use table::Tables;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{StorageError, schema};
+
+/// The number of written rows that are stored to report which of them violates
+/// a foreign key. If a large transaction writes more, the stored rows are
+/// removed; the evaluator has already checked them.
+const TOUCHED_MAX: usize = 100_000;
+
+/// One log entry in the form that the engine uses.
+#[derive(Clone, Copy)]
+pub struct Entry<'a> {
+    pub index: Index,
+    pub content: Content<'a>,
+    /// Transactions to skip: repeated and voided ones.
+    pub skip: &'a [TransactionId],
+}
+
+impl Entry<'_> {
+    /// Checks the stored outcomes of an entry that is repeated. A replica that has applied a
+    /// transaction before it was voided must not go on.
+    pub fn check_stored(&self, stored: Option<Vec<Outcome>>) -> Result<Vec<Outcome>, StorageError> {
+        stored
+            .filter(|outcomes| outcomes.iter().all(|it| !self.skip.contains(&it.id)))
+            .ok_or(StorageError::WrongPosition)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub enum Content<'a> {
+    Transactions {
+        schema: SchemaVersion,
+        transactions: &'a [Transaction],
+        /// The pieces that come before the writes of the first transaction,
+        /// which is then the only one.
+        pieces: Option<&'a dyn Pieces>,
+    },
+    Schema {
+        id: TransactionId,
+        before: SchemaVersion,
+        changes: &'a [SchemaChange],
+        writes: &'a [Write],
+        then: &'a [SchemaStep],
+        /// Whether the change was reverted because no replica could apply it.
+        /// Then only the schema version changes.
+        reverted: bool,
+        pieces: Option<&'a dyn Pieces>,
+    },
+}
+
+impl Entry<'_> {
+    pub fn is_schema(&self) -> bool {
+        matches!(self.content, Content::Schema { .. })
+    }
+
+    /// Records which tables the entry's own writes may change. The tables of
+    /// pieces are recorded when these are applied.
+    pub fn note_tables(&self, changed: &mut BTreeMap<TableId, Index>) {
+        let mut note = |write: &Write| note_table(write, self.index, changed);
+        match self.content {
+            Content::Transactions { transactions, .. } => {
+                transactions.iter().flat_map(|t| &t.writes).for_each(note);
+            }
+            Content::Schema { writes, then, .. } => {
+                writes.iter().for_each(&mut note);
+                then.iter().flat_map(|step| &step.writes).for_each(note);
+            }
+        }
+    }
+}
+
+/// Records which tables a write may change.
+fn note_table(write: &Write, index: Index, changed: &mut BTreeMap<TableId, Index>) {
+    match write {
+        Write::Insert { table, .. }
+        | Write::Update { table, .. }
+        | Write::Delete { table, .. }
+        | Write::Rows { table, .. } => {
+            changed.insert(*table, index);
+        }
+        Write::Truncate { tables } => {
+            changed.extend(tables.iter().map(|table| (*table, index)));
+        }
+        Write::EndOfStatement => {}
+    }
+}
+
+/// The reason why a write failed.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// An error of the client's transaction.
+    Refused(Box<Failure>),
+    /// A failure of this replica.
+    Storage(String),
+}
+
+pub(super) type Done<T> = Result<T, Stop>;
+
+impl From<rusqlite::Error> for Stop {
+    fn from(error: rusqlite::Error) -> Stop {
+        Stop::Storage(super::describe(&error))
+    }
+}
+
+impl From<StorageError> for Stop {
+    fn from(error: StorageError) -> Stop {
+        Stop::Storage(error.to_string())
+    }
+}
+
+/// Classifies an error of an evaluation: errors of class 22 and 23 are the
+/// client's, all others are failures of the replica.
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        let report = error.report();
+        if !matches!(&report.state.class(), b"22" | b"23") {
+            return Stop::Storage(error.to_string());
+        }
+        Stop::Refused(Box::new(Failure {
+            schema: None,
+            state: report.state.0,
+            message: report.message.clone(),
+            detail: report.detail.clone(),
+            table: report.table.clone(),
+            column: report.column.clone(),
+            constraint: report.constraint.clone(),
+        }))
+    }
+}
+
+/// The reason why a delivery was not completed.
+pub(super) enum Broken {
+    /// It must be repeated with a savepoint around each client transaction.
+    NeedsSavepoints,
+    Failed(StorageError),
+}
+
+impl From<rusqlite::Error> for Broken {
+    fn from(error: rusqlite::Error) -> Broken {
+        Broken::Failed(error.into())
+    }
+}
+
+/// Applies the transactions of one entry, in the open database transaction.
+pub(super) fn transactions(
+    database: &Database,
+    tables: &mut Tables,
+    entry: &Entry<'_>,
+    changed: &mut BTreeMap<TableId, Index>,
+    savepoints: bool,
+) -> Result<Vec<Outcome>, Broken> {
+    let Content::Transactions {
+        transactions,
+        pieces,
+        ..
+    } = entry.content
+    else {
+        return Ok(Vec::new());
+    };
+    let index = entry.index;
+    let mut pieces = pieces;
+    let mut outcomes = Vec::with_capacity(transactions.len());
+    for transaction in transactions {
+        if entry.skip.contains(&transaction.id) {
+            continue;
+        }
+        let mut note = |write: &Write| note_table(write, index, changed);
+        let pieces = pieces.take();
+        let whole = TransactionWrites {
+            pieces,
+            places: 0..pieces.map_or(0, |pieces| pieces.count()),
+            writes: &transaction.writes,
+            note: &mut note,
+        };
+        let result = one(database, tables, whole, savepoints);
+        let result = result.map_err(|broken| match broken {
+            Broken::Failed(StorageError::Failed(message)) => {
+                Broken::Failed(StorageError::Transaction {
+                    index,
+                    transaction: transaction.id,
+                    message,
+                })
+            }
+            other => other,
+        })?;
+        outcomes.push(Outcome {
+            id: transaction.id,
+            result,
+        });
+    }
+    Ok(outcomes)
+}
+
+/// All writes of a client transaction, or of one step of a schema change.
+struct TransactionWrites<'a> {
+    pieces: Option<&'a dyn Pieces>,
+    /// The range of pieces that belong to it.
+    places: Range<usize>,
+    writes: &'a [Write],
+    /// Called for each write of a piece.
+    note: &'a mut dyn FnMut(&Write),
+}
+
+/// Applies one client transaction completely, or undoes it.
+fn one(
+    database: &Database,
+    tables: &mut Tables,
+    whole: TransactionWrites<'_>,
+    savepoints: bool,
+) -> Result<Result<Applied, Failure>, Broken> {
+    if savepoints {
+        database.execute("SAVEPOINT client", [])?;
+    }
+    let changed_before = database.rows_changed();
+    let done = Running::new(database, tables).whole(whole);
+    let failure = match done {
+        Ok(applied) => {
+            if savepoints {
+                database.execute("RELEASE client", [])?;
+            }
+            return Ok(Ok(applied));
+        }
+        Err(Stop::Storage(message)) => {
+            return Err(Broken::Failed(StorageError::Failed(message)));
+        }
+        Err(Stop::Refused(failure)) => *failure,
+    };
+    if !database.in_transaction() {
+        return Err(Broken::Failed(StorageError::failed(
+            "the database ended the transaction",
+        )));
+    }
+    if savepoints {
+        database.execute("ROLLBACK TO client", [])?;
+        database.execute("RELEASE client", [])?;
+    } else if database.rows_changed() != changed_before {
+        return Err(Broken::NeedsSavepoints);
+    }
+    Ok(Err(failure))
+}
+
+/// The changes and rows of a schema entry.
+pub struct SchemaWork<'a> {
+    pub changes: &'a [SchemaChange],
+    pub writes: &'a [Write],
+    pub then: &'a [SchemaStep],
+    pub pieces: Option<&'a dyn Pieces>,
+}
+
+/// Changes of a schema entry, and the rows that were written after them and
+/// before the next ones.
+pub struct Step<'a> {
+    pub changes: &'a [SchemaChange],
+    pub writes: &'a [Write],
+    pub pieces: Option<&'a dyn Pieces>,
+    /// The range of pieces that come before `writes`.
+    pub places: Range<usize>,
+}
+
+/// The result of the steps of a schema entry so far.
+#[derive(Clone, Default)]
+pub struct StepRows {
+    rows: Vec<u64>,
+    hash: Option<Box<Xxh3>>,
+}
+
+impl<'a> SchemaWork<'a> {
+    pub fn steps(&self) -> Vec<Step<'a>> {
+        let all = self.pieces.map_or(0, |pieces| pieces.count());
+        let later: usize = self.then.iter().map(|step| step.pieces).sum();
+        let first = (self.changes, self.writes, all.saturating_sub(later));
+        let then = self.then.iter();
+        let then = then.map(|step| (&step.changes[..], &step.writes[..], step.pieces));
+        let mut place = 0;
+        let step = |(changes, writes, pieces)| {
+            place += pieces;
+            Step {
+                changes,
+                writes,
+                pieces: self.pieces,
+                places: place - pieces..place,
+            }
+        };
+        std::iter::once(first).chain(then).map(step).collect()
+    }
+
+    /// Applies the changes and rows step by step, and returns the new schema.
+    pub(super) fn apply(
+        &self,
+        database: &Database,
+        before: &Arc<Schema>,
+    ) -> Result<(Arc<Schema>, Applied), StorageError> {
+        let mut schema = Arc::clone(before);
+        let mut written = StepRows::default();
+        for step in self.steps() {
+            schema = schema::apply(database, &schema, step.changes)?;
+            let mut tables = Tables::new(Arc::clone(&schema));
+            written.add(database, &mut tables, &step)?;
+        }
+        // All steps together increase the schema version by one.
+        let after = Arc::make_mut(&mut schema);
+        after.version = SchemaVersion(before.version.0 + 1);
+        Ok((schema, written.applied()))
+    }
+}
+
+impl StepRows {
+    /// Writes the rows of a step. They were checked before the entry was logged,
+    /// so a refusal means that this replica differs from the others.
+    fn add(
+        &mut self,
+        database: &Database,
+        tables: &mut Tables,
+        step: &Step<'_>,
+    ) -> Result<(), StorageError> {
+        let mut running = Running::new(database, tables);
+        running.hash = self.hash.take();
+        let whole = TransactionWrites {
+            pieces: step.pieces,
+            places: step.places.clone(),
+            writes: step.writes,
+            // The schema change is recorded for all tables.
+            note: &mut |_| {},
+        };
+        let done = running.writes(whole, &mut self.rows);
+        let done = done.and_then(|()| running.check_keys(CheckTime::EndOfTransaction));
+        done.map_err(|stop| match stop {
+            Stop::Storage(message) => StorageError::Failed(message),
+            Stop::Refused(failure) => StorageError::Failed(failure.message),
+        })?;
+        self.hash = running.hash.take();
+        Ok(())
+    }
+
+    pub fn applied(self) -> Applied {
+        Applied {
+            rows: self.rows,
+            hash: RowHash(self.hash.map_or(0, |hash| hash.digest128())),
+        }
+    }
+}
+
+/// The chain hash after these outcomes. It does not change if there are none.
+pub fn chain_after(chain: u128, outcomes: &[Outcome]) -> u128 {
+    if outcomes.is_empty() {
+        return chain;
+    }
+    let mut hash = Xxh3::new();
+    hash.update(&chain.to_be_bytes());
+    for Outcome { id, result } in outcomes {
+        hash.update(&id.node.0.to_be_bytes());
+        hash.update(&id.boot.0.to_be_bytes());
+        hash.update(&id.number.to_be_bytes());
+        match result {
+            Ok(applied) => {
+                hash.update(&SqlState::SUCCESS.0);
+                hash.update(&(applied.rows.len() as u64).to_be_bytes());
+                for rows in &applied.rows {
+                    hash.update(&rows.to_be_bytes());
+                }
+                hash.update(&applied.hash.0.to_be_bytes());
+            }
+            Err(failure) => hash.update(&failure.state),
+        }
+    }
+    hash.digest128()
+}
+
+/// The state of a client transaction that is being applied.
+struct Running<'a> {
+    database: &'a Database,
+    tables: &'a mut Tables,
+    /// Written rows of tables with foreign keys, in the order of the writes.
+    touched: Vec<Touched>,
+    late: deferred::DeferredUniques,
+    /// The hash of all new rows.
+    hash: Option<Box<Xxh3>>,
+    scratch: Vec<u8>,
+}
+
+impl<'a> Running<'a> {
+    fn new(database: &'a Database, tables: &'a mut Tables) -> Running<'a> {
+        Running {
+            database,
+            tables,
+            touched: Vec::new(),
+            late: deferred::DeferredUniques::default(),
+            hash: None,
+            scratch: Vec::new(),
+        }
+    }
+
+    fn whole(mut self, whole: TransactionWrites<'_>) -> Done<Applied> {
+        let mut rows = Vec::new();
+        self.writes(whole, &mut rows)?;
+        self.end(rows)
+    }
+
+    /// Reads one piece at a time, so that only one is in memory.
+    fn writes(&mut self, whole: TransactionWrites<'_>, rows: &mut Vec<u64>) -> Done<()> {
+        if let Some(pieces) = whole.pieces {
+            for place in whole.places {
+                let writes = pieces.read(place).map_err(Stop::Storage)?;
+                writes.iter().for_each(&mut *whole.note);
+                // Store one number for each piece, since there may be very many
+                // writes.
+                let mut changed = Vec::new();
+                self.some(&writes, &mut changed)?;
+                rows.push(changed.iter().sum());
+                self.forget_touched();
+            }
+        }
+        self.some(whole.writes, rows)
+    }
+
+    fn some(&mut self, writes: &[Write], rows: &mut Vec<u64>) -> Done<()> {
+        for write in writes {
+            rows.push(match write {
+                Write::Insert { table, rows } => self.insert(*table, rows)?,
+                Write::Update { table, key, set } => self.update(*table, key, set)?,
+                Write::Delete { table, key } => self.delete(*table, key)?,
+                Write::Rows { table, changes } => self.change_rows(*table, changes)?,
+                Write::Truncate { tables } => self.truncate(tables)?,
+                Write::EndOfStatement => {
+                    self.check_keys(CheckTime::EndOfStatement)?;
+                    0
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn end(mut self, rows: Vec<u64>) -> Done<Applied> {
+        self.check_keys(CheckTime::EndOfTransaction)?;
+        self.late.check(self.database)?;
+        let hash = self.hash.map_or(0, |hash| hash.digest128());
+        Ok(Applied {
+            rows,
+            hash: RowHash(hash),
+        })
+    }
+
+    /// Removes the stored rows if no foreign key is violated now. If one is
+    /// violated later, the row that caused it will have been written later.
+    fn forget_touched(&mut self) {
+        if !self.database.has_unresolved_keys() || self.touched.len() > TOUCHED_MAX {
+            self.touched.clear();
+        }
+    }
+
+    fn check_keys(&mut self, time: CheckTime) -> Done<()> {
+        self.need_parents();
+        foreign::check(self.database, self.tables.schema(), &self.touched, time)
+    }
+
+    fn table(&mut self, id: TableId) -> Done<Arc<StoredTable>> {
+        let table = self.tables.get(id)?;
+        table.ok_or_else(|| Stop::Storage(format!("no table {id}")))
+    }
+
+    fn after_image(&mut self, row: &Row) {
+        self.scratch.clear();
+        let row: &[Value] = row;
+        encode_row(row, &mut self.scratch);
+        let hash = self.hash.get_or_insert_with(|| Box::new(Xxh3::new()));
+        hash.update(&self.scratch);
+    }
+}

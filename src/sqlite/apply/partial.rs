@@ -1,0 +1,405 @@
+//! A database in memory that has only some of a replica's rows, on which entries
+//! are applied for replicas of other engines.
+//!
+//! Outcomes, messages and hashes thus come from the same code on all engines.
+//! The caller loads the rows that this code looks up, in as many rounds as it
+//! takes: [`Partial::decide`] returns `None` until no row is missing. The
+//! changes are then read with [`Partial::changes`] and written to the other
+//! database.
+//!
+//! A row that is neither written nor searched for cannot affect an outcome:
+//! unique indexes depend only on rows with equal values, foreign keys on the
+//! parents of new rows and on the existence of children of removed ones.
+//!
+//! Not handled: memory for all rows of a large transaction. Its rows may be
+//! moved to a temporary file, but not the keys and hashes of the loaded ones.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use pyql_base::error::Error;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_executor::layout::{
+    create_index, create_side_table, create_table, has_side_table, side_table_name,
+};
+use pyql_executor::{collations, values};
+use pyql_types::encode::{decode_row, encode_key, encode_row, row_hash};
+use pyql_types::id::{Index, ObjectId, TableId};
+use pyql_types::name::quote;
+use pyql_types::write::{Outcome, RowHash, Write};
+use pyql_types::{Row, Value};
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, params, params_from_iter};
+
+use super::searches::{Search, Searches};
+use super::side::owner;
+use super::{Broken, Database, Entry, Step, StepRows, StoredTable, Tables, needs, transactions};
+use crate::{StorageError, stored_row};
+
+/// The page cache, in KiB. Rows beyond it are moved to a temporary file.
+const CACHE_KIB: i64 = 65_536;
+
+/// The number of prepared statements that are cached.
+const STATEMENT_CACHE: usize = 512;
+
+/// A database with the tables of a replica and some of its rows.
+pub struct Partial {
+    database: Database,
+    tables: Tables,
+    /// The loaded rows: their encoded keys and hashes.
+    loaded: HashMap<TableId, HashMap<Vec<u8>, RowHash>>,
+    /// The loaded entries of side tables, with their owners.
+    entries: HashMap<ObjectId, HashMap<Vec<u8>, Vec<u8>>>,
+    /// The number of rows that the other database has in a table.
+    counts: BTreeMap<TableId, u64>,
+    /// Whether each client transaction needs a savepoint.
+    savepoints: bool,
+    enforces_keys: Option<bool>,
+}
+
+/// The changes of one table, in the order in which they must be written.
+#[derive(Debug)]
+pub struct TableChanges {
+    pub table: Arc<Table>,
+    /// Whether all existing rows and entries are deleted.
+    pub emptied: bool,
+    /// The keys of existing rows to delete.
+    pub removed: Vec<Row>,
+    /// The rows to insert.
+    pub added: Vec<Row>,
+    pub entries: Vec<EntryChanges>,
+}
+
+/// The changes of an index's side table.
+#[derive(Debug)]
+pub struct EntryChanges {
+    pub index: ObjectId,
+    pub removed: Vec<Row>,
+    /// Entries and their owners.
+    pub added: Vec<Row>,
+}
+
+impl Partial {
+    /// Creates a database with the tables of a schema and no rows.
+    pub fn new(schema: Arc<Schema>) -> Result<Partial, StorageError> {
+        // An empty path creates a temporary file as soon as the cache is full.
+        let connection = Connection::open("")?;
+        connection.execute_batch(&format!(
+            "PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; \
+             PRAGMA cache_size = -{CACHE_KIB};"
+        ))?;
+        connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
+        collations::register(&connection)?;
+        connection.execute_batch("BEGIN")?;
+        for table in schema.tables.values() {
+            // A column may be NULL until the schema entry that adds it fills it.
+            let unfilled = Table {
+                columns: Vec::new(),
+                ..Table::clone(table)
+            };
+            let create = create_table(table, &schema, &table.flat_name(), Some(&unfilled));
+            connection.execute_batch(&create)?;
+            for index in &table.indexes {
+                if let Some(sql) = create_index(table, index) {
+                    connection.execute_batch(&sql)?;
+                }
+                if has_side_table(index) {
+                    connection.execute_batch(&create_side_table(index.id))?;
+                }
+            }
+        }
+        connection.execute_batch("COMMIT")?;
+        Ok(Partial {
+            database: Database::new(connection),
+            tables: Tables::partial(schema),
+            loaded: HashMap::new(),
+            entries: HashMap::new(),
+            counts: BTreeMap::new(),
+            savepoints: false,
+            enforces_keys: None,
+        })
+    }
+
+    /// Adds the searches that follow from writes that will be applied.
+    pub fn expect(&mut self, writes: &[Write]) -> Result<(), StorageError> {
+        for write in writes {
+            for id in write.tables() {
+                let table = self.tables.get(*id).map_err(broken)?;
+                if let (Some(table), Some((searches, schema))) = (table, self.tables.searches()) {
+                    needs::of_write(searches, &table, schema, write);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The searches whose results must be loaded before the next attempt.
+    pub fn take_searches(&mut self) -> BTreeMap<Search, Vec<Vec<Value>>> {
+        let searches = self.tables.searches();
+        searches.map_or_else(BTreeMap::new, |(searches, _)| searches.take_open())
+    }
+
+    /// The number of rows that are needed of those that a search finds, when all
+    /// writes are expected. One more than the rows of the table that are written
+    /// is enough, because then one of them remains.
+    pub fn search_limit(&mut self, table: TableId) -> Result<u64, StorageError> {
+        let table = self.tables.get(table).map_err(broken)?;
+        let written = match (table, self.tables.searches()) {
+            (Some(table), Some((searches, _))) => searches.count(&needs::by_key(&table)),
+            _ => 0,
+        };
+        Ok(written as u64 + 1)
+    }
+
+    /// Sets the number of rows that the other database has in a table that will
+    /// be truncated.
+    pub fn set_count(&mut self, table: TableId, rows: u64) {
+        self.counts.insert(table, rows);
+    }
+
+    /// Loads the results of a search: rows, or entries with their owners.
+    pub fn load(&mut self, search: &Search, found: Vec<Row>) -> Result<(), StorageError> {
+        self.begin()?;
+        self.enforce_keys(false)?;
+        match search {
+            Search::Rows { table, .. } => {
+                let table = self.tables.get(*table).map_err(broken)?;
+                let table = table.ok_or_else(|| StorageError::failed("no such table"))?;
+                found
+                    .into_iter()
+                    .try_for_each(|row| self.load_row(&table, row))
+            }
+            Search::Entries { index, .. } => found.into_iter().try_for_each(|row| {
+                let [Value::Bytes(entry), Value::Bytes(owner)] = &row[..] else {
+                    return Err(StorageError::failed("a side table without entries"));
+                };
+                self.load_entry(*index, entry, owner)
+            }),
+        }
+    }
+
+    fn load_row(&mut self, table: &StoredTable, row: Row) -> Result<(), StorageError> {
+        let key = encoded_key(table, &row);
+        let loaded = self.loaded.entry(table.table.id).or_default();
+        if loaded.contains_key(&key) {
+            return Ok(());
+        }
+        loaded.insert(key, row_hash(&row));
+        let parameters = params_from_iter(row.iter().map(values::encode));
+        self.database.execute(&table.insert, parameters)?;
+        for unique in table.uniques.iter().filter(|it| it.side_table.is_some()) {
+            if let Some(values) = unique.values(&row).map_err(broken)? {
+                self.load_entry(unique.id, &encode_key(&values), &owner(table, &row))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn load_entry(
+        &mut self,
+        index: ObjectId,
+        entry: &[u8],
+        owner: &[u8],
+    ) -> Result<(), StorageError> {
+        let loaded = self.entries.entry(index).or_default();
+        if loaded.insert(entry.to_vec(), owner.to_vec()).is_none() {
+            let sql = format!(
+                "INSERT INTO {} VALUES (?1, ?2)",
+                quote(&side_table_name(index))
+            );
+            self.database.execute(&sql, params![entry, owner])?;
+        }
+        Ok(())
+    }
+
+    /// Applies transactions. `None` if their outcomes depend on rows that are
+    /// not loaded yet; then nothing was changed.
+    pub fn decide(
+        &mut self,
+        entries: &[Entry<'_>],
+        changed: &mut BTreeMap<TableId, Index>,
+    ) -> Result<Option<Vec<Vec<Outcome>>>, StorageError> {
+        loop {
+            self.begin_attempt(true)?;
+            let (database, tables, savepoints) =
+                (&self.database, &mut self.tables, self.savepoints);
+            let outcomes = entries
+                .iter()
+                .map(|entry| transactions(database, tables, entry, changed, savepoints));
+            match outcomes.collect::<Result<Vec<_>, Broken>>() {
+                Err(Broken::NeedsSavepoints) if !savepoints => {
+                    self.savepoints = true;
+                    self.undo_attempt()?;
+                }
+                _ if self.is_incomplete() => return self.undo_attempt().map(|()| None),
+                Ok(outcomes) => return Ok(Some(outcomes)),
+                Err(Broken::Failed(error)) => return Err(error),
+                Err(Broken::NeedsSavepoints) => {
+                    let what = "a savepoint did not undo a transaction";
+                    return Err(StorageError::failed(what));
+                }
+            }
+        }
+    }
+
+    /// Writes the rows of a step of a schema entry, after those of earlier
+    /// steps. `None` if rows are missing, as in [`Partial::decide`].
+    pub fn decide_step(
+        &mut self,
+        step: &Step<'_>,
+        written: &StepRows,
+    ) -> Result<Option<StepRows>, StorageError> {
+        self.begin_attempt(false)?;
+        let mut after = written.clone();
+        let done = after.add(&self.database, &mut self.tables, step);
+        if self.is_incomplete() {
+            return self.undo_attempt().map(|()| None);
+        }
+        done.map(|()| Some(after))
+    }
+
+    /// The changes of a table by the last attempt. They can be read once.
+    pub fn changes(&mut self, table: TableId) -> Result<TableChanges, StorageError> {
+        let table = self.tables.get(table).map_err(broken)?;
+        let table = table.ok_or_else(|| StorageError::failed("no such table"))?;
+        let emptied = self.tables.searches();
+        let emptied = emptied.is_some_and(|(it, _)| it.emptied.contains(&table.table.id));
+        let mut loaded = self.loaded.remove(&table.table.id).unwrap_or_default();
+        if emptied {
+            loaded.clear();
+        }
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let names = pyql_executor::layout::all_names(&table.table);
+        let sql = format!("SELECT {names} FROM {}", quote(&table.table.flat_name()));
+        let mut statement = self.database.prepare(&sql)?;
+        let mut rows = statement.query([])?;
+        while let Some(row) = rows.next()? {
+            let row = stored_row(row, &table.table).map_err(broken)?;
+            let before = loaded.remove(&encoded_key(&table, &row));
+            if before == Some(row_hash(&row)) {
+                continue;
+            }
+            if before.is_some() {
+                removed.push(table.key.iter().map(|it| row[*it].clone()).collect());
+            }
+            added.push(row);
+        }
+        for key in loaded.keys() {
+            removed.push(decode_row(key).map_err(broken)?);
+        }
+        drop(rows);
+        drop(statement);
+        let sides = table.uniques.iter().filter(|it| it.side_table.is_some());
+        let entries = sides.map(|unique| self.entry_changes(unique.id, emptied));
+        Ok(TableChanges {
+            entries: entries.collect::<Result<_, _>>()?,
+            table: Arc::clone(&table.table),
+            emptied,
+            removed,
+            added,
+        })
+    }
+
+    fn entry_changes(
+        &mut self,
+        index: ObjectId,
+        emptied: bool,
+    ) -> Result<EntryChanges, StorageError> {
+        let mut loaded = self.entries.remove(&index).unwrap_or_default();
+        if emptied {
+            loaded.clear();
+        }
+        let bytes = |bytes: Vec<u8>| Value::Bytes(bytes.into());
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let sql = format!(
+            "SELECT entry, owner FROM {}",
+            quote(&side_table_name(index))
+        );
+        let mut statement = self.database.prepare(&sql)?;
+        let mut rows = statement.query([])?;
+        while let Some(row) = rows.next()? {
+            let (entry, owner): (Vec<u8>, Vec<u8>) = (row.get(0)?, row.get(1)?);
+            match loaded.remove(&entry) {
+                Some(before) if before == owner => continue,
+                Some(_) => removed.push(vec![bytes(entry.clone())]),
+                None => {}
+            }
+            added.push(vec![bytes(entry), bytes(owner)]);
+        }
+        removed.extend(loaded.into_keys().map(|entry| vec![bytes(entry)]));
+        Ok(EntryChanges {
+            index,
+            removed,
+            added,
+        })
+    }
+
+    /// Removes all rows, before other entries are applied.
+    pub fn clear(&mut self) -> Result<(), StorageError> {
+        if self.database.in_transaction() {
+            self.database.run("ROLLBACK")?;
+        }
+        self.loaded.clear();
+        self.entries.clear();
+        self.counts.clear();
+        self.savepoints = false;
+        self.tables.forget_searches();
+        Ok(())
+    }
+
+    fn begin(&self) -> Result<(), StorageError> {
+        if !self.database.in_transaction() {
+            self.database.execute("BEGIN", [])?;
+        }
+        Ok(())
+    }
+
+    fn begin_attempt(&mut self, enforces_keys: bool) -> Result<(), StorageError> {
+        self.begin()?;
+        self.enforce_keys(enforces_keys)?;
+        self.database.execute("SAVEPOINT attempt", [])?;
+        let loaded = |table: &TableId| self.loaded.get(table).map_or(0, HashMap::len) as u64;
+        let absent = self.counts.iter();
+        let absent = absent.map(|(table, rows)| (*table, rows.saturating_sub(loaded(table))));
+        let absent = absent.collect();
+        if let Some((searches, _)) = self.tables.searches() {
+            searches.absent = absent;
+            searches.emptied.clear();
+        }
+        Ok(())
+    }
+
+    fn undo_attempt(&mut self) -> Result<(), StorageError> {
+        self.database.execute("ROLLBACK TO attempt", [])?;
+        self.database.execute("RELEASE attempt", [])?;
+        Ok(())
+    }
+
+    fn is_incomplete(&mut self) -> bool {
+        let searches = self.tables.searches();
+        searches.is_some_and(|(searches, _): (&mut Searches, _)| searches.has_open())
+    }
+
+    /// Loaded rows may lack their parents, so foreign keys are enforced only
+    /// for writes. Unlike the pragma, this setting can be changed in a
+    /// transaction.
+    fn enforce_keys(&mut self, wanted: bool) -> Result<(), StorageError> {
+        if self.enforces_keys != Some(wanted) {
+            let connection = self.database.connection();
+            connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, wanted)?;
+            self.enforces_keys = Some(wanted);
+        }
+        Ok(())
+    }
+}
+
+fn encoded_key(table: &StoredTable, row: &Row) -> Vec<u8> {
+    let key: Vec<Value> = table.key.iter().map(|place| row[*place].clone()).collect();
+    let mut encoded = Vec::new();
+    encode_row(&key, &mut encoded);
+    encoded
+}
+
+fn broken(error: Error) -> StorageError {
+    StorageError::failed(error.to_string())
+}

@@ -1,0 +1,69 @@
+//! The rows that must be loaded into a partial copy of the tables before its
+//! outcomes are those of a complete one.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use pyql_types::Value;
+use pyql_types::encode::encode_key;
+use pyql_types::id::{ObjectId, TableId};
+
+/// A kind of search, which is run for many lists of values.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Search {
+    /// The rows that have the values in the columns at `places`, and NULL in
+    /// those at `nulls`.
+    Rows {
+        table: TableId,
+        places: Vec<usize>,
+        nulls: Vec<usize>,
+    },
+    /// The entries of an index's side table. The value is the encoded entry.
+    Entries { table: TableId, index: ObjectId },
+}
+
+/// All searches on which a list of entries depends.
+#[derive(Default)]
+pub(super) struct Searches {
+    known: BTreeMap<Search, HashSet<Vec<u8>>>,
+    open: BTreeMap<Search, Vec<Vec<Value>>>,
+    /// The number of rows of a table that are not loaded.
+    pub(super) absent: BTreeMap<TableId, u64>,
+    /// The tables that were truncated.
+    pub(super) emptied: BTreeSet<TableId>,
+}
+
+impl Searches {
+    /// Adds a search, unless there was the same one before.
+    pub(super) fn add(&mut self, search: Search, values: Vec<Value>) {
+        let encoded = encode_key(&values);
+        if let Some(known) = self.known.get_mut(&search) {
+            if !known.insert(encoded) {
+                return;
+            }
+        } else {
+            self.known.insert(search.clone(), HashSet::from([encoded]));
+        }
+        self.open.entry(search).or_default().push(values);
+    }
+
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// The searches that were added since the last call.
+    pub(super) fn take_open(&mut self) -> BTreeMap<Search, Vec<Vec<Value>>> {
+        std::mem::take(&mut self.open)
+    }
+
+    /// The number of different values of a search.
+    pub(super) fn count(&self, search: &Search) -> usize {
+        self.known.get(search).map_or(0, HashSet::len)
+    }
+
+    /// Records that a table is truncated. Returns the number of its rows that
+    /// were not loaded.
+    pub(super) fn empty(&mut self, table: TableId) -> u64 {
+        self.emptied.insert(table);
+        self.absent.remove(&table).unwrap_or(0)
+    }
+}

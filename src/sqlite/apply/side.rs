@@ -1,0 +1,204 @@
+//! Side tables, which enforce unique indexes that SQLite cannot express.
+//!
+//! Each row of a side table has two columns: `entry` is the encoding of the
+//! indexed values, and `owner` that of the row's primary key. Rows that do not
+//! meet the condition of a partial index have no entry, and neither have rows
+//! with a NULL, unless NULLs are not distinct.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_executor::layout::{all_names, has_side_table, side_table_name};
+use pyql_types::Value;
+use pyql_types::encode::encode_key;
+use pyql_types::name::quote;
+use rusqlite::params;
+
+use super::database::{Database, is_constraint};
+use super::table::{self, StoredTable, Unique, UniquePart};
+use super::{Done, Stop};
+use crate::hash::damage;
+use crate::{StorageError, stored_row};
+
+impl Unique {
+    /// The values that must be unique. `None` for a row that is not in the
+    /// index.
+    pub(super) fn values(&self, row: &[Value]) -> Result<Option<Vec<Value>>> {
+        if let Some(predicate) = &self.predicate
+            && predicate.evaluate(row, &[])? != Value::Bool(true)
+        {
+            return Ok(None);
+        }
+        let mut values = Vec::with_capacity(self.parts.len());
+        for part in &self.parts {
+            values.push(match part {
+                UniquePart::Column(place) => row[*place].clone(),
+                UniquePart::Expression(expression, _) => expression.evaluate(row, &[])?,
+            });
+        }
+        let distinct = !self.nulls_not_distinct && values.iter().any(Value::is_null);
+        Ok((!distinct).then_some(values))
+    }
+}
+
+/// Whether all entries of a row were added, or one of them already exists.
+pub(super) enum Entered {
+    Yes,
+    Taken,
+}
+
+/// Adds the entries of a new row.
+pub(super) fn enter(database: &Database, table: &StoredTable, row: &[Value]) -> Done<Entered> {
+    for unique in &table.uniques {
+        let Some(side) = &unique.side_table else {
+            continue;
+        };
+        let Some(values) = unique.values(row)? else {
+            continue;
+        };
+        let sql = format!("INSERT INTO {} VALUES (?1, ?2)", quote(side));
+        match database.execute(&sql, params![encode_key(&values), owner(table, row)]) {
+            Ok(_) => {}
+            Err(error) if is_constraint(&error) => return Ok(Entered::Taken),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(Entered::Yes)
+}
+
+/// Computes the entries of a side table.
+pub struct SideEntries {
+    unique: Unique,
+    key: Vec<usize>,
+}
+
+impl SideEntries {
+    pub fn new(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) -> Result<SideEntries> {
+        Ok(SideEntries {
+            unique: table::unique(index, table, schema)?,
+            key: table.key_positions(),
+        })
+    }
+
+    /// The entry of a row and the encoding of its key. `None` for a row that is
+    /// not in the index.
+    pub fn of(&self, row: &[Value]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let values = self.unique.values(row)?;
+        let owner = || self.key.iter().map(|place| row[*place].clone());
+        Ok(values.map(|values| {
+            let owner: Vec<Value> = owner().collect();
+            (encode_key(&values), encode_key(&owner))
+        }))
+    }
+
+    /// The entries of rows with their owners, as rows of the side table.
+    pub fn of_all(&self, rows: &[Vec<Value>]) -> Result<Vec<Vec<Value>>> {
+        let found = rows.iter().filter_map(|row| self.of(row).transpose());
+        let bytes = |bytes: Vec<u8>| Value::Bytes(bytes.into());
+        found
+            .map(|it| it.map(|(entry, owner)| vec![bytes(entry), bytes(owner)]))
+            .collect()
+    }
+}
+
+/// Fills a side table with the entries of all existing rows.
+pub(crate) fn fill(
+    database: &Database,
+    table: &Arc<Table>,
+    schema: &Arc<Schema>,
+    index: &Index,
+) -> Result<(), StorageError> {
+    let failed = |error: Error| StorageError::failed(error.to_string());
+    let entries = SideEntries::new(index, table, schema).map_err(failed)?;
+    let select = format!(
+        "SELECT {} FROM {}",
+        all_names(table),
+        quote(&table.flat_name())
+    );
+    let insert = format!(
+        "INSERT INTO {} VALUES (?1, ?2)",
+        quote(&side_table_name(index.id))
+    );
+    let mut statement = database.connection().prepare(&select)?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let row = stored_row(row, table).map_err(failed)?;
+        if let Some((entry, owner)) = entries.of(&row).map_err(failed)? {
+            database.execute(&insert, params![entry, owner])?;
+        }
+    }
+    Ok(())
+}
+
+/// Looks up the entries of rows in a side table.
+pub(crate) struct SideLookup<'c> {
+    entries: SideEntries,
+    statement: rusqlite::Statement<'c>,
+}
+
+impl<'c> SideLookup<'c> {
+    /// Creates a lookup for each side table of a table.
+    pub(crate) fn all(
+        connection: &'c rusqlite::Connection,
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<SideLookup<'c>>, StorageError> {
+        let sided = table.indexes.iter().filter(|index| has_side_table(index));
+        let lookup = |index: &Index| {
+            let entries = SideEntries::new(index, table, schema);
+            let side = quote(&side_table_name(index.id));
+            let sql = format!("SELECT 1 FROM {side} WHERE entry = ?1 AND owner = ?2");
+            Ok(SideLookup {
+                entries: entries.map_err(|error| StorageError::failed(error.to_string()))?,
+                statement: connection.prepare(&sql).map_err(damage)?,
+            })
+        };
+        sided.map(lookup).collect()
+    }
+
+    /// Whether the side table has the entry of a row, if the row needs one.
+    pub(crate) fn has(&mut self, row: &[Value]) -> Result<bool, StorageError> {
+        let entry = self.entries.of(row);
+        let entry = entry.map_err(|error| StorageError::failed(error.to_string()))?;
+        let Some((entry, owner)) = entry else {
+            return Ok(true);
+        };
+        self.statement.exists(params![entry, owner]).map_err(damage)
+    }
+}
+
+/// Removes the entries of a row.
+pub(super) fn leave(database: &Database, table: &StoredTable, row: &[Value]) -> Done<()> {
+    for unique in &table.uniques {
+        let Some(side) = &unique.side_table else {
+            continue;
+        };
+        let Some(values) = unique.values(row)? else {
+            continue;
+        };
+        let sql = format!("DELETE FROM {} WHERE entry = ?1", quote(side));
+        if database.execute(&sql, [encode_key(&values)])? != 1 {
+            return Err(Stop::Storage(format!("{} lacks an entry", unique.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a row other than `own` has these values.
+pub(super) fn is_taken(
+    database: &Database,
+    side: &str,
+    values: &[Value],
+    own: Option<&[u8]>,
+) -> Done<bool> {
+    let sql = format!("SELECT owner FROM {} WHERE entry = ?1", quote(side));
+    let owner: Option<Vec<u8>> = database.first(&sql, [encode_key(values)], |row| row.get(0))?;
+    Ok(owner.is_some_and(|owner| Some(owner.as_slice()) != own))
+}
+
+/// The encoding of a row's primary key.
+pub(super) fn owner(table: &StoredTable, row: &[Value]) -> Vec<u8> {
+    let key: Vec<Value> = table.key.iter().map(|place| row[*place].clone()).collect();
+    encode_key(&key)
+}

@@ -1,0 +1,161 @@
+//! Finds violated constraints.
+//!
+//! The messages of SQLite are not used. Instead, the violated constraint is
+//! looked up in the order in which PostgreSQL checks them.
+
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::schema::{ForeignKey, Table};
+use pyql_executor::values;
+use pyql_planner::constraints::violation;
+use pyql_types::Value;
+use pyql_types::name::quote;
+use pyql_types::settings::{Io, Settings};
+use pyql_types::write::Failure;
+use rusqlite::params_from_iter;
+
+use super::database::Database;
+use super::table::{StoredTable, Unique, UniquePart, conditions};
+use super::{Done, Stop, side};
+
+pub(super) fn failure(state: SqlState, message: String) -> Failure {
+    Error::new(state, message).into()
+}
+
+fn refused(error: Error) -> Stop {
+    Stop::Refused(Box::new(error.into()))
+}
+
+/// Calls `report` with default settings, since all replicas must report the same
+/// text.
+pub(super) fn with_io<T>(report: impl FnOnce(Io<'_>) -> T) -> T {
+    let settings = Settings::default();
+    report(Io {
+        settings: &settings,
+        transaction_time: 0,
+    })
+}
+
+/// Checks that no column with NOT NULL is NULL. [`check_match`] checks foreign
+/// keys with MATCH FULL.
+pub(super) fn check_not_null(table: &StoredTable, row: &[Value]) -> Done<()> {
+    if row.len() != table.table.columns.len() {
+        return Err(Stop::Storage(format!(
+            "a row of {} has {} values",
+            table.table.name,
+            row.len()
+        )));
+    }
+    for (place, (column, value)) in table.table.columns.iter().zip(row).enumerate() {
+        if value.is_null() && (column.not_null || table.key.contains(&place)) {
+            let error = with_io(|io| violation::not_null(&table.table, column, row, io));
+            return Err(refused(error));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the CHECK constraints of a row that was not evaluated before the
+/// entry was logged.
+pub(super) fn check_conditions(table: &StoredTable, row: &[Value]) -> Done<()> {
+    for (check, condition) in &table.checks {
+        if condition.evaluate(row, &[])? == Value::Bool(false) {
+            let error = with_io(|io| violation::check(&table.table, &check.name, row, io));
+            return Err(refused(error));
+        }
+    }
+    Ok(())
+}
+
+/// Checks foreign keys with MATCH FULL, which SQLite treats as MATCH SIMPLE.
+pub(super) fn check_match(table: &StoredTable, row: &[Value]) -> Done<()> {
+    for key in table
+        .table
+        .valid_foreign_keys()
+        .filter(|key| key.match_full)
+    {
+        let values = places(&table.table, key);
+        let nulls = values.iter().filter(|place| row[**place].is_null()).count();
+        if nulls > 0 && nulls < values.len() {
+            return Err(refused(violation::mixed_nulls(&table.table, &key.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Finds the first unique constraint that `row` violates. `own` is the key of
+/// the changed row, if the row is already in the table.
+pub(super) fn find_duplicate(
+    database: &Database,
+    table: &StoredTable,
+    row: &[Value],
+    own: Option<&[Value]>,
+) -> Done<Option<Box<Failure>>> {
+    for unique in table.uniques.iter().filter(|unique| !unique.deferrable) {
+        let Some(found) = unique.values(row)? else {
+            continue;
+        };
+        let taken = match &unique.side_table {
+            Some(side) => {
+                let own = own.map(pyql_types::encode::encode_key);
+                side::is_taken(database, side, &found, own.as_deref())?
+            }
+            None => is_taken(database, table, unique, &found, own)?,
+        };
+        if taken {
+            return Ok(Some(Box::new(duplicate_of(table, unique, &found))));
+        }
+    }
+    Ok(None)
+}
+
+/// The error for a unique key that two rows have.
+pub(super) fn duplicate_of(table: &StoredTable, unique: &Unique, found: &[Value]) -> Failure {
+    let parts = unique.parts.iter().map(|part| match part {
+        UniquePart::Column(place) => {
+            let column = &table.table.columns[*place];
+            (&*column.name, &column.ty)
+        }
+        UniquePart::Expression(expression, text) => (&**text, expression.ty()),
+    });
+    let parts = parts
+        .zip(found)
+        .map(|((name, ty), value)| (name, ty, value));
+    let key = with_io(|io| violation::key_text(parts, io));
+    violation::duplicate(&table.table, &unique.name, &key).into()
+}
+
+fn is_taken(
+    database: &Database,
+    table: &StoredTable,
+    unique: &Unique,
+    found: &[Value],
+    own: Option<&[Value]>,
+) -> Done<bool> {
+    let places: Vec<usize> = unique
+        .parts
+        .iter()
+        .filter_map(|part| match part {
+            UniquePart::Column(place) => Some(*place),
+            UniquePart::Expression(..) => None,
+        })
+        .collect();
+    let mut sql = format!(
+        "SELECT 1 FROM {} WHERE {}",
+        quote(&table.table.flat_name()),
+        conditions(&table.table, &places, 1)
+    );
+    let mut parameters: Vec<_> = found.iter().map(values::encode).collect();
+    if let Some(own) = own {
+        let other = conditions(&table.table, &table.key, places.len() + 1);
+        sql.push_str(&format!(" AND NOT ({other})"));
+        parameters.extend(own.iter().map(values::encode));
+    }
+    let row = database.first(&sql, params_from_iter(parameters), |_| Ok(()))?;
+    Ok(row.is_some())
+}
+
+/// The positions of a foreign key's columns in the rows of its own table.
+pub(super) fn places(table: &Table, key: &ForeignKey) -> Vec<usize> {
+    let places = key.columns.iter().filter_map(|id| table.position(*id));
+    places.collect()
+}

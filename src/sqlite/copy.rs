@@ -1,0 +1,212 @@
+//! Copies a complete replica file from a snapshot, and replaces a file with a
+//! copy.
+//!
+//! The pages are copied unchanged, so both replicas must use the same version
+//! of SQLite.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use pyql_catalog::schema::Schema;
+use pyql_vfs::wal_index;
+use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, OpenFlags};
+
+use super::apply::Database;
+use super::file::beside;
+use super::position::{self, LogPosition};
+use super::{StorageError, file, stored_schema};
+
+/// The number of pages that are copied in one step, which takes a few
+/// milliseconds.
+const STEP_PAGES: i32 = 256;
+
+/// The number of steps after which the copied pages are synced.
+const SYNC_STEPS: u32 = 8;
+
+/// The part of a copy's file name after the name of the original file.
+const COPY_SUFFIX: &str = ".copy-";
+
+/// Writes a copy of the file at its applied index to `target`, which must not
+/// exist. Its progress is passed to `tell`, which may pause: the
+/// rows copied and the total number of rows.
+pub fn copy_out(
+    path: &Path,
+    target: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<(LogPosition, Arc<Schema>), StorageError> {
+    copy_from(&file::open_reader(path)?, target, tell)
+}
+
+/// Like [`copy_out`], but copies from a connection that has no open
+/// transaction.
+pub(super) fn copy_from(
+    source: &Connection,
+    target: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<(LogPosition, Arc<Schema>), StorageError> {
+    let losses = wal_index::losses();
+    source.execute_batch("BEGIN")?;
+    // The first read opens the snapshot that is then copied.
+    let standing = position::load(source)?;
+    let schema = stored_schema::load(source)?;
+    let rows = count_rows(source, &schema)?;
+    tell(0, rows);
+    let mut copy = Connection::open(target)?;
+    // The copy needs no journal, because it is used only once it is complete
+    // and synced.
+    copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
+    let file = std::fs::File::open(target).map_err(io)?;
+    {
+        let backup = Backup::new(source, &mut copy)?;
+        let mut steps = 0_u32;
+        loop {
+            match backup.step(STEP_PAGES)? {
+                StepResult::Done => break,
+                StepResult::More => {}
+                other => return Err(StorageError::failed(format!("the copy ended as {other:?}"))),
+            }
+            let progress = backup.progress();
+            let pages = u64::try_from(progress.pagecount).unwrap_or(0).max(1);
+            let left = u64::try_from(progress.remaining).unwrap_or(0);
+            tell(rows * pages.saturating_sub(left) / pages, rows);
+            steps += 1;
+            // Sync in small steps, because other files are synced to the same
+            // disk.
+            if steps.is_multiple_of(SYNC_STEPS) {
+                file.sync_data().map_err(io)?;
+            }
+        }
+    }
+    source.execute_batch("COMMIT")?;
+    if wal_index::losses() != losses {
+        let lost = "the index of a write-ahead log was truncated meanwhile";
+        return Err(StorageError::failed(lost));
+    }
+    // The copy may go to an earlier version.
+    stored_schema::store(&Database::new(copy), &schema)?;
+    file.sync_all().map_err(io)?;
+    tell(rows, rows);
+    Ok((standing, schema))
+}
+
+pub(super) fn count_rows(source: &Connection, schema: &Schema) -> Result<u64, StorageError> {
+    let mut rows = 0;
+    for table in schema.tables.values() {
+        let count = format!(
+            "SELECT count(*) FROM {}",
+            pyql_types::name::quote(&table.flat_name())
+        );
+        let count: i64 = source.query_row(&count, [], |row| row.get(0))?;
+        rows += count.unsigned_abs();
+    }
+    Ok(rows)
+}
+
+/// The position of a copy in the log.
+pub fn inspect(copy: &Path) -> Result<LogPosition, StorageError> {
+    let connection = Connection::open_with_flags(copy, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    position::load(&connection)
+}
+
+/// Removes copies that were left when the process ended.
+pub fn remove_leftovers(path: &Path) -> Result<(), StorageError> {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
+        return Ok(());
+    };
+    let prefix = format!("{}{COPY_SUFFIX}", name.to_string_lossy());
+    for file in std::fs::read_dir(directory).map_err(io)? {
+        let file = file.map_err(io)?;
+        if file.file_name().to_string_lossy().starts_with(&prefix) {
+            remove(&file.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes a copy, with the files that reading it has created. What stays is removed at
+/// the next start.
+pub fn discard(copy: &Path) {
+    if let Err(error) = remove_log(copy).and_then(|()| remove(copy)) {
+        tracing::warn!(%error, "a copy stays");
+    }
+}
+
+/// The path at which a copy of the file is written.
+pub fn copy_path(path: &Path, random: u64) -> PathBuf {
+    beside(path, &format!("{COPY_SUFFIX}{random:016x}"))
+}
+
+/// Replaces the database with a copy, whose file is moved or deleted. Only
+/// readers that do not change the files when they close may still have the old
+/// database open.
+///
+/// After a crash there is the old database, the new one, or a marker file by
+/// which [`clear_broken_replacement`] detects that neither is complete.
+pub fn replace(path: &Path, copy: &Path) -> Result<(), StorageError> {
+    let incoming = beside(path, ".incoming");
+    if std::fs::rename(copy, &incoming).is_err() {
+        // The copy is on another file system.
+        std::fs::copy(copy, &incoming).map_err(io)?;
+        remove(copy)?;
+    }
+    sync(&incoming)?;
+    let mark = beside(path, ".replacing");
+    std::fs::File::create(&mark).map_err(io)?;
+    sync_directory(path)?;
+    remove_log(path)?;
+    std::fs::rename(&incoming, path).map_err(io)?;
+    sync_directory(path)?;
+    std::fs::remove_file(&mark).map_err(io)?;
+    sync_directory(path)
+}
+
+/// Removes the files of a replacement that was interrupted by a crash.
+pub fn clear_broken_replacement(path: &Path) -> Result<(), StorageError> {
+    if !beside(path, ".replacing").exists() {
+        return Ok(());
+    }
+    remove_log(path)?;
+    remove(path)?;
+    remove(&beside(path, ".incoming"))?;
+    remove(&beside(path, ".replacing"))
+}
+
+/// Renames a file that cannot be opened, so that the operator can examine it.
+pub fn set_aside(path: &Path) -> Result<(), StorageError> {
+    remove_log(path)?;
+    match std::fs::rename(path, beside(path, ".damaged")) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the write-ahead log and its index, which belong to a file that is no
+/// longer used.
+pub fn remove_log(path: &Path) -> Result<(), StorageError> {
+    remove(&beside(path, "-wal"))?;
+    remove(&beside(path, "-shm"))
+}
+
+fn remove(path: &Path) -> Result<(), StorageError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io(error)),
+        _ => Ok(()),
+    }
+}
+
+fn sync(path: &Path) -> Result<(), StorageError> {
+    let file = std::fs::File::open(path).map_err(io)?;
+    file.sync_all().map_err(io)
+}
+
+fn sync_directory(path: &Path) -> Result<(), StorageError> {
+    match path.parent() {
+        Some(directory) if !directory.as_os_str().is_empty() => sync(directory),
+        _ => Ok(()),
+    }
+}
+
+fn io(error: std::io::Error) -> StorageError {
+    StorageError::failed(format!("files: {error}"))
+}

@@ -1,0 +1,164 @@
+//! Reads rows of a replica's file that the leader fetches, on a snapshot of its own.
+//!
+//! Rows are read in the order of their keys, so that reading can continue after any of
+//! them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pyql_catalog::schema::{Schema, Table};
+use pyql_executor::layout::{all_names, key_columns, names};
+use pyql_executor::values;
+use pyql_types::fetch::{Condition, Found, Wanted, Which};
+use pyql_types::id::TableId;
+use pyql_types::name::quote;
+use pyql_types::{Row, row_bytes};
+use rusqlite::{Connection, params_from_iter};
+
+use super::hash::key_of;
+use super::position::{self, LogPosition};
+use super::{StorageError, file, stored_row, stored_schema};
+
+/// The size of the rows that are returned at once, in bytes.
+const FOUND_BYTES: usize = 8 << 20;
+
+/// A table with at most this many rows is small.
+const SMALL_ROWS: usize = 4096;
+
+/// An open snapshot of a file.
+pub struct Snapshot {
+    connection: Connection,
+    pub standing: LogPosition,
+    pub schema: Arc<Schema>,
+    /// The key of the last row that was read, if the last search has more.
+    last: Option<Row>,
+}
+
+impl Snapshot {
+    pub fn open(path: &Path) -> Result<Snapshot, StorageError> {
+        let connection = file::open_reader(path)?;
+        connection.execute_batch("BEGIN")?;
+        Ok(Snapshot {
+            standing: position::load(&connection)?,
+            schema: stored_schema::load(&connection)?,
+            connection,
+            last: None,
+        })
+    }
+
+    /// Whether a table is so small that one request for all rows is faster than many for
+    /// some.
+    pub fn is_small(&self, table: TableId) -> Result<bool, StorageError> {
+        let name = quote(&self.table(table)?.flat_name());
+        let more = format!("SELECT EXISTS (SELECT 1 FROM {name} LIMIT 1 OFFSET {SMALL_ROWS})");
+        let more: bool = self.connection.query_row(&more, [], |row| row.get(0))?;
+        Ok(!more)
+    }
+
+    /// Reads rows, about [`FOUND_BYTES`] at a time. What is left in `wanted` can be read
+    /// with the next call.
+    pub fn find(&mut self, wanted: &mut Vec<Wanted>) -> Result<Vec<Found>, StorageError> {
+        let (mut found, mut room) = (Vec::new(), FOUND_BYTES);
+        while room > 0
+            && let Some(next) = wanted.last_mut()
+        {
+            let table = self.table(next.table)?;
+            let (rows, is_complete) = self.find_some(&table, &mut next.rows, &mut room)?;
+            if is_complete {
+                wanted.pop();
+            }
+            found.push(Found {
+                table: table.id,
+                rows,
+            });
+        }
+        Ok(found)
+    }
+
+    /// Reads some of the wanted rows. Also returns whether none are left.
+    fn find_some(
+        &mut self,
+        table: &Table,
+        wanted: &mut Which,
+        room: &mut usize,
+    ) -> Result<(Vec<Row>, bool), StorageError> {
+        let rows = match wanted {
+            // The snapshot knows better where it has stopped.
+            Which::All { .. } => self.read(table, &[], room)?,
+            Which::Where(conditions) => self.read(table, conditions, room)?,
+            Which::With { places, values } => {
+                let Some(next) = values.last() else {
+                    return Ok((Vec::new(), true));
+                };
+                let rows = self.read(table, &Condition::all_equal(places, next), room)?;
+                if self.last.is_none() {
+                    values.pop();
+                }
+                return Ok((rows, values.is_empty()));
+            }
+        };
+        Ok((rows, self.last.is_none()))
+    }
+
+    /// Reads the rows that satisfy conditions, after the one with the key `last`. Sets
+    /// `last` if there was no room for all.
+    fn read(
+        &mut self,
+        table: &Table,
+        conditions: &[Condition],
+        room: &mut usize,
+    ) -> Result<Vec<Row>, StorageError> {
+        let after = self.last.take();
+        let sql = select(table, conditions, after.as_ref())?;
+        let mut select = self.connection.prepare_cached(&sql)?;
+        let values = conditions.iter().map(|it| &it.value);
+        let values = values.chain(after.iter().flatten()).map(values::encode);
+        let mut stored = select.query(params_from_iter(values))?;
+        let mut rows = Vec::new();
+        while let Some(row) = stored.next()? {
+            let row = stored_row(row, table);
+            let row = row.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+            *room = room.saturating_sub(row_bytes(&row));
+            rows.push(row);
+            if *room == 0 {
+                self.last = rows.last().map(|row| key_of(table, row));
+                break;
+            }
+        }
+        Ok(rows)
+    }
+
+    fn table(&self, id: TableId) -> Result<Arc<Table>, StorageError> {
+        let table = self.schema.table(id).cloned();
+        table.ok_or_else(|| StorageError::failed(format!("no table {id}")))
+    }
+}
+
+/// The statement for rows that satisfy conditions, after the one with the key `after`. Its
+/// parameters are the values of the conditions and of the key.
+fn select(
+    table: &Table,
+    conditions: &[Condition],
+    after: Option<&Row>,
+) -> Result<String, StorageError> {
+    let key = names(table, &key_columns(table));
+    let mut terms = Vec::with_capacity(conditions.len() + 1);
+    for condition in conditions {
+        let column = table.columns.get(condition.place);
+        let column = column.ok_or_else(|| StorageError::failed("a table without this column"))?;
+        let operator = condition.comparison.operator();
+        terms.push(format!("{} {operator} ?", quote(&column.name)));
+    }
+    if let Some(after) = after {
+        let marks = vec!["?"; after.len()].join(", ");
+        terms.push(format!("({key}) > ({marks})"));
+    }
+    let filter = match terms.is_empty() {
+        true => String::new(),
+        false => format!("WHERE {}", terms.join(" AND ")),
+    };
+    let (columns, name) = (all_names(table), quote(&table.flat_name()));
+    Ok(format!(
+        "SELECT {columns} FROM {name} {filter} ORDER BY {key}"
+    ))
+}

@@ -1,0 +1,372 @@
+//! Hashes rows of a table: the hash is the wrapping sum of the hashes of their
+//! canonical encodings, so that it does not depend on the engine or the order.
+//!
+//! A large table is hashed in pieces, in the order of its key. Each piece uses
+//! its own connection and snapshot, so that rows are read from the file and not
+//! from a cache, and no snapshot is held for long. Each row is also looked up
+//! in the table's indexes, because a damaged index could hide it from queries.
+//! With the last piece, the entries of the indexes are counted: an entry
+//! without a row could return a row that does not exist, or prevent a valid
+//! insert.
+
+pub mod outcomes;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pyql_catalog::schema::{IndexColumn, IndexKey, Schema, Table};
+use pyql_executor::values;
+use pyql_types::encode::{encode_row, encoded_row_hash};
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Value};
+use rusqlite::{Connection, Rows, Statement, ToSql};
+
+use super::apply::SideLookup;
+use super::{StorageError, file, position, stored_row, stored_schema};
+
+/// A piece ends when the canonical encodings of its rows have this many bytes.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// Rows of a table to hash.
+#[derive(Clone, Debug)]
+pub struct Piece {
+    pub table: TableId,
+    /// Starts after the row with this key; `None` starts with the first row.
+    pub after: Option<Vec<Value>>,
+    /// The maximum number of rows.
+    pub limit: u64,
+}
+
+/// The number of rows and their hash, at one index of the log.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sum {
+    pub index: Index,
+    pub rows: u64,
+    pub hash: u128,
+    /// The key of the last row, if there may be more rows.
+    pub last: Option<Vec<Value>>,
+}
+
+/// Adds up the hashes of a table's rows, for all engines.
+pub struct Adder<'a> {
+    table: &'a Table,
+    limit: u64,
+    sum: Sum,
+    bytes: usize,
+    encoded: Vec<u8>,
+}
+
+impl<'a> Adder<'a> {
+    /// Starts a piece of at most `limit` rows, in a snapshot at an index.
+    pub fn new(table: &'a Table, limit: u64, index: Index) -> Adder<'a> {
+        Adder {
+            table,
+            limit,
+            sum: Sum {
+                index,
+                rows: 0,
+                hash: 0,
+                last: None,
+            },
+            bytes: 0,
+            encoded: Vec::new(),
+        }
+    }
+
+    /// Adds the next row. Returns whether the piece has all of its rows.
+    pub fn add(&mut self, row: &Row) -> bool {
+        let sum = &mut self.sum;
+        sum.rows += 1;
+        self.encoded.clear();
+        encode_row(row, &mut self.encoded);
+        sum.hash = sum.hash.wrapping_add(encoded_row_hash(&self.encoded).0);
+        self.bytes += self.encoded.len();
+        let is_full = sum.rows >= self.limit || self.bytes >= PIECE_BYTES;
+        if is_full {
+            sum.last = Some(key_of(self.table, row));
+        }
+        is_full
+    }
+
+    /// The number of rows that would complete the piece if they were as large as those
+    /// so far.
+    pub fn rows_left(&self) -> u64 {
+        let fitting = PIECE_BYTES as u64 * self.sum.rows / self.bytes.max(1) as u64;
+        fitting.min(self.limit).saturating_sub(self.sum.rows).max(1)
+    }
+
+    /// Whether the rows that were added are the last ones of the table. Then the
+    /// numbers of entries in its side tables are part of the hash.
+    pub fn needs_entries(&self) -> bool {
+        self.sum.last.is_none()
+    }
+
+    pub fn finish(self, entries: Option<Vec<i64>>) -> Sum {
+        let mut sum = self.sum;
+        if let Some(entries) = entries {
+            let entries: Vec<u8> = entries.iter().flat_map(|it| it.to_le_bytes()).collect();
+            sum.hash = sum.hash.wrapping_add(encoded_row_hash(&entries).0);
+        }
+        sum
+    }
+}
+
+/// A connection that is ready to open a snapshot.
+pub struct Waiting(Connection);
+
+/// A connection with an open snapshot.
+pub struct Pinned {
+    connection: Connection,
+    index: Index,
+    /// The schema in the snapshot, if that need not be read from it.
+    schema: Option<Arc<Schema>>,
+}
+
+impl Waiting {
+    pub fn open(path: &Path) -> Result<Waiting, StorageError> {
+        Ok(Waiting(file::open_reader(path)?))
+    }
+
+    /// Opens the snapshot. This is so fast that the writer can wait for it.
+    pub fn pin(self) -> Result<Pinned, StorageError> {
+        self.0.execute_batch("BEGIN")?;
+        let index = position::applied(&self.0)?;
+        Ok(Pinned {
+            connection: self.0,
+            index,
+            schema: None,
+        })
+    }
+}
+
+impl Pinned {
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    /// Tells the schema in the snapshot. Reading a large one takes longer than hashing a piece.
+    pub fn with_schema(self, schema: Option<Arc<Schema>>) -> Pinned {
+        Pinned { schema, ..self }
+    }
+
+    fn stored_schema(&self) -> Result<Arc<Schema>, StorageError> {
+        stored_schema::load(&self.connection).map_err(|error| match error {
+            // The schema exists, and it was readable when it was written.
+            StorageError::Failed(message) => StorageError::Unreadable(message),
+            other => other,
+        })
+    }
+
+    /// Hashes a piece. `None` if there is no such table.
+    pub fn sum(&self, piece: &Piece) -> Result<Option<Sum>, StorageError> {
+        let known = self.schema.clone();
+        let schema = known.map_or_else(|| self.stored_schema(), Ok)?;
+        let Some(table) = schema.table(piece.table) else {
+            return Ok(None);
+        };
+        let limit = i64::try_from(piece.limit).unwrap_or(i64::MAX);
+        let mut statement = self
+            .connection
+            .prepare(&select(table, piece))
+            .map_err(damage)?;
+        let key = piece.after.iter().flatten().map(values::encode);
+        let mut bound: Vec<Box<dyn ToSql + '_>> = Vec::new();
+        bound.extend(key.map(|value| Box::new(value) as Box<dyn ToSql>));
+        bound.push(Box::new(limit));
+        let bound: Vec<&dyn ToSql> = bound.iter().map(|value| &**value).collect();
+        let rows = statement.query(bound.as_slice()).map_err(damage)?;
+        let adder = self.add_up(rows, (table, &schema), piece.limit)?;
+        let entries = adder.needs_entries().then(|| self.count_entries(table));
+        Ok(Some(adder.finish(entries.transpose()?)))
+    }
+
+    fn add_up<'a>(
+        &self,
+        mut rows: Rows<'_>,
+        (table, schema): (&'a Arc<Table>, &Arc<Schema>),
+        limit: u64,
+    ) -> Result<Adder<'a>, StorageError> {
+        let mut adder = Adder::new(table, limit, self.index);
+        let mut lookups = self.lookups(table)?;
+        let mut sides = SideLookup::all(&self.connection, table, schema)?;
+        while let Some(row) = rows.next().map_err(damage)? {
+            let row = stored_row(row, table)
+                .map_err(|error| StorageError::Unreadable(error.to_string()))?;
+            for lookup in &mut lookups {
+                lookup.find(&row)?;
+            }
+            for side in &mut sides {
+                if !side.has(&row)? {
+                    return Err(lacks_a_row(table));
+                }
+            }
+            if adder.add(&row) {
+                break;
+            }
+        }
+        Ok(adder)
+    }
+}
+
+impl Pinned {
+    /// Counts the entries of a table's indexes. An index over plain columns
+    /// must have exactly one entry for each row. The numbers of entries in the
+    /// side tables are returned.
+    fn count_entries(&self, table: &Table) -> Result<Vec<i64>, StorageError> {
+        let name = pyql_types::name::quote(&table.flat_name());
+        // SQLite would run a bare count(*) on the smallest index, even with
+        // INDEXED BY.
+        let count = |from: &str| {
+            let sql = format!("SELECT coalesce(sum(1), 0) FROM {from}");
+            let read = self.connection.query_row(&sql, [], |row| row.get(0));
+            read.map_err(damage)
+        };
+        let mut rows: Option<i64> = None;
+        let mut entries = Vec::new();
+        for index in &table.indexes {
+            if pyql_executor::layout::has_side_table(index) {
+                let side =
+                    pyql_types::name::quote(&pyql_executor::layout::side_table_name(index.id));
+                entries.push(count(&side)?);
+            }
+            if pyql_executor::layout::create_index(table, index).is_none() {
+                continue;
+            }
+            let own = pyql_types::name::quote(&pyql_executor::layout::index_name(index.id));
+            let found: i64 = count(&format!("{name} INDEXED BY {own}"))?;
+            let expected = match rows {
+                Some(rows) => rows,
+                None => *rows.insert(count(&format!("{name} NOT INDEXED"))?),
+            };
+            if found != expected {
+                return Err(StorageError::Unreadable(format!(
+                    "an index of table \"{}\" has {found} entries for {expected} rows",
+                    table.name
+                )));
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Prepares a lookup for each index over plain columns.
+    fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<Lookup<'a>>, StorageError> {
+        let mut lookups = Vec::new();
+        for index in table.built_indexes() {
+            let place = |part: &IndexColumn| match &part.key {
+                IndexKey::Column(id) => table.columns.iter().position(|it| it.id == *id),
+                IndexKey::Expression(..) => None,
+            };
+            let places: Option<Vec<usize>> = index.columns.iter().map(place).collect();
+            let Some(mut places) = places else {
+                continue;
+            };
+            places.extend(table.key_positions());
+            let conditions = places.iter().enumerate().map(|(number, place)| {
+                let name = pyql_types::name::quote(&table.columns[*place].name);
+                format!("{name} IS ?{}", number + 1)
+            });
+            let conditions: Vec<String> = conditions.collect();
+            let index = pyql_types::name::quote(&pyql_executor::layout::index_name(index.id));
+            let sql = format!(
+                "SELECT 1 FROM {} INDEXED BY {index} WHERE {}",
+                pyql_types::name::quote(&table.flat_name()),
+                conditions.join(" AND ")
+            );
+            lookups.push(Lookup {
+                statement: self.connection.prepare(&sql).map_err(damage)?,
+                places,
+                table,
+            });
+        }
+        Ok(lookups)
+    }
+}
+
+/// Looks up rows with an index only.
+struct Lookup<'c> {
+    statement: Statement<'c>,
+    /// The positions of the index's columns, followed by those of the key.
+    places: Vec<usize>,
+    table: &'c Table,
+}
+
+impl Lookup<'_> {
+    fn find(&mut self, row: &Row) -> Result<(), StorageError> {
+        let values = self.places.iter().filter_map(|place| row.get(*place));
+        let bound: Vec<_> = values.map(values::encode).collect();
+        let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
+        match self.statement.exists(bound.as_slice()).map_err(damage)? {
+            true => Ok(()),
+            false => Err(lacks_a_row(self.table)),
+        }
+    }
+}
+
+fn lacks_a_row(table: &Table) -> StorageError {
+    StorageError::Unreadable(format!("an index of table \"{}\" lacks a row", table.name))
+}
+
+/// Converts an error of reading: the file is damaged, unless the operation
+/// itself failed.
+pub(super) fn damage(error: rusqlite::Error) -> StorageError {
+    use rusqlite::ErrorCode::{
+        CannotOpen, DatabaseBusy, DatabaseLocked, OperationInterrupted, OutOfMemory,
+        SystemIoFailure,
+    };
+    let failed = matches!(
+        error.sqlite_error_code(),
+        Some(
+            CannotOpen
+                | DatabaseBusy
+                | DatabaseLocked
+                | OperationInterrupted
+                | OutOfMemory
+                | SystemIoFailure
+        )
+    );
+    match failed {
+        true => StorageError::from(error),
+        false => StorageError::Unreadable(super::describe(&error)),
+    }
+}
+
+/// The values of a row's primary key.
+pub fn key_of(table: &Table, row: &Row) -> Row {
+    let places = table.key_positions().into_iter();
+    places.filter_map(|place| row.get(place).cloned()).collect()
+}
+
+pub(super) fn select(table: &Table, piece: &Piece) -> String {
+    let key = pyql_executor::layout::key_columns(table);
+    let names = pyql_executor::layout::names(table, &key);
+    let mut sql = format!(
+        "SELECT {} FROM {} NOT INDEXED",
+        pyql_executor::layout::all_names(table),
+        pyql_types::name::quote(&table.flat_name())
+    );
+    if let Some(after) = &piece.after {
+        let marks = vec!["?"; after.len()].join(", ");
+        sql.push_str(&format!(" WHERE ({names}) > ({marks})"));
+    }
+    if !key.is_empty() {
+        sql.push_str(&format!(" ORDER BY {names}"));
+    }
+    sql.push_str(" LIMIT ?");
+    sql
+}
+
+#[cfg(test)]
+mod tests;
+
+/// Hashes all rows of a table.
+#[cfg(test)]
+pub(super) fn whole(path: &Path, table: TableId) -> Sum {
+    let pinned = Waiting::open(path).and_then(Waiting::pin);
+    let piece = Piece {
+        table,
+        after: None,
+        limit: u64::MAX,
+    };
+    let sum = pinned.and_then(|pinned| pinned.sum(&piece));
+    sum.expect("it is readable").expect("the table is there")
+}

@@ -1,0 +1,115 @@
+//! SQLite as the database of a replica: one file, one connection that writes on
+//! its own thread, and any number of readers.
+//!
+//! The file is in WAL mode. A crash of the process loses nothing; a power loss
+//! loses only commits after the durable index. pyql's own data are in tables
+//! whose names begin with `_pyql_`.
+//!
+//! The engine handles entries, rows and chain hashes. Leases, incarnations and
+//! stable indexes are handled by the endpoint, and queries by the executor.
+
+pub mod apply;
+pub mod background;
+pub mod checkpoint;
+pub mod copy;
+pub mod database;
+pub mod difference;
+pub mod existing;
+#[cfg(test)]
+mod fault_tests;
+pub mod fetch;
+pub mod file;
+pub mod hash;
+pub mod position;
+pub mod row_cache;
+mod schema;
+pub mod scratch;
+mod stored_schema;
+#[cfg(test)]
+mod testing;
+pub mod transfer;
+pub mod untrusted;
+pub mod user_file;
+mod watch;
+pub mod writer;
+
+use pyql_base::error::Error;
+use pyql_catalog::schema::Table;
+use pyql_executor::values;
+use pyql_types::Row;
+use pyql_types::id::{Index, TransactionId};
+
+/// The reason why the engine could not complete an operation. It is never
+/// caused by a client's statement, and the open transaction has been rolled
+/// back.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum StorageError {
+    /// The entries do not follow the replica's applied index.
+    #[error("the replica does not stand where the entries start")]
+    WrongPosition,
+    #[error("{0}")]
+    Tampered(String),
+    /// The file is not a readable replica.
+    #[error("the file is no replica: {0}")]
+    Unreadable(String),
+    #[error("{0}")]
+    Failed(String),
+    /// Another program holds a lock, which this schema change needs, or other work.
+    #[error("{message}")]
+    Locked {
+        message: String,
+        change: Option<(Index, TransactionId)>,
+    },
+    /// The database failed while it applied this transaction.
+    #[error("transaction {transaction}: {message}")]
+    Transaction {
+        index: Index,
+        transaction: TransactionId,
+        message: String,
+    },
+}
+
+impl StorageError {
+    pub fn failed(message: impl Into<String>) -> StorageError {
+        StorageError::Failed(message.into())
+    }
+}
+
+impl From<rusqlite::Error> for StorageError {
+    fn from(error: rusqlite::Error) -> StorageError {
+        use rusqlite::Error as Sqlite;
+        use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
+        let unreadable = match &error {
+            Sqlite::SqliteFailure(code, _) => matches!(code.code, NotADatabase | DatabaseCorrupt),
+            Sqlite::QueryReturnedNoRows | Sqlite::InvalidColumnType(..) => true,
+            Sqlite::FromSqlConversionFailure(..) => true,
+            _ => false,
+        };
+        match unreadable {
+            true => StorageError::Unreadable(describe(&error)),
+            false => StorageError::Failed(describe(&error)),
+        }
+    }
+}
+
+/// SQLite's message and extended error code, for operators and logs.
+pub fn describe(error: &rusqlite::Error) -> String {
+    match error {
+        rusqlite::Error::SqliteFailure(code, Some(message)) => {
+            format!("{message} (SQLite code {})", code.extended_code)
+        }
+        other => other.to_string(),
+    }
+}
+
+/// Reads a table's row from a query that selects all of its columns in order.
+pub fn stored_row(row: &rusqlite::Row<'_>, table: &Table) -> pyql_base::error::Result<Row> {
+    let mut found = Row::with_capacity(table.columns.len());
+    for (place, column) in table.columns.iter().enumerate() {
+        let stored = row
+            .get_ref(place)
+            .map_err(|error| Error::internal(describe(&error)))?;
+        found.push(values::decode(stored, &column.ty)?);
+    }
+    Ok(found)
+}

@@ -1,0 +1,213 @@
+//! Stores the replication state of a replica in its own database: the position
+//! in the log, the chain hash, the schema and the latest outcomes.
+//!
+//! All of it is changed in the transaction that changes the rows.
+
+use pyql_catalog::schema::Schema;
+use pyql_types::id::{Index, SchemaVersion, Term};
+use pyql_types::write::Outcome;
+use rusqlite::{Connection, OptionalExtension, params};
+
+use super::StorageError;
+use super::apply::Database;
+
+/// The number of log indexes for which outcomes are stored. This is far more
+/// than needed, because only one delivery at a time can have an unknown result.
+pub const OUTCOME_WINDOW: u64 = 4096;
+
+/// Old outcomes are deleted once in this many log indexes. SQLite then usually renumbers pages,
+/// after which its commit goes through the whole page cache.
+const FORGET_EVERY: u64 = 128;
+
+/// The version of these tables' layout. A file with another version is not
+/// opened.
+pub(super) const LAYOUT: i64 = 1;
+
+/// The layout while `_pyql_schema_changes` has rows, which earlier versions would miss.
+pub(super) const LAYOUT_WITH_CHANGES: i64 = 2;
+
+const CREATE: &str = "
+CREATE TABLE IF NOT EXISTS _pyql_position (
+    id INTEGER PRIMARY KEY CHECK (id = 0),
+    layout INTEGER NOT NULL,
+    applied INTEGER NOT NULL,
+    term INTEGER NOT NULL,
+    chain BLOB NOT NULL,
+    schema_version INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS _pyql_schema (
+    id INTEGER PRIMARY KEY CHECK (id = 0),
+    content BLOB NOT NULL
+);
+CREATE TABLE IF NOT EXISTS _pyql_schema_changes (
+    place INTEGER PRIMARY KEY,
+    steps BLOB NOT NULL
+);
+CREATE TABLE IF NOT EXISTS _pyql_outcomes (
+    log_index INTEGER PRIMARY KEY,
+    outcomes BLOB NOT NULL
+);";
+
+/// The position of a file in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogPosition {
+    pub applied: Index,
+    pub term: Term,
+    /// A hash over the outcomes of all applied entries; see
+    /// `apply::chain_after`.
+    pub chain: u128,
+    pub schema: SchemaVersion,
+}
+
+/// Creates the tables in a new file, and checks those of an existing one. Only a
+/// user's file may have other tables.
+pub(super) fn prepare(
+    connection: &Connection,
+    born: Index,
+    is_users: bool,
+) -> Result<(), StorageError> {
+    connection.execute_batch("BEGIN IMMEDIATE")?;
+    let done = create(connection, born, is_users);
+    match done {
+        Ok(()) => Ok(connection.execute_batch("COMMIT")?),
+        Err(error) => {
+            // This error is ignored, because a connection that cannot roll back
+            // is closed.
+            let _ = connection.execute_batch("ROLLBACK");
+            Err(error)
+        }
+    }
+}
+
+fn create(connection: &Connection, born: Index, is_users: bool) -> Result<(), StorageError> {
+    let (tables, ours): (i64, i64) = connection.query_row(
+        "SELECT count(*), count(*) FILTER (WHERE name = '_pyql_position') FROM sqlite_schema",
+        [],
+        |row| Ok((row.get(0)?, row.get(1)?)),
+    )?;
+    if tables > 0 && ours == 0 && !is_users {
+        let what = "it holds someone else's tables";
+        return Err(StorageError::Unreadable(what.to_owned()));
+    }
+    connection.execute_batch(CREATE)?;
+    connection.execute(
+        "INSERT OR IGNORE INTO _pyql_position VALUES (0, ?1, ?2, 0, ?3, 0)",
+        params![LAYOUT, signed(born.0), 0u128.to_be_bytes()],
+    )?;
+    connection.execute(
+        "INSERT OR IGNORE INTO _pyql_schema VALUES (0, ?1)",
+        [pack(&Schema::empty())?],
+    )?;
+    let layout: i64 =
+        connection.query_row("SELECT layout FROM _pyql_position", [], |row| row.get(0))?;
+    if !(LAYOUT..=LAYOUT_WITH_CHANGES).contains(&layout) {
+        // The file is not renamed, because the version that wrote it can read
+        // it.
+        return Err(StorageError::failed(format!(
+            "the file has layout {layout}, this version reads up to {LAYOUT_WITH_CHANGES}"
+        )));
+    }
+    Ok(())
+}
+
+/// The applied index in the connection's current snapshot.
+pub fn applied(connection: &Connection) -> rusqlite::Result<Index> {
+    connection
+        .prepare_cached("SELECT applied FROM _pyql_position WHERE id = 0")?
+        .query_row([], |row| row.get::<_, i64>(0))
+        .map(|applied| Index(applied as u64))
+}
+
+pub fn load(connection: &Connection) -> Result<LogPosition, StorageError> {
+    let standing = connection.query_row(
+        "SELECT applied, term, chain, schema_version FROM _pyql_position WHERE id = 0",
+        [],
+        |row| {
+            let chain: [u8; 16] = row.get(2)?;
+            Ok(LogPosition {
+                applied: Index(row.get::<_, i64>(0)? as u64),
+                term: Term(row.get::<_, i64>(1)? as u64),
+                chain: u128::from_be_bytes(chain),
+                schema: SchemaVersion(row.get::<_, i64>(3)? as u64),
+            })
+        },
+    )?;
+    Ok(standing)
+}
+
+pub(super) fn store(database: &Database, standing: &LogPosition) -> rusqlite::Result<()> {
+    database.execute(
+        "UPDATE _pyql_position SET applied = ?1, term = ?2, chain = ?3, schema_version = ?4 \
+         WHERE id = 0",
+        params![
+            signed(standing.applied.0),
+            signed(standing.term.0),
+            standing.chain.to_be_bytes(),
+            signed(standing.schema.0),
+        ],
+    )?;
+    Ok(())
+}
+
+/// Stores the outcomes of one entry.
+pub(super) fn store_outcomes(
+    database: &Database,
+    index: Index,
+    outcomes: &[Outcome],
+) -> Result<(), StorageError> {
+    database.execute(
+        "INSERT OR REPLACE INTO _pyql_outcomes VALUES (?1, ?2)",
+        params![signed(index.0), pack(&outcomes)?],
+    )?;
+    Ok(())
+}
+
+/// Deletes outcomes that are no longer needed, at intervals.
+pub(super) fn forget_outcomes(
+    database: &Database,
+    before: Index,
+    upto: Index,
+) -> Result<(), StorageError> {
+    if let Some(oldest) = oldest_outcomes(before, upto) {
+        database.execute(
+            "DELETE FROM _pyql_outcomes WHERE log_index < ?1",
+            [signed(oldest.0)],
+        )?;
+    }
+    Ok(())
+}
+
+/// The first index whose outcomes are still needed after a delivery. `None` if
+/// no outcomes need to be deleted yet.
+pub fn oldest_outcomes(before: Index, upto: Index) -> Option<Index> {
+    let is_due = before.0 / FORGET_EVERY != upto.0 / FORGET_EVERY;
+    is_due.then(|| Index(upto.0.saturating_sub(OUTCOME_WINDOW)))
+}
+
+/// The outcomes of one entry, if they are still stored.
+pub(super) fn load_outcomes(
+    connection: &Connection,
+    index: Index,
+) -> Result<Option<Vec<Outcome>>, StorageError> {
+    let content: Option<Vec<u8>> = connection
+        .prepare_cached("SELECT outcomes FROM _pyql_outcomes WHERE log_index = ?1")?
+        .query_row([signed(index.0)], |row| row.get(0))
+        .optional()?;
+    content.map(|content| unpack(&content)).transpose()
+}
+
+/// Encodes a schema or outcomes as they are stored.
+pub fn pack<T: serde::Serialize>(value: &T) -> Result<Vec<u8>, StorageError> {
+    rmp_serde::to_vec_named(value).map_err(|error| StorageError::failed(error.to_string()))
+}
+
+pub fn unpack<T: serde::de::DeserializeOwned>(stored: &[u8]) -> Result<T, StorageError> {
+    rmp_serde::from_slice(stored)
+        .map_err(|error| StorageError::failed(format!("stored schema or outcomes: {error}")))
+}
+
+/// Converts to a signed integer with the same bits, because SQLite has no
+/// unsigned ones.
+fn signed(number: u64) -> i64 {
+    number as i64
+}

@@ -1,0 +1,8 @@
+//! Applies schema changes to a SQLite file.
+
+mod change;
+mod small_table;
+#[cfg(test)]
+mod tests;
+
+pub(super) use change::apply;

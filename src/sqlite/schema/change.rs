@@ -1,0 +1,460 @@
+//! Applies schema changes to a file, one step after another.
+//!
+//! If SQLite cannot make a change with ALTER, the table is created again under
+//! another name, its rows are copied, and it is renamed. This requires that
+//! `foreign_keys` is off, so each schema entry has its own database
+//! transaction. Whether existing rows satisfy a new constraint was checked
+//! before the entry was logged.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
+use pyql_executor::layout::{
+    all_names, create_index, create_side_table, create_table, foreign_key, has_side_table,
+    index_name, names, side_table_name, storage_type,
+};
+use pyql_executor::values;
+use pyql_types::Value;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::name::quote;
+use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRITABLE_SCHEMA};
+use rusqlite::params_from_iter;
+use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
+
+use super::small_table::Replacement;
+use crate::apply::{Conversion, Database, fill_side_table};
+use crate::{StorageError, stored_row};
+
+/// The temporary name of a table that is being created again.
+const REBUILT: &str = "_pyql_rebuilt";
+
+/// Applies a list of changes in order, and returns the new schema.
+pub(crate) fn apply(
+    database: &Database,
+    before: &Arc<Schema>,
+    changes: &[SchemaChange],
+) -> Result<Arc<Schema>, StorageError> {
+    let mut schema = Arc::clone(before);
+    for change in changes {
+        let step = std::slice::from_ref(change);
+        let after = Arc::new(schema.apply(step).map_err(broken)?);
+        Step {
+            database,
+            entry: before,
+            before: &schema,
+            after: &after,
+        }
+        .run(change)?;
+        schema = after;
+    }
+    if changes.len() == 1 {
+        return Ok(schema);
+    }
+    // All changes of an entry together increase the schema version by one.
+    Ok(Arc::new(before.apply(changes).map_err(broken)?))
+}
+
+fn broken(error: pyql_base::error::Error) -> StorageError {
+    StorageError::failed(format!("a schema change does not fit: {error}"))
+}
+
+/// One change between two schemas.
+struct Step<'a> {
+    database: &'a Database,
+    /// The schema before all of the entry's changes.
+    entry: &'a Schema,
+    before: &'a Arc<Schema>,
+    after: &'a Arc<Schema>,
+}
+
+impl Step<'_> {
+    fn run(&self, change: &SchemaChange) -> Result<(), StorageError> {
+        match change {
+            SchemaChange::CreateTable(table) => self.create(table.id),
+            SchemaChange::DropTable(id) => self.drop_table(*id),
+            SchemaChange::RenameTable { table, .. } | SchemaChange::SetNamespace { table, .. } => {
+                self.rename(*table)
+            }
+            SchemaChange::RenameColumn {
+                table,
+                column,
+                name,
+            } => self.rename_column(*table, *column, name),
+            SchemaChange::AddColumn {
+                table,
+                column,
+                fill,
+            } => self.add_column(*table, column, fill),
+            SchemaChange::SetType {
+                table,
+                column,
+                using,
+                ..
+            } => self.set_type(*table, *column, using),
+            SchemaChange::DropColumn { table, .. }
+            | SchemaChange::SetNotNull { table, .. }
+            | SchemaChange::AddPrimaryKey { table, .. }
+            | SchemaChange::DropPrimaryKey { table, .. } => self.rebuild(*table),
+            SchemaChange::AddForeignKey { table, key } => self.add_foreign_key(*table, key.id),
+            SchemaChange::Validate { table, constraint } => {
+                self.add_foreign_key(*table, *constraint)
+            }
+            SchemaChange::DropConstraint { table, constraint } => {
+                self.drop_constraint(*table, *constraint)
+            }
+            SchemaChange::AddIndex { table, index } => {
+                self.create_index(self.table_after(*table)?, index)
+            }
+            SchemaChange::DropIndex { table, index } => self.drop_index(*table, *index),
+            SchemaChange::SetDefault { .. }
+            | SchemaChange::SetGenerated { .. }
+            | SchemaChange::Redeclare { .. }
+            | SchemaChange::PutTypes(_)
+            | SchemaChange::DropType(_)
+            | SchemaChange::SetIdentity { .. }
+            | SchemaChange::RenameIndex { .. }
+            | SchemaChange::SetTriggers { .. }
+            | SchemaChange::PutTriggers { .. }
+            | SchemaChange::PutPartitioning { .. }
+            | SchemaChange::PutRoutine(_)
+            | SchemaChange::Rights(_)
+            | SchemaChange::DropRoutine(_)
+            | SchemaChange::AddCheck { .. }
+            | SchemaChange::RenameConstraint { .. }
+            | SchemaChange::CreateSequence(_)
+            | SchemaChange::PutView(_)
+            | SchemaChange::DropView(_)
+            | SchemaChange::AlterSequence(_)
+            | SchemaChange::DropSequence(_)
+            | SchemaChange::CreateNamespace(_)
+            | SchemaChange::DropNamespace(_)
+            | SchemaChange::Arrival { .. }
+            | SchemaChange::Extension { .. }
+            | SchemaChange::Comment { .. } => Ok(()),
+        }
+    }
+
+    fn rename_column(&self, id: TableId, column: ColumnId, name: &str) -> Result<(), StorageError> {
+        let table = self.table_before(id)?;
+        if self.rename_if_small(id)? {
+            return Ok(());
+        }
+        if (table.column(column)).is_some_and(|it| means_rowid(&it.name) || means_rowid(name)) {
+            let keys = self.after.children_of(id);
+            let keys = keys.filter(|(_, key)| key.parent_columns.contains(&column));
+            let tables = BTreeSet::from_iter(keys.map(|(child, _)| child.id).chain([id]));
+            return tables.into_iter().try_for_each(|it| self.rebuild(it));
+        }
+        let column = names(table, &[column]);
+        self.sql(&format!(
+            "ALTER TABLE {} RENAME COLUMN {column} TO {}",
+            quote(&table.flat_name()),
+            quote(name)
+        ))
+    }
+
+    fn create(&self, id: TableId) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        self.sql(&create_table(table, self.after, &table.flat_name(), None))?;
+        self.create_indexes(table)
+    }
+
+    /// Renames a table in two steps, since SQLite refuses a name that differs only in case.
+    fn rename(&self, id: TableId) -> Result<(), StorageError> {
+        if self.rename_if_small(id)? {
+            return Ok(());
+        }
+        let old = quote(&self.table_before(id)?.flat_name());
+        let new = quote(&self.table_after(id)?.flat_name());
+        self.sql(&format!(
+            "ALTER TABLE {old} RENAME TO {REBUILT}; ALTER TABLE {REBUILT} RENAME TO {new}"
+        ))
+    }
+
+    /// Gives a small table and its columns their new names, unless other tables contain these.
+    fn rename_if_small(&self, id: TableId) -> Result<bool, StorageError> {
+        let (old, mut children) = (self.table_before(id)?, self.before.children_of(id));
+        Ok(children.all(|(child, _)| child.id == id)
+            && self.replace_if_small(&old.flat_name(), &all_names(old), id)?)
+    }
+
+    /// See [`Replacement`].
+    fn replace_if_small(
+        &self,
+        from: &str,
+        sources: &str,
+        id: TableId,
+    ) -> Result<bool, StorageError> {
+        let new = self.table_after(id)?;
+        let replacement = Replacement {
+            from,
+            sources,
+            new,
+            create: &self.definition(new, &new.flat_name()),
+        };
+        replacement.run_if_small(self.database, self.after.tables.len())
+    }
+
+    fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
+        let table = self.table_before(id)?;
+        self.drop_side_tables(table)?;
+        self.sql(&format!("DROP TABLE {}", quote(&table.flat_name())))
+    }
+
+    /// Adds a column with the same constant in all rows. The rows of a large
+    /// table are not rewritten.
+    fn add_column(&self, id: TableId, column: &Column, fill: &Value) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        let sources = self.sources(id, fill)?;
+        if self.replace_if_small(&table.flat_name(), &sources, id)? {
+            return Ok(());
+        }
+        if means_rowid(&column.name) {
+            return self.rebuild_from(id, &sources);
+        }
+        let mut definition = format!("{} {}", quote(&column.name), storage_type(&column.ty));
+        if !fill.is_null() {
+            let not_null = if column.not_null { " NOT NULL" } else { "" };
+            definition.push_str(&format!("{not_null} DEFAULT {}", literal(fill)));
+        }
+        self.sql(&format!(
+            "ALTER TABLE {} ADD COLUMN {definition}",
+            quote(&table.flat_name())
+        ))
+    }
+
+    fn drop_constraint(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
+        let keys = &self.table_before(id)?.foreign_keys;
+        if keys.iter().any(|key| key.id == constraint) {
+            self.rebuild(id)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a foreign key to the stored definition of a table, which takes no longer for
+    /// many rows than for few. Source: SQLite's documentation of ALTER TABLE, "Making Other
+    /// Kinds Of Table Schema Changes". Does nothing unless the constraint is a valid foreign key.
+    fn add_foreign_key(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
+        let (table, connection) = (self.table_after(id)?, self.database.connection());
+        let Some(key) = table.valid_foreign_keys().find(|it| it.id == constraint) else {
+            return Ok(());
+        };
+        let own = "type = 'table' AND name = ?1";
+        let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
+        let mut sql: String =
+            connection.query_row(&select, [&table.flat_name()], |row| row.get(0))?;
+        let end = sql
+            .rfind(')')
+            .ok_or_else(|| StorageError::failed("a table without columns"))?;
+        sql.insert_str(end, &foreign_key(table, key, self.after));
+        let version: i64 = connection.query_row("PRAGMA schema_version", [], |row| row.get(0))?;
+        let was_defensive = connection.db_config(SQLITE_DBCONFIG_DEFENSIVE)?;
+        let was_writable = connection.db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA)?;
+        let edit = || {
+            connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
+            connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
+            let update = format!("UPDATE sqlite_schema SET sql = ?2 WHERE {own}");
+            self.database
+                .execute(&update, [&*table.flat_name(), &sql])?;
+            // With another version, all connections read the definitions again, and this one
+            // once more after a rollback.
+            self.sql(&format!(
+                "PRAGMA schema_version = {}; PRAGMA writable_schema = RESET",
+                version + 1
+            ))
+        };
+        let edited = edit();
+        connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, was_writable)?;
+        connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, was_defensive)?;
+        edited
+    }
+
+    /// Changes the type of a column by evaluating the expression for each row.
+    fn set_type(&self, id: TableId, column: ColumnId, using: &str) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let place = new.position(column);
+        let place = place.ok_or_else(|| StorageError::failed("no such column"))?;
+        self.create_rebuilt(new)?;
+        let failed = |error: pyql_base::error::Error| StorageError::failed(error.to_string());
+        let ty = &new.columns[place].ty;
+        let conversion = Conversion::parse(using, old, self.before, ty).map_err(failed)?;
+        let places: Vec<String> = (1..=new.columns.len()).map(|n| format!("?{n}")).collect();
+        let insert = format!(
+            "INSERT INTO {REBUILT} ({}) VALUES ({})",
+            all_names(new),
+            places.join(", ")
+        );
+        let select = format!("SELECT {} FROM {}", all_names(old), quote(&old.flat_name()));
+        let mut statement = self.database.connection().prepare(&select)?;
+        let mut rows = statement.query([])?;
+        while let Some(row) = rows.next()? {
+            let mut row = stored_row(row, old).map_err(broken)?;
+            row[place] = conversion.of(&row).map_err(failed)?;
+            let parameters = params_from_iter(row.iter().map(values::encode));
+            self.database.execute(&insert, parameters)?;
+        }
+        drop(rows);
+        drop(statement);
+        self.take_place(old, new)
+    }
+
+    /// Creates the table again with its new definition, and copies its rows.
+    fn rebuild(&self, id: TableId) -> Result<(), StorageError> {
+        self.rebuild_from(id, &self.sources(id, &Value::Null)?)
+    }
+
+    fn rebuild_from(&self, id: TableId, sources: &str) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        self.create_rebuilt(new)?;
+        self.sql(&format!(
+            "INSERT INTO {REBUILT} ({}) SELECT {sources} FROM {}",
+            all_names(new),
+            quote(&old.flat_name())
+        ))?;
+        self.take_place(old, new)
+    }
+
+    /// The values of a table's columns after the change, as expressions over those before it.
+    fn sources(&self, id: TableId, fill: &Value) -> Result<String, StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let sources = new.columns.iter().map(|it| match old.column(it.id) {
+            Some(column) => quote(&column.name),
+            None => source_of_new(old, new, it, fill),
+        });
+        Ok(Vec::from_iter(sources).join(", "))
+    }
+
+    fn create_rebuilt(&self, new: &Table) -> Result<(), StorageError> {
+        self.sql(&self.definition(new, REBUILT))
+    }
+
+    /// The statement that creates a table into which the old rows will be copied.
+    fn definition(&self, new: &Table, name: &str) -> String {
+        let rows = self.entry.table(new.id).map(Arc::as_ref);
+        create_table(new, self.after, name, rows)
+    }
+
+    fn take_place(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
+        self.drop_side_tables(old)?;
+        self.sql(&format!("DROP TABLE {}", quote(&old.flat_name())))?;
+        if self.replace_if_small(REBUILT, &all_names(new), new.id)? {
+            return (new.indexes.iter()).try_for_each(|it| self.create_side_table(new, it));
+        }
+        self.sql(&format!(
+            "ALTER TABLE {REBUILT} RENAME TO {}",
+            quote(&new.flat_name())
+        ))?;
+        self.create_indexes(new)
+    }
+
+    fn create_indexes(&self, table: &Arc<Table>) -> Result<(), StorageError> {
+        for index in &table.indexes {
+            self.create_index(table, index)?;
+        }
+        Ok(())
+    }
+
+    fn create_index(&self, table: &Arc<Table>, index: &Index) -> Result<(), StorageError> {
+        if let Some(sql) = create_index(table, index) {
+            self.sql(&sql)?;
+        }
+        self.create_side_table(table, index)
+    }
+
+    fn create_side_table(&self, table: &Arc<Table>, index: &Index) -> Result<(), StorageError> {
+        if has_side_table(index) {
+            self.sql(&create_side_table(index.id))?;
+            fill_side_table(self.database, table, self.after, index)?;
+        }
+        Ok(())
+    }
+
+    fn drop_index(&self, table: TableId, id: ObjectId) -> Result<(), StorageError> {
+        let table = self.table_before(table)?;
+        let index = table.indexes.iter().find(|index| index.id == id);
+        if index.is_some_and(has_side_table) {
+            self.sql(&format!("DROP TABLE {}", quote(&side_table_name(id))))?;
+        }
+        // For an index over expressions, SQLite has no index.
+        let name = quote(&index_name(id));
+        self.sql(&format!("DROP INDEX IF EXISTS {name}"))
+    }
+
+    fn drop_side_tables(&self, table: &Table) -> Result<(), StorageError> {
+        for index in table.indexes.iter().filter(|index| has_side_table(index)) {
+            let name = quote(&side_table_name(index.id));
+            self.sql(&format!("DROP TABLE {name}"))?;
+        }
+        Ok(())
+    }
+
+    fn table_before(&self, id: TableId) -> Result<&Arc<Table>, StorageError> {
+        let table = self.before.table(id);
+        table.ok_or_else(|| StorageError::failed(format!("no table {id}")))
+    }
+
+    fn table_after(&self, id: TableId) -> Result<&Arc<Table>, StorageError> {
+        let table = self.after.table(id);
+        table.ok_or_else(|| StorageError::failed(format!("no table {id}")))
+    }
+
+    fn sql(&self, sql: &str) -> Result<(), StorageError> {
+        Ok(self.database.run(sql)?)
+    }
+}
+
+/// The expression for a column that the old table lacks. A hidden key numbers
+/// the rows in the order of the old key, so that every replica uses the same
+/// numbers.
+fn source_of_new(old: &Table, new: &Table, column: &Column, fill: &Value) -> String {
+    match &new.key {
+        PrimaryKey::Hidden { column: hidden, .. } if *hidden == column.id => {
+            let key = names(old, &pyql_executor::layout::key_columns(old));
+            format!("row_number() OVER (ORDER BY {key})")
+        }
+        _ => literal(fill),
+    }
+}
+
+/// Whether ALTER TABLE may refuse a column with this name, since it could hide the rowid.
+fn means_rowid(name: &str) -> bool {
+    ["oid", "rowid", "_rowid_"]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Formats a stored value as an SQL literal.
+fn literal(value: &Value) -> String {
+    match values::encode(value) {
+        ToSqlOutput::Borrowed(stored) => literal_of(stored),
+        ToSqlOutput::Owned(stored) => literal_of(ValueRef::from(&stored)),
+        _ => literal_of(ValueRef::from(&SqlValue::Null)),
+    }
+}
+
+fn literal_of(stored: ValueRef<'_>) -> String {
+    match stored {
+        ValueRef::Null => "NULL".to_owned(),
+        ValueRef::Integer(i) => format!("({i})"),
+        ValueRef::Real(f) if f == f64::INFINITY => "(9e999)".to_owned(),
+        ValueRef::Real(f) if f == f64::NEG_INFINITY => "(-9e999)".to_owned(),
+        ValueRef::Real(f) => format!("({f:?})"),
+        ValueRef::Text(text) => {
+            // A zero byte would end the statement, so such text is written as a
+            // blob.
+            if text.contains(&0) {
+                return format!("(CAST({} AS TEXT))", blob(text));
+            }
+            let text = String::from_utf8_lossy(text);
+            format!("'{}'", text.replace('\'', "''"))
+        }
+        ValueRef::Blob(bytes) => blob(bytes),
+    }
+}
+
+fn blob(bytes: &[u8]) -> String {
+    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("x'{digits}'")
+}

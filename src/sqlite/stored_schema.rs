@@ -1,0 +1,115 @@
+//! Stores the schema of a replica in its own database.
+//!
+//! Storing a large schema takes much longer than changing one of its tables. So only the changes
+//! of an entry are added, and the whole schema is stored again when there are many of them.
+
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Schema;
+use rusqlite::Connection;
+
+use super::StorageError;
+use super::apply::Database;
+use super::position::{LAYOUT, LAYOUT_WITH_CHANGES, pack, unpack};
+
+/// The changes of one entry may be kept for each so many tables of the schema.
+const TABLES_PER_ENTRY: usize = 32;
+
+/// The maximum number of entries whose changes are kept, since readers apply all of them.
+const ENTRIES_MAX: usize = 128;
+
+pub(super) fn load(connection: &Connection) -> Result<Arc<Schema>, StorageError> {
+    let (content, layout): (Vec<u8>, i64) = connection.query_row(
+        "SELECT content, layout FROM _pyql_schema JOIN _pyql_position USING (id)",
+        [],
+        |row| Ok((row.get(0)?, row.get(1)?)),
+    )?;
+    let mut schema: Schema = unpack(&content)?;
+    if layout == LAYOUT_WITH_CHANGES {
+        let sql = "SELECT steps FROM _pyql_schema_changes ORDER BY place";
+        let mut statement = connection.prepare(sql)?;
+        for steps in statement.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
+            let steps: Vec<Vec<SchemaChange>> = unpack(&steps?)?;
+            let applied = schema.apply_steps(steps.iter().map(Vec::as_slice));
+            applied.map_err(|error| StorageError::failed(format!("stored changes: {error}")))?;
+        }
+    }
+    Ok(Arc::new(schema))
+}
+
+/// Stores the whole schema.
+pub(super) fn store(database: &Database, schema: &Schema) -> Result<(), StorageError> {
+    database.execute("UPDATE _pyql_schema SET content = ?1", [pack(schema)?])?;
+    if set_layout(database, LAYOUT)? {
+        database.execute("DELETE FROM _pyql_schema_changes", [])?;
+    }
+    Ok(())
+}
+
+/// Stores the schema `after`, which these steps of one entry have made of the stored one.
+pub(super) fn store_changed(
+    database: &Database,
+    steps: &[&[SchemaChange]],
+    after: &Schema,
+) -> Result<(), StorageError> {
+    let mut count = database.prepare("SELECT count(*) FROM _pyql_schema_changes")?;
+    let kept: u32 = count.query_row([], |row| row.get(0))?;
+    if kept as usize >= ENTRIES_MAX.min(after.tables.len() / TABLES_PER_ENTRY) {
+        return store(database, after);
+    }
+    let sql = "INSERT INTO _pyql_schema_changes (steps) VALUES (?1)";
+    database.execute(sql, [pack(&steps)?])?;
+    set_layout(database, LAYOUT_WITH_CHANGES).map(drop)
+}
+
+/// Returns whether the file had another layout.
+fn set_layout(database: &Database, layout: i64) -> Result<bool, StorageError> {
+    let sql = "UPDATE _pyql_position SET layout = ?1 WHERE layout <> ?1";
+    Ok(database.execute(sql, [layout])? > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_catalog::schema::Table;
+    use pyql_types::Type;
+    use pyql_types::id::{Index, TableId};
+
+    use super::*;
+    use crate::{copy, position, testing};
+
+    #[test]
+    fn a_schema_is_loaded_with_its_changes_and_copied_without() {
+        let directory = tempfile::tempdir().unwrap();
+        let database = Database::new(Connection::open_in_memory().unwrap());
+        let connection = database.connection();
+        position::prepare(connection, Index(0), false).unwrap();
+        let layout = |connection: &Connection| -> i64 {
+            let sql = "SELECT layout FROM _pyql_position";
+            connection.query_row(sql, [], |row| row.get(0)).unwrap()
+        };
+        let (mut schema, mut layouts) = (Schema::empty(), Vec::new());
+        for id in 20_000..20_070 {
+            let create = |id| {
+                let table = testing::table_of(id, &format!("t{id}"), &[("id", Type::Int8)]);
+                SchemaChange::CreateTable(Table::clone(&table))
+            };
+            let steps: [&[_]; 2] = [
+                &[create(id), create(id + 100)],
+                &[SchemaChange::DropTable(TableId(id + 100))],
+            ];
+            database.run(&format!("CREATE TABLE t{id} (id)")).unwrap();
+            schema.apply_steps(steps).unwrap();
+            store_changed(&database, &steps, &schema).unwrap();
+            assert_eq!(*load(connection).unwrap(), schema);
+            layouts.push(layout(connection));
+        }
+        assert!(layouts[..31].iter().all(|it| *it == LAYOUT));
+        assert_eq!(layouts[63..], [2, 2, 1, 2, 2, 1, 2]);
+
+        let target = directory.path().join("copy.db");
+        copy::copy_from(connection, &target, &|_, _| {}).unwrap();
+        let copy = Connection::open(target).unwrap();
+        assert_eq!((layout(&copy), &*load(&copy).unwrap()), (LAYOUT, &schema));
+    }
+}

@@ -1,0 +1,39 @@
+//! Entries and tables for the tests of this crate.
+
+use pyql_catalog::change::SchemaChange;
+pub(crate) use pyql_executor::testing::table_of;
+use pyql_types::id::{Boot, NodeId, SchemaVersion, TransactionId};
+use pyql_types::write::Transaction;
+
+use super::apply::Content;
+
+/// The id of the transaction with this number.
+pub(crate) fn numbered(number: u64) -> TransactionId {
+    TransactionId {
+        node: NodeId(1),
+        boot: Boot(7),
+        number,
+    }
+}
+
+/// The first entry of a new file, which creates tables.
+pub(crate) fn first_schema(changes: &[SchemaChange]) -> Content<'_> {
+    Content::Schema {
+        id: numbered(1),
+        before: SchemaVersion(0),
+        changes,
+        writes: &[],
+        then: &[],
+        reverted: false,
+        pieces: None,
+    }
+}
+
+/// An entry with transactions that use the schema of [`first_schema`].
+pub(crate) fn batch(transactions: &[Transaction]) -> Content<'_> {
+    Content::Transactions {
+        schema: SchemaVersion(1),
+        transactions,
+        pieces: None,
+    }
+}

@@ -1,0 +1,225 @@
+//! Reads and writes a replica's file row by row, to copy replicas between this
+//! engine and others.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pyql_catalog::schema::{Schema, Table};
+use pyql_executor::layout::{create_index, create_side_table, create_table, has_side_table};
+use pyql_executor::{collations, values};
+use pyql_types::id::Index;
+use pyql_types::{Row, row_bytes};
+use rusqlite::{Connection, params, params_from_iter};
+
+use super::apply::{Database, fill_side_table};
+use super::hash::{Piece, key_of, select};
+use super::position::{self, LogPosition};
+use super::writer::PAGE_BYTES;
+use super::{StorageError, file, stored_row, stored_schema};
+
+/// Rows are read in pages of about this size, which stay in the processor's cache.
+pub const READ_BYTES: usize = 256 << 10;
+
+/// The number of values that one statement inserts, unless a single row has more.
+const INSERT_VALUES: usize = 128;
+
+/// Writes a copy of the replica in a user's file, without the user's own tables, to
+/// `target`, which must not exist. Its progress is passed to `tell`: the rows copied
+/// and the total number of rows.
+pub fn copy_out(
+    path: &Path,
+    target: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<(LogPosition, Arc<Schema>), StorageError> {
+    let source = Source::open(path)?;
+    let standing = (source.standing, Arc::clone(&source.schema));
+    rebuild(source, target, tell).map(|()| standing)
+}
+
+/// Writes the rows and outcomes of a source to a new file, and builds its indexes.
+pub(super) fn rebuild(
+    mut source: Source,
+    target: &Path,
+    tell: &dyn Fn(u64, u64),
+) -> Result<(), StorageError> {
+    let schema = Arc::clone(&source.schema);
+    let mut builder = Builder::create(target, &source.standing, &schema)?;
+    let mut rows = 0;
+    let of_rows = source.count(&schema)?;
+    for table in schema.tables.values() {
+        let mut after = None;
+        loop {
+            let page = source.rows(table, after.take())?;
+            let Some(last) = page.last() else { break };
+            after = Some(key_of(table, last));
+            builder.add(table, &page)?;
+            rows += page.len() as u64;
+            tell(rows, of_rows);
+        }
+    }
+    let mut after = Index(0);
+    loop {
+        let outcomes = source.outcomes(after)?;
+        let Some((last, _)) = outcomes.last() else {
+            break;
+        };
+        after = *last;
+        for (index, outcomes) in outcomes {
+            builder.add_outcomes(index.0 as i64, &outcomes)?;
+        }
+    }
+    builder.finish()
+}
+
+/// A file that is being filled with the rows of another replica.
+pub struct Builder {
+    database: Database,
+    schema: Arc<Schema>,
+}
+
+impl Builder {
+    /// Creates the file, which must not exist, with empty tables.
+    pub fn create(
+        path: &Path,
+        standing: &LogPosition,
+        schema: &Arc<Schema>,
+    ) -> Result<Builder, StorageError> {
+        let connection = Connection::open(path)?;
+        // The file needs no journal, because it is used only once it is
+        // complete.
+        connection.execute_batch(&format!(
+            "PRAGMA page_size = {PAGE_BYTES}; PRAGMA journal_mode = OFF; \
+             PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF;"
+        ))?;
+        collations::register(&connection)?;
+        position::prepare(&connection, standing.applied, false)?;
+        connection.execute_batch("BEGIN")?;
+        let database = Database::new(connection);
+        position::store(&database, standing)?;
+        stored_schema::store(&database, schema)?;
+        for table in schema.tables.values() {
+            database.run(&create_table(table, schema, &table.flat_name(), None))?;
+        }
+        Ok(Builder {
+            database,
+            schema: Arc::clone(schema),
+        })
+    }
+
+    /// Inserts rows, which should come in the order of their keys.
+    pub fn add(&mut self, table: &Table, rows: &[Row]) -> Result<(), StorageError> {
+        let marks = format!("({})", vec!["?"; table.columns.len()].join(", "));
+        let name = pyql_types::name::quote(&table.flat_name());
+        let together = (INSERT_VALUES / table.columns.len().max(1)).max(1);
+        let (most, rest) = rows.split_at(rows.len() - rows.len() % together);
+        for (rows, count) in [(most, together), (rest, 1)] {
+            let marks = vec![marks.as_str(); count].join(", ");
+            // With OR FAIL, SQLite does not prepare for undoing a statement.
+            let sql = format!("INSERT OR FAIL INTO {name} VALUES {marks}");
+            let mut insert = self.database.prepare(&sql)?;
+            for rows in rows.chunks(count) {
+                insert.execute(params_from_iter(rows.iter().flatten().map(values::encode)))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the stored outcomes of an entry.
+    pub fn add_outcomes(&mut self, index: i64, outcomes: &[u8]) -> Result<(), StorageError> {
+        let sql = "INSERT INTO _pyql_outcomes VALUES (?1, ?2)";
+        self.database.execute(sql, params![index, outcomes])?;
+        Ok(())
+    }
+
+    /// Creates the indexes. The file is only sent on, so it need not be synced.
+    pub fn finish(self) -> Result<(), StorageError> {
+        for table in self.schema.tables.values() {
+            for index in &table.indexes {
+                if let Some(sql) = create_index(table, index) {
+                    self.database.run(&sql)?;
+                }
+                if has_side_table(index) {
+                    self.database.run(&create_side_table(index.id))?;
+                    fill_side_table(&self.database, table, &self.schema, index)?;
+                }
+            }
+        }
+        Ok(self.database.run("COMMIT")?)
+    }
+}
+
+/// A snapshot of a replica's file.
+pub struct Source {
+    pub(super) connection: Connection,
+    pub standing: LogPosition,
+    pub schema: Arc<Schema>,
+}
+
+impl Source {
+    pub fn open(path: &Path) -> Result<Source, StorageError> {
+        let connection = file::open_reader(path)?;
+        connection.execute_batch("BEGIN")?;
+        Ok(Source {
+            standing: position::load(&connection)?,
+            schema: stored_schema::load(&connection)?,
+            connection,
+        })
+    }
+
+    /// Reads the next rows of a table, in the order of their keys, after the
+    /// row with the key `after`. There are none at the end.
+    pub fn rows(&mut self, table: &Table, after: Option<Row>) -> Result<Vec<Row>, StorageError> {
+        let piece = Piece {
+            table: table.id,
+            after,
+            limit: u64::MAX,
+        };
+        let mut statement = self.connection.prepare_cached(&select(table, &piece))?;
+        let after = piece.after.iter().flatten().map(values::encode);
+        let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
+        let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
+        let (mut read, mut bytes) = (Vec::new(), 0);
+        while let Some(row) = rows.next()? {
+            let row = stored_row(row, table);
+            let row = row.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+            bytes += row_bytes(&row);
+            read.push(row);
+            if bytes >= READ_BYTES {
+                break;
+            }
+        }
+        Ok(read)
+    }
+
+    /// The number of rows in the tables of a schema.
+    pub fn count(&self, schema: &Schema) -> Result<u64, StorageError> {
+        super::copy::count_rows(&self.connection, schema)
+    }
+
+    /// The bytes of the pages that are in use.
+    pub fn bytes(&self) -> Result<u64, StorageError> {
+        let sql = "SELECT (page_count - freelist_count) * page_size \
+                   FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+        let bytes: i64 = self.connection.query_row(sql, [], |row| row.get(0))?;
+        Ok(bytes.unsigned_abs())
+    }
+
+    /// The name of a table with a row that violates a foreign key, if there is one.
+    pub fn table_with_orphan(&self) -> Result<Option<String>, StorageError> {
+        let mut statement = self.connection.prepare("PRAGMA foreign_key_check")?;
+        let mut tables = statement.query_map([], |row| row.get(0))?;
+        Ok(tables.next().transpose()?)
+    }
+
+    /// The stored outcomes of entries after an index: a page of them, with their
+    /// indexes. There are none at the end.
+    pub fn outcomes(&mut self, after: Index) -> Result<Vec<(Index, Vec<u8>)>, StorageError> {
+        let sql = "SELECT log_index, outcomes FROM _pyql_outcomes \
+                   WHERE log_index > ?1 ORDER BY log_index LIMIT 256";
+        let mut statement = self.connection.prepare_cached(sql)?;
+        let rows = statement.query_map([after.0 as i64], |row| {
+            Ok((Index(row.get::<_, i64>(0)? as u64), row.get(1)?))
+        })?;
+        Ok(rows.collect::<Result<_, _>>()?)
+    }
+}

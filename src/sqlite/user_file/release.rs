@@ -1,0 +1,193 @@
+//! Turns the tables of a replica into ordinary ones, so that other programs can
+//! use them without pyql.
+//!
+//! Dates and times become text, numbers with decimals NUMERIC, or TEXT if SQLite
+//! would change one of them. Checks, defaults that are not constant, and unique
+//! indexes with conditions or expressions are left out.
+
+use std::sync::Arc;
+
+use pyql_base::error::Error;
+use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Schema, Table};
+use pyql_executor::layout::{all_names, key_columns, names as column_names};
+use pyql_types::Type;
+use pyql_types::id::ObjectId;
+use pyql_types::name::quote;
+use rusqlite::{Connection, params_from_iter};
+
+use super::room::free_name;
+use super::{OWN, guard, names, stays};
+use crate::database::{create_table, exact_number, ordinary};
+use crate::writer::Writer;
+use crate::{StorageError, stored_row, stored_schema};
+
+/// The name of a table while its rows are copied.
+const OLD: &str = "_pyql_old";
+
+impl Writer {
+    /// Ends the replica in a user's file.
+    pub fn release(self) -> Result<(), StorageError> {
+        self.change_all(|connection| {
+            // Only the tables themselves are renamed, not what refers to them.
+            connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
+            guard::remove(connection)?;
+            connection.execute_batch(&format!("DROP TABLE IF EXISTS {}", guard::GUARD))?;
+            let schema = stored_schema::load(connection)?;
+            let ordinary = ordinary_schema(connection, &schema)?;
+            for table in schema.visible_tables() {
+                convert(connection, table, &ordinary)?;
+            }
+            for name in names(connection, &["table"])? {
+                if name.starts_with(OWN) && !stays(&name) {
+                    connection.execute_batch(&format!("DROP TABLE {}", quote(&name)))?;
+                }
+            }
+            connection.execute_batch("COMMIT")?;
+            // The owner may copy the file without its write-ahead log.
+            let moved = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+            if let Err(error) = moved {
+                tracing::warn!(%error, "checkpoint");
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Creates a table again as other programs would, with its rows.
+fn convert(connection: &Connection, old: &Table, schema: &Schema) -> Result<(), StorageError> {
+    let table = schema.table(old.id);
+    let table = table.ok_or_else(|| StorageError::failed(format!("no table {}", old.name)))?;
+    let name = quote(&table.flat_name());
+    connection.execute_batch(&format!("ALTER TABLE {name} RENAME TO {OLD}"))?;
+    connection.execute_batch(&create_table(&table.flat_name(), schema).map_err(failed)?)?;
+    let marks = vec!["?"; table.visible().count()].join(", ");
+    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({marks})"))?;
+    let mut select = connection.prepare(&format!("SELECT {} FROM {OLD}", all_names(old)))?;
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        let row = stored_row(row, old).map_err(failed)?;
+        let values = table.visible().map(|(place, column)| {
+            let stored_as = &old.columns[place].ty;
+            ordinary(&row[place], stored_as, column.ty == Type::Text)
+        });
+        let values: Vec<_> = values.collect::<Result<_, _>>().map_err(failed)?;
+        insert.execute(params_from_iter(values))?;
+    }
+    drop(rows);
+    drop(select);
+    connection.execute_batch(&format!("DROP TABLE {OLD}"))?;
+    for index in old.built_indexes().filter(|index| !is_constraint(index)) {
+        let columns = index.columns.iter().map(|part| match part.key {
+            IndexKey::Column(id) => {
+                let order = if part.descending { " DESC" } else { "" };
+                Some(format!("{}{order}", column_names(old, &[id])))
+            }
+            IndexKey::Expression(..) => None,
+        });
+        let columns: Option<Vec<String>> = columns.collect();
+        let Some(columns) = columns.filter(|_| !index.unique && !index.is_exclusion()) else {
+            tracing::warn!(index = index.name, table = old.name, "an index is left out");
+            continue;
+        };
+        let index = quote(&free_name(connection, &index.name)?);
+        let columns = columns.join(", ");
+        connection.execute_batch(&format!("CREATE INDEX {index} ON {name} ({columns})"))?;
+    }
+    Ok(())
+}
+
+/// Whether SQLite can enforce an index as a constraint of its table.
+fn is_constraint(index: &Index) -> bool {
+    let mut keys = index.columns.iter().map(|part| &part.key);
+    let is_plain = keys.all(|key| matches!(key, IndexKey::Column(_)));
+    index.unique && is_plain && index.predicate.is_none() && !index.nulls_not_distinct
+}
+
+/// Returns the schema with only what SQLite can have.
+fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, StorageError> {
+    let mut ordinary = schema.clone();
+    for old in schema.tables.values() {
+        let mut table = Table::clone(old);
+        table.indexes.retain(is_constraint);
+        table
+            .foreign_keys
+            .retain(|it| !it.to_partitions && it.delete_columns.is_empty());
+        let key = key_columns(old);
+        for column in &mut table.columns {
+            // A table of SQLite needs a column.
+            column.hidden &= old.visible().next().is_some();
+            let default = column.default.take();
+            let is_key = key == [column.id] && column.ty.is_integer();
+            let is_numbered = default.as_ref().is_some_and(|it| it.contains("nextval("));
+            column.identity = match column.identity.take() {
+                Some(identity) if is_key => Some(identity),
+                None if is_key && is_numbered => Some(Identity {
+                    always: false,
+                    sequence: ObjectId(0),
+                }),
+                _ => None,
+            };
+            column.default = default.filter(|text| is_constant(text) && column.ty != Type::Bytea);
+            if matches!(
+                column.ty,
+                Type::Array(_) | Type::Defined(_) | Type::Packed(..)
+            ) && !column.ty.is_citext()
+                || matches!(column.ty, Type::Numeric(_)) && !fits(connection, old, column)?
+            {
+                column.ty = Type::Text;
+            }
+        }
+        ordinary.tables.insert(table.id, Arc::new(table));
+    }
+    Ok(ordinary)
+}
+
+/// Whether SQLite's numbers can represent all values of a numeric column.
+fn fits(connection: &Connection, table: &Table, column: &Column) -> Result<bool, StorageError> {
+    let (column, table) = (quote(&column.name), quote(&table.flat_name()));
+    let sql = format!("SELECT {column} FROM {table} WHERE {column} IS NOT NULL");
+    let mut statement = connection.prepare(&sql)?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        if exact_number(&row.get::<_, String>(0)?).is_err() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether the text of a default is a literal, possibly with a cast.
+fn is_constant(default: &str) -> bool {
+    let literal = default.rfind("'::").map_or(default, |end| &default[..=end]);
+    let quoted = literal
+        .strip_prefix('\'')
+        .and_then(|it| it.strip_suffix('\''));
+    match quoted {
+        Some(text) => !text.replace("''", "").contains('\''),
+        None => matches!(default, "true" | "false") || default.parse::<f64>().is_ok(),
+    }
+}
+
+fn failed(error: Error) -> StorageError {
+    StorageError::failed(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constant_defaults() {
+        for default in ["'a''b'::text", "5", "-1.5", "true", "'2020-02-29'::date"] {
+            assert!(is_constant(default), "{default}");
+        }
+        for default in [
+            "now()",
+            "nextval('s'::regclass)",
+            "'a'::text || 'b'::text",
+            "inf(",
+        ] {
+            assert!(!is_constant(default), "{default}");
+        }
+    }
+}

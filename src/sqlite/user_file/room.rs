@@ -1,0 +1,72 @@
+//! Makes room for the tables of a replica whose names other programs use.
+
+use pyql_catalog::schema::Schema;
+use pyql_types::name::quote;
+use rusqlite::{Connection, OptionalExtension};
+
+use super::KEPT;
+use crate::StorageError;
+use crate::apply::SchemaWork;
+use crate::existing::after_name;
+
+/// Makes room for the tables that a schema change creates or renames.
+pub(crate) fn make_room_for(
+    connection: &Connection,
+    work: &SchemaWork<'_>,
+    schema: &Schema,
+) -> Result<(), StorageError> {
+    let (steps, mut after) = (work.steps(), schema.clone());
+    for change in steps.iter().flat_map(|step| step.changes) {
+        after
+            .apply_one(change)
+            .map_err(|error| StorageError::failed(error.to_string()))?;
+        let Some(table) = change.table().and_then(|id| after.table(id)) else {
+            continue;
+        };
+        let (name, mut own) = (table.flat_name(), schema.tables.values());
+        if !own.any(|table| table.flat_name().eq_ignore_ascii_case(&name)) {
+            make_room(connection, &name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Renames the object with this name, if there is one. It must not be one of the
+/// replica's. What refers to a table follows it.
+pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), StorageError> {
+    let sql = "SELECT name, type, sql FROM sqlite_schema \
+               WHERE name = ?1 COLLATE NOCASE AND type <> 'trigger'";
+    let found = connection.query_row(sql, [name], |row| {
+        let found: (String, String, String) = (row.get(0)?, row.get(1)?, row.get(2)?);
+        Ok(found)
+    });
+    let Some((name, kind, definition)) = found.optional()? else {
+        return Ok(());
+    };
+    let kept = free_name(connection, &format!("{KEPT}{name}"))?;
+    tracing::info!(name, kept, "renamed to make room for a replica's table");
+    let (old, new) = (quote(&name), quote(&kept));
+    if kind == "table" {
+        return Ok(connection.execute_batch(&format!("ALTER TABLE {old} RENAME TO {new}"))?);
+    }
+    // SQLite can rename neither views nor indexes.
+    let word = kind.to_ascii_uppercase();
+    let parts = definition.split_once(&format!("{word} "));
+    let (before, rest) = parts.ok_or_else(|| StorageError::failed(format!("{kind} {name}")))?;
+    let rest = after_name(rest);
+    let create = format!("{before}{word} {new}{rest}");
+    Ok(connection.execute_batch(&format!("DROP {word} {old}; {create}"))?)
+}
+
+/// Returns the name, or one with a number after it if it is taken.
+pub(super) fn free_name(connection: &Connection, name: &str) -> Result<String, StorageError> {
+    let sql = "SELECT 1 FROM sqlite_schema WHERE name = ?1 COLLATE NOCASE";
+    let mut search = connection.prepare(sql)?;
+    let mut free = name.to_owned();
+    let mut number = 1;
+    while search.exists([&free])? {
+        number += 1;
+        free = format!("{name}_{number}");
+    }
+    Ok(free)
+}

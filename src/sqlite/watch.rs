@@ -1,0 +1,335 @@
+//! Detects changes to a replica's file by other programs: writes through
+//! another connection, replacement, deletion and truncation.
+//!
+//! Only our writer commits, and only our checkpoints write to the main file.
+//! All other changes are therefore made by others. Checkpoints run through
+//! [`Watch::checkpoint`], which records the new state of the files.
+//!
+//! Not detected: changes that preserve the size and modification time of the
+//! file. The table hashes detect them.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use pyql_executor::connections::{Connections, SnapshotPause};
+use pyql_vfs::wal_index;
+use rusqlite::Connection;
+
+use super::StorageError;
+use super::file::beside;
+
+/// The size of the header before each page in a write-ahead log.
+const FRAME_HEADER_BYTES: u64 = 24;
+
+/// The last known state of the file and its write-ahead log.
+pub struct Watch {
+    database: PathBuf,
+    log: PathBuf,
+    /// The number of pages in the write-ahead log after the writer's last
+    /// commit.
+    log_pages: AtomicU64,
+    /// Whether the writer must truncate the write-ahead log.
+    cut_requested: AtomicBool,
+    /// The size of each page in the log, including its header.
+    frame_bytes: u64,
+    seen: Mutex<Seen>,
+    /// The connections whose snapshots end before a commit or checkpoint.
+    readers: OnceLock<Arc<Connections>>,
+}
+
+struct Seen {
+    database: Option<Mark>,
+    log: Option<Mark>,
+    /// `None` if the next version that is read must be accepted.
+    data_version: Option<i64>,
+    /// The value of [`wal_index::losses`] at that time. When an index is
+    /// rebuilt, the data version changes as if another program had written.
+    losses: u64,
+    /// Whether one of our checkpoints is writing to the main file.
+    checkpointing: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Mark {
+    device: u64,
+    inode: u64,
+    size: u64,
+    modified: (i64, i64),
+}
+
+impl Mark {
+    fn of(path: &Path) -> Result<Option<Mark>, StorageError> {
+        match std::fs::metadata(path) {
+            Ok(metadata) => Ok(Some(Mark::from(&metadata))),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StorageError::failed(format!("stat: {error}"))),
+        }
+    }
+
+    /// Like [`Mark::of`], but without the time if possible. After it was asked for that, Linux
+    /// records the exact time of the next write, which makes this write slower.
+    fn without_time(path: &Path) -> Result<Option<Mark>, StorageError> {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        if let Ok(name) = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()) {
+            let wanted = libc::STATX_INO | libc::STATX_SIZE;
+            // SAFETY: the struct consists of integers, and both pointers outlive the call.
+            let (code, found) = unsafe {
+                let mut found: libc::statx = std::mem::zeroed();
+                let code = libc::statx(libc::AT_FDCWD, name.as_ptr(), 0, wanted, &raw mut found);
+                (code, found)
+            };
+            if code == 0 && found.stx_mask & wanted == wanted {
+                return Ok(Some(Mark {
+                    device: libc::makedev(found.stx_dev_major, found.stx_dev_minor),
+                    inode: found.stx_ino,
+                    size: found.stx_size,
+                    modified: (0, 0),
+                }));
+            }
+        }
+        Mark::of(path)
+    }
+
+    fn same_file(&self, other: &Mark) -> bool {
+        self.device == other.device && self.inode == other.inode
+    }
+}
+
+impl From<&Metadata> for Mark {
+    fn from(metadata: &Metadata) -> Mark {
+        Mark {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            size: metadata.size(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+        }
+    }
+}
+
+impl Watch {
+    /// Records the current state of the files. The connection must have read
+    /// something before, so that the write-ahead log exists.
+    pub fn start(database: &Path, connection: &Connection) -> Result<Watch, StorageError> {
+        let log = beside(database, "-wal");
+        let losses = wal_index::losses();
+        let page: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+        let seen = Seen {
+            database: Mark::of(database)?,
+            log: Mark::of(&log)?,
+            data_version: Some(data_version(connection)?),
+            losses,
+            checkpointing: false,
+        };
+        Ok(Watch {
+            database: database.to_owned(),
+            log,
+            log_pages: AtomicU64::new(0),
+            cut_requested: AtomicBool::new(false),
+            frame_bytes: FRAME_HEADER_BYTES + page.unsigned_abs(),
+            seen: Mutex::new(seen),
+            readers: OnceLock::new(),
+        })
+    }
+
+    /// Sets the connections that keep snapshots between reads.
+    pub fn set_readers(&self, readers: &Arc<Connections>) {
+        self.readers.get_or_init(|| Arc::clone(readers));
+    }
+
+    /// Frees the write-ahead log of readers' snapshots until the result is
+    /// dropped, except for those in use.
+    pub(super) fn pause_snapshots(&self) -> Option<SnapshotPause> {
+        self.readers.get().map(Connections::pause_snapshots)
+    }
+
+    pub fn log_path(&self) -> &Path {
+        &self.log
+    }
+
+    pub fn log_pages(&self) -> u64 {
+        self.log_pages.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn committed(&self, log_pages: u64) {
+        self.log_pages.store(log_pages, Ordering::Relaxed);
+    }
+
+    /// Requests that the writer truncates the write-ahead log.
+    pub(super) fn request_cut(&self) {
+        self.cut_requested.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_cut_request(&self) -> bool {
+        self.cut_requested.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the log must be truncated, and ends the request.
+    pub(super) fn take_cut_request(&self) -> bool {
+        self.has_cut_request() && self.cut_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// The lowest size of the write-ahead log that contains all of its pages.
+    fn log_bytes(&self, known: &Mark) -> u64 {
+        match self.log_pages() {
+            // Nothing was committed since the file was opened or the log was
+            // truncated.
+            0 => known.size,
+            pages => pages * self.frame_bytes,
+        }
+    }
+
+    /// Runs a checkpoint, whose writes are not reported as changes by others.
+    /// Returns `None` if another checkpoint is running.
+    pub fn checkpoint<T>(
+        &self,
+        run: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
+        {
+            let mut seen = self.seen.lock();
+            if seen.checkpointing {
+                return Ok(None);
+            }
+            self.check_files(&mut seen)?;
+            seen.checkpointing = true;
+        }
+        let result = {
+            let _paused = self.pause_snapshots();
+            run()
+        };
+        let mut seen = self.seen.lock();
+        seen.checkpointing = false;
+        match Mark::of(&self.database) {
+            // If another file was put at the path meanwhile, it is not
+            // accepted, so that the next check reports it.
+            Ok(Some(found)) if seen.database.is_some_and(|known| known.same_file(&found)) => {
+                seen.database = Some(found);
+            }
+            _ => {}
+        }
+        // The checkpoint may have truncated the log.
+        match Mark::of(&self.log) {
+            Ok(Some(found)) if seen.log.is_some_and(|known| known.same_file(&found)) => {
+                seen.log = Some(found);
+            }
+            _ => {}
+        }
+        result.map(Some)
+    }
+
+    /// Whether the file at the path is still the one that was opened.
+    pub fn is_in_place(&self) -> bool {
+        let seen = self.seen.lock();
+        match (seen.database, Mark::of(&self.database)) {
+            (Some(known), Ok(Some(found))) => found.same_file(&known) && found.size >= known.size,
+            _ => false,
+        }
+    }
+
+    /// Fails with [`StorageError::Tampered`] if there was a change that we did
+    /// not make. `connection` is that of the writer.
+    pub fn check(&self, connection: &Connection) -> Result<(), StorageError> {
+        self.check_files(&mut self.seen.lock())?;
+        self.check_commits(connection)
+    }
+
+    /// The part of [`Watch::check`] that finds commits of other programs.
+    pub(super) fn check_commits(&self, connection: &Connection) -> Result<(), StorageError> {
+        let mut seen = self.seen.lock();
+        let found = data_version(connection)?;
+        // This must be read afterwards, because reading the version may detect
+        // a loss.
+        let losses = wal_index::losses();
+        if seen.losses != losses {
+            seen.losses = losses;
+            seen.data_version = None;
+        }
+        match *seen.data_version.get_or_insert(found) {
+            known if known == found => Ok(()),
+            _ => tampered("another program wrote to the file"),
+        }
+    }
+
+    /// Accepts the current data version, because a failure of the writer's
+    /// connection changes it as if another program had written. If one did
+    /// write at that time, the table hashes detect it.
+    pub(super) fn after_failure(&self, connection: &Connection) {
+        self.seen.lock().data_version = data_version(connection).ok();
+    }
+
+    fn check_files(&self, seen: &mut Seen) -> Result<(), StorageError> {
+        let Some(found) = Mark::of(&self.database)? else {
+            return tampered("the file was deleted");
+        };
+        if let Some(known) = seen.database {
+            if !found.same_file(&known) {
+                return tampered("the file was replaced");
+            }
+            if found.size < known.size {
+                return tampered("the file was truncated");
+            }
+            if found != known && !seen.checkpointing {
+                return tampered("the file was written to");
+            }
+        }
+        let log = Mark::without_time(&self.log)?;
+        match (seen.log, log) {
+            (Some(_), None) => return tampered("the write-ahead log was deleted"),
+            (Some(known), Some(found)) if !found.same_file(&known) => {
+                return tampered("the write-ahead log was replaced");
+            }
+            // The writer may truncate the part after its last page.
+            (Some(known), Some(found))
+                if found.size < known.size && found.size < self.log_bytes(&known) =>
+            {
+                return tampered("the write-ahead log was truncated");
+            }
+            _ => seen.log = log,
+        }
+        Ok(())
+    }
+}
+
+fn tampered<T>(what: &str) -> Result<T, StorageError> {
+    Err(StorageError::Tampered(what.to_owned()))
+}
+
+/// A number that changes when another connection has committed.
+fn data_version(connection: &Connection) -> rusqlite::Result<i64> {
+    connection
+        .prepare_cached("PRAGMA data_version")?
+        .query_row([], |row| row.get(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_types::id::Index;
+
+    use super::*;
+    use crate::writer::Writer;
+
+    #[test]
+    fn truncating_the_log_does_not_count_as_a_foreign_write_and_hides_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("r.db");
+        let mut writer = Writer::open(&path, Index(0)).unwrap();
+        let cut = |writer: &Writer| {
+            writer.watch().request_cut();
+            writer.bound_log().unwrap();
+            std::fs::metadata(writer.watch().log_path()).unwrap().len()
+        };
+        writer.sql("CREATE TABLE t (a)").unwrap();
+        assert_eq!(cut(&writer), 0);
+        writer.check().unwrap();
+        writer.sql("INSERT INTO t VALUES (1)").unwrap();
+        writer.check().unwrap();
+        let other = Connection::open(&path).unwrap();
+        other.execute("DELETE FROM t", []).unwrap();
+        assert_eq!(cut(&writer), 0);
+        let found = writer.check();
+        assert!(matches!(found, Err(StorageError::Tampered(_))), "{found:?}");
+    }
+}

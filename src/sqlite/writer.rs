@@ -1,0 +1,650 @@
+//! The only connection that writes to a replica's file.
+//!
+//! It is used by one thread. The entries of a delivery are applied in a
+//! database transaction that also updates the position; only schema changes
+//! have a transaction of their own. After a failure, the transaction is rolled
+//! back and the position is read from the file again.
+
+mod prepared;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use pyql_base::limits::scope;
+use pyql_catalog::schema::Schema;
+use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
+use pyql_types::write::Outcome;
+use pyql_vfs::{gather, wal_index, work};
+use rusqlite::config::DbConfig;
+use rusqlite::hooks::Wal;
+use rusqlite::{Connection, OpenFlags};
+
+use super::apply::{self, Broken, Content, Database, Entry, SchemaWork, Tables};
+use super::checkpoint::{CUT_WAIT, threshold};
+use super::position::{self, LogPosition};
+use super::watch::Watch;
+use super::{StorageError, copy, file, stored_schema, user_file};
+
+/// The number of prepared statements that are cached: a few for each table of a
+/// typical schema.
+const STATEMENT_CACHE: usize = 512;
+
+/// The page cache of the writer, in KiB.
+const CACHE_KIB: i64 = 65_536;
+
+/// The page size of a new file, in bytes. Small pages are better because every
+/// write logs whole pages, three replicas may share a disk, and rows are
+/// usually short.
+pub(super) const PAGE_BYTES: u32 = 1024;
+
+/// The number of instructions of SQLite's virtual machine after which the work
+/// counter increases: about 0.2 ms.
+const STEPS_PER_COUNT: i32 = 10_000;
+const UNITS_PER_COUNT: usize = scope::BRIEF_UNITS / 4;
+
+/// A write-ahead log larger than this is truncated when the writer restarts it
+/// from its beginning.
+const LOG_BYTES_KEPT: u64 = 16 << 20;
+
+/// The number of pages in the write-ahead log at which the writer itself runs a
+/// checkpoint.
+const MAX_LOG_PAGES: u64 = 32_768;
+
+/// A replica's file, opened for writing.
+pub struct Writer {
+    path: PathBuf,
+    database: Database,
+    watch: Arc<Watch>,
+    standing: LogPosition,
+    schema: Arc<Schema>,
+    tables: Tables,
+    /// Whether foreign keys are enforced; `None` if that is not known.
+    checks_foreign_keys: Option<bool>,
+    /// Prepared entries, whose database transaction is still open.
+    prepared: Option<Run>,
+    /// A counter that grows while this writer works.
+    work: Option<Arc<AtomicU64>>,
+}
+
+/// Entries that were executed in a database transaction that is still open.
+struct Run {
+    /// The position after the transaction.
+    after: LogPosition,
+    /// The new schema, if the entries change it.
+    schema: Option<Arc<Schema>>,
+    /// For each changed table, the last entry that changes it.
+    changed: BTreeMap<TableId, Index>,
+    outcomes: Vec<Outcome>,
+    /// The value of [`wal_index::losses`] when the transaction began.
+    losses: u64,
+}
+
+/// Entries to apply.
+pub struct Portion<'a> {
+    pub term: Term,
+    pub after: Index,
+    pub upto: Index,
+    pub entries: Vec<Entry<'a>>,
+}
+
+impl Portion<'_> {
+    /// Whether the indexes of the entries ascend and are after `after` and up
+    /// to `upto`.
+    pub fn is_in_order(&self) -> bool {
+        let entries = self.entries.iter().map(|entry| entry.index);
+        let mut last = self.after;
+        for index in entries {
+            if index <= last {
+                return false;
+            }
+            last = index;
+        }
+        last <= self.upto
+    }
+}
+
+/// The tables and the schema that a transaction is about to change.
+pub struct Change<'a> {
+    /// For each changed table, the last entry that changes it.
+    pub tables: &'a BTreeMap<TableId, Index>,
+    /// The entry that changes the schema.
+    pub schema: Option<Index>,
+}
+
+/// Called with a change before it becomes visible.
+pub type Announce<'a> = &'a mut dyn FnMut(&Change<'_>);
+
+impl Writer {
+    /// Opens the file. If there is none, creates it with `born` as its applied
+    /// index.
+    pub fn open(path: &Path, born: Index) -> Result<Writer, StorageError> {
+        copy::clear_broken_replacement(path)?;
+        Writer::start(path, connect(path)?, born, false)
+    }
+
+    /// Opens the file of a user, and makes it a replica if it is none.
+    pub fn open_user_file(path: &Path, born: Index) -> Result<Writer, StorageError> {
+        let connection = connect(path)?;
+        user_file::check_encoding(&connection)?;
+        // See `check_foreign_keys`.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+        Writer::start(path, connection, born, true)
+    }
+
+    fn start(
+        path: &Path,
+        mut connection: Connection,
+        born: Index,
+        is_users: bool,
+    ) -> Result<Writer, StorageError> {
+        position::prepare(&connection, born, is_users)?;
+        let standing = position::load(&connection)?;
+        let schema = stored_schema::load(&connection)?;
+        // A file of an earlier version has no triggers. One that lacks a table must open, to be repaired.
+        if is_users && let Err(error) = user_file::guard::install(&connection, &schema) {
+            tracing::warn!(%error, "writes of other programs are not refused until the next repair");
+        }
+        let watch = Arc::new(Watch::start(path, &connection)?);
+        let told = Arc::clone(&watch);
+        connection.wal_hook(Some(move |_: &mut Wal, pages| {
+            told.committed(u64::try_from(pages).unwrap_or(0));
+            Ok(())
+        }))?;
+        Ok(Writer {
+            path: path.to_owned(),
+            database: Database::of_file(connection, is_users),
+            watch,
+            standing,
+            tables: Tables::new(Arc::clone(&schema)),
+            schema,
+            checks_foreign_keys: None,
+            prepared: None,
+            work: None,
+        })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn standing(&self) -> LogPosition {
+        self.standing
+    }
+
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    pub fn watch(&self) -> &Arc<Watch> {
+        &self.watch
+    }
+
+    /// Checks whether other programs have changed the file.
+    pub fn check(&mut self) -> Result<(), StorageError> {
+        self.discard()?;
+        self.noting_failure(self.check_file())
+    }
+
+    fn noting_failure<T>(&self, done: Result<T, StorageError>) -> Result<T, StorageError> {
+        if !matches!(done, Ok(_) | Err(StorageError::Tampered(_))) {
+            self.watch.after_failure(self.database.connection());
+        }
+        done
+    }
+
+    fn check_file(&self) -> Result<(), StorageError> {
+        self.watch.check(self.database.connection())?;
+        let found = position::load(self.database.connection())?;
+        if found.applied != self.standing.applied || found.chain != self.standing.chain {
+            return Err(StorageError::Tampered(
+                "the position in the file moved".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Applies the entries after the current position. For entries that were
+    /// applied before, returns the stored outcomes.
+    pub fn apply(
+        &mut self,
+        portion: &Portion<'_>,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        self.count();
+        let done = self.apply_portion(portion, announce);
+        self.noting_failure(done)
+    }
+
+    fn count(&self) {
+        if let Some(counter) = &self.work {
+            work::count_with(counter);
+        }
+    }
+
+    fn apply_portion(
+        &mut self,
+        portion: &Portion<'_>,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        self.watch.check(self.database.connection())?;
+        let applied = self.standing.applied;
+        if portion.after > applied {
+            return Err(StorageError::WrongPosition);
+        }
+        if !portion.is_in_order() {
+            return Err(StorageError::failed("entries out of their order"));
+        }
+        let known = portion
+            .entries
+            .partition_point(|entry| entry.index <= applied);
+        let (repeated, new) = portion.entries.split_at(known);
+        if !portion.entries.is_empty() || portion.upto > applied {
+            self.discard()?;
+        }
+        let mut outcomes = self.repeat(repeated)?;
+        if portion.upto <= applied {
+            return Ok(outcomes);
+        }
+        let mut rest = new;
+        loop {
+            let (run, later) = rest.split_at(run_length(rest));
+            let upto = if later.is_empty() {
+                portion.upto
+            } else {
+                run.last().map_or(portion.upto, |entry| entry.index)
+            };
+            match self.run(run, upto, portion.term, announce) {
+                Ok(more) => outcomes.extend(more),
+                Err(error) => {
+                    self.settle_after_failure()?;
+                    return Err(error);
+                }
+            }
+            rest = later;
+            if rest.is_empty() {
+                return Ok(outcomes);
+            }
+        }
+    }
+
+    /// The stored outcomes of entries that were applied before.
+    fn repeat(&self, entries: &[Entry<'_>]) -> Result<Vec<Outcome>, StorageError> {
+        let mut outcomes = Vec::new();
+        for entry in entries {
+            let stored = position::load_outcomes(self.database.connection(), entry.index)?;
+            outcomes.extend(entry.check_stored(stored)?);
+        }
+        Ok(outcomes)
+    }
+
+    fn run(
+        &mut self,
+        entries: &[Entry<'_>],
+        upto: Index,
+        term: Term,
+        announce: Announce<'_>,
+    ) -> Result<Vec<Outcome>, StorageError> {
+        let run = self.carry_out(entries, upto, term)?;
+        self.commit(run, announce)
+    }
+
+    /// Executes entries in one database transaction and leaves it open.
+    fn carry_out(
+        &mut self,
+        entries: &[Entry<'_>],
+        upto: Index,
+        term: Term,
+    ) -> Result<Run, StorageError> {
+        match self.try_carry_out(entries, upto, term, false) {
+            Err(Broken::NeedsSavepoints) => {
+                self.roll_back()?;
+                match self.try_carry_out(entries, upto, term, true) {
+                    Ok(run) => Ok(run),
+                    Err(Broken::Failed(error)) => Err(error),
+                    Err(Broken::NeedsSavepoints) => Err(StorageError::failed(
+                        "a savepoint did not undo a transaction",
+                    )),
+                }
+            }
+            Ok(run) => Ok(run),
+            Err(Broken::Failed(error)) => Err(error),
+        }
+    }
+
+    fn try_carry_out(
+        &mut self,
+        entries: &[Entry<'_>],
+        upto: Index,
+        term: Term,
+        savepoints: bool,
+    ) -> Result<Run, Broken> {
+        let alters = entries.iter().any(Entry::is_schema);
+        self.check_foreign_keys(!alters)?;
+        let losses = wal_index::losses();
+        self.database.execute("BEGIN IMMEDIATE", [])?;
+        let mut after = LogPosition {
+            applied: upto,
+            term: term.max(self.standing.term),
+            ..self.standing
+        };
+        let mut schema = Arc::clone(&self.schema);
+        let mut outcomes = Vec::new();
+        let mut changed = BTreeMap::new();
+        for entry in entries {
+            let done = self.entry(entry, &mut schema, &mut changed, savepoints)?;
+            after.chain = apply::chain_after(after.chain, &done);
+            position::store_outcomes(&self.database, entry.index, &done).map_err(Broken::Failed)?;
+            outcomes.extend(done);
+        }
+        position::forget_outcomes(&self.database, self.standing.applied, upto)
+            .map_err(Broken::Failed)?;
+        after.schema = schema.version;
+        position::store(&self.database, &after)?;
+        entries
+            .iter()
+            .for_each(|entry| entry.note_tables(&mut changed));
+        Ok(Run {
+            after,
+            schema: alters.then_some(schema),
+            changed,
+            outcomes,
+            losses,
+        })
+    }
+
+    fn commit(&mut self, run: Run, announce: Announce<'_>) -> Result<Vec<Outcome>, StorageError> {
+        if wal_index::losses() != run.losses {
+            let lost = "the index of its write-ahead log was truncated";
+            return Err(StorageError::failed(lost));
+        }
+        let alters = run.schema.is_some();
+        announce(&Change {
+            tables: &run.changed,
+            schema: alters.then_some(run.after.applied),
+        });
+        {
+            let _paused = self.watch.pause_snapshots();
+            self.database.execute("COMMIT", [])?;
+        }
+        if wal_index::losses() != run.losses {
+            wal_index::rebuild();
+        }
+        self.standing = run.after;
+        if let Some(schema) = run.schema {
+            self.take_schema(schema);
+        }
+        Ok(run.outcomes)
+    }
+
+    /// Sets whether SQLite enforces foreign keys; see `schema::change`. This is
+    /// only possible outside a transaction, and all prepared statements must be
+    /// prepared again. While they are not enforced, the schema is changed: then
+    /// views in a user's file that cannot be read are ignored.
+    fn check_foreign_keys(&mut self, wanted: bool) -> rusqlite::Result<()> {
+        if self.checks_foreign_keys == Some(wanted) {
+            return Ok(());
+        }
+        self.checks_foreign_keys = None;
+        let on = if wanted { "ON" } else { "OFF" };
+        self.database
+            .execute(&format!("PRAGMA foreign_keys = {on}"), [])?;
+        if self.database.is_users() {
+            let ignored = if wanted { "OFF" } else { "ON" };
+            self.database
+                .run(&format!("PRAGMA writable_schema = {ignored}"))?;
+        }
+        self.checks_foreign_keys = Some(wanted);
+        Ok(())
+    }
+
+    fn entry(
+        &mut self,
+        entry: &Entry<'_>,
+        schema: &mut Arc<Schema>,
+        changed: &mut BTreeMap<TableId, Index>,
+        savepoints: bool,
+    ) -> Result<Vec<Outcome>, Broken> {
+        match entry.content {
+            Content::Transactions {
+                schema: version, ..
+            } => {
+                self.expect_version(version)?;
+                let tables = &mut self.tables;
+                apply::transactions(&self.database, tables, entry, changed, savepoints)
+            }
+            Content::Schema {
+                before,
+                reverted: true,
+                ..
+            } => {
+                self.expect_version(before)?;
+                let mut after = Schema::clone(schema);
+                after.version.0 += 2;
+                *schema = Arc::new(after);
+                stored_schema::store(&self.database, schema).map_err(Broken::Failed)?;
+                Ok(Vec::new())
+            }
+            Content::Schema { id, .. } if entry.skip.contains(&id) => Ok(Vec::new()),
+            Content::Schema {
+                id,
+                before,
+                changes,
+                writes,
+                then,
+                reverted: false,
+                pieces,
+            } => {
+                self.expect_version(before)?;
+                let failed = |error| match error {
+                    StorageError::Failed(message) => Broken::Failed(StorageError::Transaction {
+                        index: entry.index,
+                        transaction: id,
+                        message,
+                    }),
+                    other => Broken::Failed(other),
+                };
+                let work = SchemaWork {
+                    changes,
+                    writes,
+                    then,
+                    pieces,
+                };
+                if self.database.is_users() {
+                    let connection = self.database.connection();
+                    user_file::make_room_for(connection, &work, schema).map_err(failed)?;
+                }
+                let applied = work.apply(&self.database, schema);
+                let (after, applied) = applied.map_err(failed)?;
+                if self.database.is_users() {
+                    user_file::guard::install(self.database.connection(), &after)
+                        .map_err(failed)?;
+                }
+                let steps: Vec<_> = work.steps().iter().map(|it| it.changes).collect();
+                stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
+                *schema = after;
+                Ok(vec![Outcome {
+                    id,
+                    result: Ok(applied),
+                }])
+            }
+        }
+    }
+
+    fn expect_version(&self, version: SchemaVersion) -> Result<(), Broken> {
+        if version == self.schema.version {
+            return Ok(());
+        }
+        Err(Broken::Failed(StorageError::failed(format!(
+            "an entry for schema {version}, the replica has {}",
+            self.schema.version
+        ))))
+    }
+
+    fn take_schema(&mut self, schema: Arc<Schema>) {
+        self.database.connection().flush_prepared_statement_cache();
+        self.tables = Tables::new(Arc::clone(&schema));
+        self.schema = schema;
+    }
+
+    fn roll_back(&self) -> Result<(), StorageError> {
+        if self.database.in_transaction() {
+            self.database.run("ROLLBACK")?;
+            // A rollback does not return the errors that occur in it.
+            self.watch.after_failure(self.database.connection());
+        }
+        Ok(())
+    }
+
+    /// Restores a consistent state after a failure: rolls back and reads the
+    /// position from the file, since a failed commit may have succeeded after
+    /// all.
+    fn settle_after_failure(&mut self) -> Result<(), StorageError> {
+        self.roll_back()?;
+        self.standing = position::load(self.database.connection())?;
+        if self.standing.schema != self.schema.version {
+            let schema = stored_schema::load(self.database.connection())?;
+            self.take_schema(schema);
+        }
+        Ok(())
+    }
+
+    /// Increases the counter while the database works, so that a long delivery
+    /// can be distinguished from a hanging one.
+    pub fn count_work(&mut self, counter: Arc<AtomicU64>) -> Result<(), StorageError> {
+        self.work = Some(Arc::clone(&counter));
+        let count = move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            // Only brief work has a budget. The rollback after its end is not interrupted.
+            scope::check().is_ok() && scope::spend(UNITS_PER_COUNT).is_err()
+        };
+        let connection = self.database.connection_mut();
+        Ok(connection.progress_handler(STEPS_PER_COUNT, Some(count))?)
+    }
+
+    /// Whether [`Writer::bound_log`] has something to do.
+    pub fn must_bound_log(&self) -> bool {
+        self.watch.has_cut_request() || self.watch.log_pages() >= threshold(MAX_LOG_PAGES)
+    }
+
+    /// Truncates the write-ahead log if that was requested, and runs a
+    /// checkpoint if it is very long. The separate checkpoints may not keep up
+    /// with a busy writer.
+    pub fn bound_log(&self) -> Result<(), StorageError> {
+        if self.has_prepared() {
+            return Ok(());
+        }
+        if self.watch.take_cut_request() {
+            return self.cut_log();
+        }
+        if self.watch.log_pages() < threshold(MAX_LOG_PAGES) {
+            return Ok(());
+        }
+        let connection = self.database.connection();
+        self.watch.checkpoint(|| {
+            let sql = "PRAGMA wal_checkpoint(PASSIVE)";
+            Ok(connection.query_row(sql, [], |_| Ok(()))?)
+        })?;
+        Ok(())
+    }
+
+    /// Moves the whole write-ahead log into the file and truncates it, unless a
+    /// reader still needs it. If another connection did this, the data version
+    /// of this one would change as if another program had written.
+    fn cut_log(&self) -> Result<(), StorageError> {
+        let connection = self.database.connection();
+        connection.busy_timeout(CUT_WAIT)?;
+        let busy: Result<Option<bool>, _> = self.watch.checkpoint(|| {
+            let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
+            Ok(connection.query_row(sql, [], |row| row.get(0))?)
+        });
+        connection.busy_timeout(file::BUSY_TIMEOUT)?;
+        if busy? == Some(false) {
+            self.watch.committed(0);
+        }
+        Ok(())
+    }
+
+    /// Writes a copy of the data that this connection sees. This also works if
+    /// the file was deleted.
+    pub fn copy_to(mut self, target: &Path) -> Result<(), StorageError> {
+        self.discard()?;
+        copy::copy_from(self.database.connection(), target, &|_, _| {}).map(drop)
+    }
+
+    /// Notes that a user's file has the rows of this data cluster. Fails if it has
+    /// those of another one.
+    pub fn claim(&self, cluster: ClusterId) -> Result<(), StorageError> {
+        user_file::claim(self.database.connection(), cluster)
+    }
+
+    /// Changes the tables of a user's file by other means than log entries.
+    /// `change` runs a transaction; if it fails, that is rolled back.
+    pub(super) fn change_all(
+        mut self,
+        change: impl FnOnce(&Connection) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        self.discard()?;
+        self.check_foreign_keys(false)?;
+        let changed = change(self.database.connection());
+        if changed.is_err() {
+            self.roll_back()?;
+        }
+        changed
+    }
+
+    /// Sets the chain hash to a random value that no other replica has, so that
+    /// this one is copied from the others. This is needed because another
+    /// program may have changed any row.
+    pub fn distrust(&mut self, random: u128) -> Result<(), StorageError> {
+        self.discard()?;
+        let mut standing = position::load(self.database.connection())?;
+        standing.chain = random;
+        position::store(&self.database, &standing)?;
+        self.standing = standing;
+        Ok(())
+    }
+}
+
+/// The number of entries that can be applied in one database transaction. A
+/// schema change needs its own.
+fn run_length(entries: &[Entry<'_>]) -> usize {
+    match entries.iter().position(Entry::is_schema) {
+        Some(0) => 1,
+        Some(others) => others,
+        None => entries.len(),
+    }
+}
+
+/// Opens a connection that can write. Automatic checkpoints are off, because
+/// they must run through [`Watch::checkpoint`].
+fn connect(path: &Path) -> Result<Connection, StorageError> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
+        | OpenFlags::SQLITE_OPEN_CREATE
+        | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    gather::register().map_err(StorageError::failed)?;
+    let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
+    // This has no effect on an existing file.
+    connection.execute_batch(&format!("PRAGMA page_size = {PAGE_BYTES}"))?;
+    file::prepare(&connection)?;
+    connection.execute_batch(gather::PRAGMAS)?;
+    connection.execute_batch(&format!(
+        "PRAGMA cache_size = -{CACHE_KIB}; PRAGMA foreign_keys = ON; \
+         PRAGMA journal_size_limit = {LOG_BYTES_KEPT};"
+    ))?;
+    connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
+    Ok(connection)
+}
+
+#[cfg(test)]
+impl Writer {
+    pub(super) fn sql(&self, sql: &str) -> rusqlite::Result<()> {
+        self.database.connection().execute_batch(sql)
+    }
+
+    pub(super) fn injection(&self) -> std::cell::RefMut<'_, Option<apply::Injection>> {
+        self.database.injection.borrow_mut()
+    }
+}

@@ -1,0 +1,437 @@
+//! The schemas pg_catalog, information_schema and pyql, as relations in an
+//! in-memory SQLite database.
+//!
+//! Each relation has a list of columns and a function that computes its rows
+//! from a [`CatalogView`]: the schema and the catalog, restricted to what the user may
+//! see. A query over them uses the same planner and dialect as a query over a
+//! replica. Only the relations that it names are filled. There are no prepared
+//! answers for particular clients.
+//!
+//! It never reads the rows of a replica.
+
+mod access;
+mod filled;
+mod information_schema;
+mod inline;
+mod object;
+mod partitioned;
+mod pg_catalog;
+mod pg_type;
+mod pyql;
+mod pyql_joins;
+mod pyql_limits;
+mod pyql_work;
+mod relation;
+pub mod statistics;
+mod value;
+pub mod work;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use filled::{Filled, Kept};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits;
+use pyql_catalog::budget::Limit;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Catalog, Cluster, User, UserKind};
+use pyql_executor::dialect::Overlaid;
+use pyql_executor::execution::Execution;
+use pyql_executor::query::Failure;
+use pyql_executor::{dialect, query, values};
+use pyql_expression::context::Context;
+use pyql_expression::effects::AdvisoryLock;
+use pyql_expression::expression::Expression;
+use pyql_expression::function::{names, shown};
+use pyql_expression::query::Query;
+use pyql_expression::visit;
+use pyql_planner::bind;
+use pyql_planner::bind::Binding;
+use pyql_types::difference::Difference;
+use pyql_types::id::{ClusterId, ColumnId, NodeId, ReplicaId, TableId, UserId};
+use pyql_types::two_phase::PreparedTransaction;
+use pyql_types::{Row, Type, Value};
+use relation::Relation;
+pub use work::SessionView;
+
+/// SQLite instructions between two checks of the statement's limits.
+const STEPS_PER_TICK: i32 = 1_000;
+
+/// The work that so many instructions count as.
+const UNITS_PER_TICK: usize = 8_000;
+
+/// A setting of the session as `pg_settings` shows it.
+#[derive(Clone, Debug, Default)]
+pub struct Setting {
+    pub name: &'static str,
+    /// Without its unit, as are the others.
+    pub value: String,
+    pub unit: Option<&'static str>,
+    pub description: &'static str,
+    /// `bool`, `enum`, `integer`, `real` or `string`.
+    pub ty: &'static str,
+    /// The words that an `enum` takes.
+    pub words: &'static [&'static str],
+    /// The least and the largest number.
+    pub range: Option<[String; 2]>,
+    pub default: &'static str,
+    /// What RESET goes back to.
+    pub reset: String,
+    /// Where the value comes from, as in PostgreSQL.
+    pub source: &'static str,
+    /// It cannot be set.
+    pub is_fixed: bool,
+}
+
+/// A prepared statement as `pg_prepared_statements` shows it.
+#[derive(Clone, Debug)]
+pub struct PreparedView {
+    pub name: String,
+    pub statement: Arc<str>,
+    /// In microseconds since 2000-01-01 UTC.
+    pub prepared_at: i64,
+    pub parameters: Vec<Type>,
+    /// Whether PREPARE created it, not a Parse message.
+    pub from_sql: bool,
+}
+
+/// An SQL cursor as `pg_cursors` shows it.
+#[derive(Clone, Debug)]
+pub struct CursorView {
+    pub name: String,
+    pub statement: String,
+    pub is_holdable: bool,
+    pub is_binary: bool,
+    pub is_scrollable: bool,
+    /// In microseconds since 2000-01-01 UTC.
+    pub declared_at: i64,
+}
+
+/// The objects of the session that runs a query.
+#[derive(Clone, Debug, Default)]
+pub struct SessionObjects {
+    pub settings: Vec<Setting>,
+    pub prepared: Vec<PreparedView>,
+    pub cursors: Vec<CursorView>,
+}
+
+/// The data from which the system relations are computed for one query.
+pub struct CatalogView {
+    pub catalog: Arc<Catalog>,
+    /// The data cluster of the session, and its schema including changes of the
+    /// open transaction.
+    pub cluster: Arc<Cluster>,
+    pub schema: Arc<Schema>,
+    pub system: Arc<Schema>,
+    pub user: Arc<User>,
+    pub context: Arc<Context>,
+    pub live: Box<dyn Live>,
+    pub session: Arc<SessionObjects>,
+}
+
+/// What changes all the time, as one session may see it. It is collected only when a relation
+/// asks, since that takes time and may delay writes.
+pub trait Live: Send + Sync {
+    fn nodes(&self) -> BTreeMap<NodeId, NodeView>;
+    /// The value of a limit for the data clusters of an owner, and how much of it they use.
+    fn usage(&self, limit: Limit, owner: UserId) -> (Option<u64>, u64);
+    fn quorum(&self) -> work::QuorumView;
+    fn jobs(&self) -> Vec<work::JobView>;
+    fn replicas(&self) -> Vec<ReplicaView>;
+    /// Differing rows of replicas that were outvoted.
+    fn differences(&self) -> Vec<(ReplicaId, Difference)>;
+    fn sessions(&self) -> Vec<SessionView>;
+    fn transactions(&self) -> Vec<work::TransactionView>;
+    fn locks(&self) -> BTreeSet<LockView>;
+    fn prepared(&self) -> Vec<Arc<PreparedTransaction>>;
+    /// `None` if the data cluster is not served.
+    fn database(&self, cluster: ClusterId) -> Option<statistics::DatabaseCounts>;
+    fn statements(&self) -> Vec<statistics::StatementCounts>;
+    /// The number of rows of a table; `None` if this node has no replica.
+    fn rows(&self, table: TableId) -> Option<u64>;
+}
+
+impl CatalogView {
+    /// Whether the user may see something, and so may the authors of the running stored code.
+    fn may(&self, may: impl Fn(&User) -> bool) -> bool {
+        may(&self.user) && self.context.calling.authors.all(&self.catalog.users, may)
+    }
+
+    fn is_admin(&self) -> bool {
+        self.may(|user| user.kind == UserKind::Admin)
+    }
+
+    /// The data clusters that the user owns or shares (for an admin all), and
+    /// the session's own.
+    fn clusters(&self) -> impl Iterator<Item = &Cluster> {
+        let clusters = self.catalog.clusters.values().map(|cluster| &**cluster);
+        let seen = clusters.filter(|cluster| {
+            cluster.id == self.cluster.id || self.may(|user| cluster.is_visible_to(user))
+        });
+        // The system cluster is not in the catalog.
+        let own = (!self.catalog.clusters.contains_key(&self.cluster.id)).then_some(&*self.cluster);
+        own.into_iter().chain(seen)
+    }
+
+    /// The name by which the session's user connects to a data cluster.
+    fn database_name(&self, cluster: &Cluster) -> String {
+        match cluster.id == self.cluster.id {
+            true => self.context.database.to_string(),
+            false => self.catalog.name_for(cluster, &self.user),
+        }
+    }
+
+    /// The name of the session's data cluster, which the standard calls the catalog.
+    fn catalog_name(&self) -> Value {
+        Value::text(&*self.context.database)
+    }
+
+    /// The oid of the role that owns the session's data cluster.
+    fn owner(&self) -> u32 {
+        self.cluster.owner.oid()
+    }
+
+    /// Returns a stored expression over a table as `pg_get_expr` does.
+    fn shown(&self, stored: &str, table: &Table) -> String {
+        shown::expression(stored, Some(table), &self.context, false).text
+    }
+
+    /// Returns the query of a view as `pg_get_viewdef` does. The system's own have none.
+    fn query_of(&self, heading: &Table) -> Value {
+        let view = self.schema.views.get(&heading.id);
+        view.map_or(Value::Null, |it| {
+            Value::text(shown::view_query(it, &self.context, false, 0))
+        })
+    }
+
+    fn role_name(&self, oid: u32) -> String {
+        let name = names::role_name(oid, &self.catalog.users);
+        name.map_or_else(|| format!("unknown (OID={oid})"), str::to_owned)
+    }
+
+    /// The columns that each check of a table uses, in the order of the table.
+    fn columns_of_checks(&self, table: &Table) -> Vec<Vec<ColumnId>> {
+        if table.checks.is_empty() {
+            return Vec::new();
+        }
+        let table = Arc::new(table.clone());
+        let checks = table.checks.iter();
+        checks
+            .map(|check| self.used_columns(&table, &check.expression))
+            .collect()
+    }
+
+    fn used_columns(&self, table: &Arc<Table>, expression: &str) -> Vec<ColumnId> {
+        let bound = bind::table_expression(expression, table, &self.binding());
+        bound.map_or_else(|_| Vec::new(), |it| columns_in(&it.0, table))
+    }
+
+    fn binding(&self) -> Binding<'_> {
+        Binding {
+            schema: &self.schema,
+            system: &self.system,
+            context: &self.context,
+        }
+    }
+}
+
+/// The columns that an expression over a table uses, in the order of the table.
+fn columns_in(expression: &Expression, table: &Table) -> Vec<ColumnId> {
+    let mut places = BTreeSet::new();
+    visit::columns(expression, &mut |_, place| {
+        places.insert(place);
+    });
+    let columns = places.iter().filter_map(|place| table.columns.get(*place));
+    columns.map(|it| it.id).collect()
+}
+
+/// What the leader knows about a node, as `pyql.nodes` shows it.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    pub state: &'static str,
+    /// The number of log entries that it lacks.
+    pub behind: Option<u64>,
+}
+
+/// One replica as `pyql.replicas` shows it.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaView {
+    /// `None` while a database brings its tables.
+    pub id: Option<ReplicaId>,
+    /// The name of its data cluster.
+    pub cluster: String,
+    pub endpoint: uuid::Uuid,
+    pub engine: &'static str,
+    pub state: &'static str,
+    pub applied: u64,
+    pub durable: u64,
+    pub behind: u64,
+    pub in_flight: u64,
+    pub phase: Option<&'static str>,
+    /// The progress of a copy: rows copied, total rows, speed and time left.
+    pub rows_done: Option<u64>,
+    pub rows_total: Option<u64>,
+    pub rows_per_second: Option<f64>,
+    pub seconds_left: Option<f64>,
+    pub reason: Option<String>,
+    /// The host and port of the node or program that serves it.
+    pub address: String,
+    /// For how long it may still answer strong reads.
+    pub lease_seconds: Option<f64>,
+    /// Whether its program is called with TLS; `None` for the replica of a node.
+    pub encrypted: Option<bool>,
+}
+
+/// An advisory lock as `pg_locks` shows it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct LockView {
+    pub process: i32,
+    pub lock: AdvisoryLock,
+    pub is_granted: bool,
+}
+
+/// The system's relations.
+pub struct System {
+    schema: Arc<Schema>,
+    filled: Filled,
+}
+
+impl Default for System {
+    fn default() -> System {
+        System::new()
+    }
+}
+
+impl System {
+    pub fn new() -> System {
+        let mut schema = Schema::default();
+        for relation in relation::all() {
+            schema
+                .tables
+                .insert(relation.table.id, Arc::new(relation.table.clone()));
+        }
+        System {
+            schema: Arc::new(schema),
+            filled: Filled::default(),
+        }
+    }
+
+    /// The relations as a schema, for the planner.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// Runs a query over system relations.
+    pub fn read(
+        &self,
+        view: &CatalogView,
+        query: &Query,
+        parameters: &Arc<[Value]>,
+        context: &Arc<Context>,
+    ) -> Result<Vec<Row>> {
+        let mut kept = match self.filled.take(view) {
+            Some(kept) => kept,
+            None => {
+                let connection = rusqlite::Connection::open_in_memory().map_err(failed)?;
+                query::prepare_connection(&connection).map_err(failed)?;
+                Kept::new(connection, view)
+            }
+        };
+        let mut volatile = Vec::new();
+        let mut is_complete = Ok(());
+        for id in dialect::tables(query) {
+            let named = |relation: &&Relation| relation.table.id == id;
+            let Some(relation) = relation::all().iter().find(named) else {
+                continue;
+            };
+            if kept.relations.contains(&id) {
+                continue;
+            }
+            let rows = relation.rows(view);
+            // Once the work must end, texts no longer parse, and the rows from them are missing.
+            is_complete = limits::scope::check();
+            if is_complete.is_err() {
+                break;
+            }
+            fill(&kept.connection, relation, rows).map_err(failed)?;
+            if filled::is_cacheable(relation) {
+                kept.relations.insert(id);
+            } else {
+                volatile.push(relation);
+            }
+        }
+        let rows = is_complete.and_then(|()| run(&mut kept.connection, query, parameters, context));
+        for relation in volatile {
+            let name = dialect::stored_name(&relation.table);
+            let dropped = kept.connection.execute_batch(&format!("DROP TABLE {name}"));
+            dropped.map_err(failed)?;
+        }
+        self.filled.put(kept);
+        rows
+    }
+}
+
+/// Runs a query over relations that have been filled.
+fn run(
+    connection: &mut rusqlite::Connection,
+    query: &Query,
+    parameters: &Arc<[Value]>,
+    context: &Arc<Context>,
+) -> Result<Vec<Row>> {
+    let rendered = Arc::new(dialect::render(query, &Overlaid::new())?);
+    let execution = Arc::new(Execution {
+        rendered,
+        parameters: parameters.clone(),
+        context: context.clone(),
+        overlay: None,
+    });
+    // What the query may take is looked at only while it runs, so that filled
+    // relations are kept when it may not go on.
+    let stop = || limits::spend(UNITS_PER_TICK).is_err();
+    let handled = connection.progress_handler(STEPS_PER_TICK, Some(stop));
+    handled.map_err(failed)?;
+    let rows = query::collect(connection, &execution);
+    let handled = connection.progress_handler(0, None::<fn() -> bool>);
+    handled.map_err(failed)?;
+    rows.map_err(|failure| match failure {
+        Failure::Statement(error) => error,
+        Failure::Interrupted => Error::new(SqlState::QUERY_CANCELED, "the query was interrupted"),
+        Failure::Database(cause) => failed(cause),
+    })
+}
+
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::of_engine(
+        SqlState::INTERNAL_ERROR,
+        "the system relations cannot be read",
+        cause,
+    )
+}
+
+fn fill(
+    connection: &rusqlite::Connection,
+    relation: &Relation,
+    rows: Vec<Row>,
+) -> rusqlite::Result<()> {
+    let table = &relation.table;
+    let name = dialect::stored_name(table);
+    let columns = table.columns.iter().map(|column| {
+        let collation = values::collation(&column.ty).map(|name| format!(" COLLATE {name}"));
+        format!(
+            "{}{}",
+            dialect::quoted(&column.name),
+            collation.unwrap_or_default()
+        )
+    });
+    let columns: Vec<String> = columns.collect();
+    // Insert all rows in one transaction; otherwise each insert would be one.
+    connection.execute_batch(&format!("CREATE TABLE {name} ({})", columns.join(", ")))?;
+    let transaction = connection.unchecked_transaction()?;
+    let places = vec!["?"; table.columns.len()].join(", ");
+    let mut insert = connection.prepare(&format!("INSERT INTO {name} VALUES ({places})"))?;
+    for row in rows {
+        insert.execute(rusqlite::params_from_iter(row.iter().map(values::encode)))?;
+    }
+    drop(insert);
+    transaction.commit()
+}

@@ -1,0 +1,210 @@
+//! A VFS for tests that injects failures into the file operations of one
+//! database. After it is registered, all connections of the test process use
+//! it.
+
+use std::ffi::{CStr, c_int};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use rusqlite::ffi::{self, sqlite3_int64};
+
+use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+
+/// Operations that can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Open,
+    Read,
+    Write,
+    Sync,
+    Truncate,
+    Size,
+    Lock,
+    Unlock,
+    ShmMap,
+    ShmLock,
+}
+
+/// How an operation fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Manner {
+    /// It has no effect.
+    Before,
+    /// It has its full effect.
+    After,
+    /// Half of the bytes are written.
+    Torn,
+    /// This and all later operations fail without any effect.
+    Lasting,
+}
+
+/// A failure to inject.
+#[derive(Clone, Debug)]
+pub struct Fault {
+    /// The path of the database. It also matches the names of its log files,
+    /// which begin with it.
+    pub path: String,
+    pub operation: Operation,
+    /// The number of operations that succeed before.
+    pub after: usize,
+    pub code: c_int,
+    pub manner: Manner,
+}
+
+struct Plan {
+    number: usize,
+    fault: Fault,
+    left: usize,
+    hits: usize,
+}
+
+static PLANS: Mutex<Vec<Plan>> = Mutex::new(Vec::new());
+static ARMED: AtomicUsize = AtomicUsize::new(0);
+static NUMBERS: AtomicUsize = AtomicUsize::new(0);
+
+/// Keeps a failure active until dropped.
+pub struct Armed(usize);
+
+pub fn arm(fault: Fault) -> Armed {
+    let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
+    let left = fault.after;
+    PLANS.lock().push(Plan {
+        number,
+        fault,
+        left,
+        hits: 0,
+    });
+    ARMED.fetch_add(1, Ordering::SeqCst);
+    Armed(number)
+}
+
+impl Armed {
+    /// The number of operations that have failed.
+    pub fn hits(&self) -> usize {
+        let plans = PLANS.lock();
+        let plan = plans.iter().find(|plan| plan.number == self.0);
+        plan.map_or(0, |plan| plan.hits)
+    }
+}
+
+impl Armed {
+    /// Deactivates the failure.
+    pub fn disarm(&self) {
+        let mut plans = PLANS.lock();
+        for plan in plans.iter_mut().filter(|plan| plan.number == self.0) {
+            plan.left = usize::MAX;
+        }
+    }
+}
+
+impl Drop for Armed {
+    fn drop(&mut self) {
+        PLANS.lock().retain(|plan| plan.number != self.0);
+        ARMED.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+fn strike(path: &str, operation: Operation) -> Option<(c_int, Manner)> {
+    if ARMED.load(Ordering::SeqCst) == 0 {
+        return None;
+    }
+    let mut plans = PLANS.lock();
+    let plan = plans
+        .iter_mut()
+        .find(|plan| plan.fault.operation == operation && path.starts_with(&plan.fault.path))?;
+    if plan.left > 0 {
+        plan.left -= 1;
+        return None;
+    }
+    if plan.hits > 0 && plan.fault.manner != Manner::Lasting {
+        return None;
+    }
+    plan.hits += 1;
+    Some((plan.fault.code, plan.fault.manner))
+}
+
+/// Registers this VFS as the default, once per process.
+pub fn register() {
+    static REGISTERED: OnceLock<()> = OnceLock::new();
+    REGISTERED.get_or_init(|| {
+        vfs::register::<Injected>(c"pyql-faults", true).expect("SQLite takes the VFS");
+    });
+}
+
+/// A file whose operations can fail.
+struct Injected {
+    path: String,
+}
+
+impl Injected {
+    /// Runs an operation, unless a test wants it to fail.
+    fn run<T>(&self, operation: Operation, run: impl FnOnce() -> Io<T>) -> Io<T> {
+        match strike(&self.path, operation) {
+            None => run(),
+            Some((code, Manner::After)) => run().and(Err(code)),
+            Some((code, _)) => Err(code),
+        }
+    }
+}
+
+impl FileLayer for Injected {
+    fn open(path: Option<&CStr>, _flags: c_int) -> Opening<Injected> {
+        let path = path.map_or_else(String::new, |path| path.to_string_lossy().into_owned());
+        match strike(&path, Operation::Open) {
+            Some((code, _)) => Opening::Fail(code),
+            None => Opening::Layered(Injected { path }),
+        }
+    }
+
+    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+        self.run(Operation::Read, || below.read(buffer, offset))
+    }
+
+    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+        let Some((code, manner)) = strike(&self.path, Operation::Write) else {
+            return below.write(bytes, offset);
+        };
+        let written = match manner {
+            Manner::Before | Manner::Lasting => 0,
+            Manner::After => bytes.len(),
+            Manner::Torn => bytes.len() / 2,
+        };
+        if written > 0 {
+            let _ = below.write(&bytes[..written], offset);
+        }
+        Err(code)
+    }
+
+    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+        self.run(Operation::Truncate, || below.truncate(size))
+    }
+
+    fn sync(&mut self, below: Below<'_>, flags: c_int) -> Io {
+        self.run(Operation::Sync, || below.sync(flags))
+    }
+
+    fn size(&mut self, below: Below<'_>) -> Io<sqlite3_int64> {
+        self.run(Operation::Size, || below.size())
+    }
+
+    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+        self.run(Operation::Lock, || below.lock(level))
+    }
+
+    fn unlock(&mut self, below: Below<'_>, level: c_int) -> Io {
+        self.run(Operation::Unlock, || below.unlock(level))
+    }
+
+    fn before_shm_map(&mut self) -> Io {
+        self.run(Operation::ShmMap, || Ok(()))
+    }
+
+    /// Unlocking does not fail, because SQLite ignores its result.
+    fn before_shm_lock(&mut self, flags: c_int) -> Io {
+        match flags & ffi::SQLITE_SHM_UNLOCK {
+            0 => self.run(Operation::ShmLock, || Ok(())),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! A VFS that buffers what a writer appends to its write-ahead log.
+//!
+//! SQLite writes each frame of its log with two calls. This VFS keeps appended
+//! frames in memory until SQLite syncs the log, which it does before it reports
+//! a commit, and then writes them together. The sync of a commit writes the
+//! data without fsync: commits survive the end of the process, but a power loss
+//! only after `pyql_sqlite::checkpoint` has synced them. The sync of a checkpoint
+//! is a real one. With `synchronous = FULL` SQLite requests both, and with
+//! `checkpoint_fullfsync` their flags differ. With `fullfsync`, the sync of a
+//! commit is a real one too, and the file is filled with zeros in advance: a
+//! sync is faster if the file system does not have to record a new file size.
+//! SQLite does not treat the zeros after the last frame as a frame.
+//!
+//! All other files use the default VFS. The interface between SQLite and a VFS
+//! is described at <https://www.sqlite.org/c3ref/vfs.html>.
+//!
+//! Not handled: several writers of one log. SQLite's locks prevent them.
+
+use std::ffi::{CStr, c_int};
+use std::sync::OnceLock;
+
+use rusqlite::ffi::{self, sqlite3_int64};
+
+use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+
+/// The name of the VFS for opening a connection.
+pub const NAME: &CStr = c"pyql-gather";
+
+/// The settings that a connection with this VFS needs.
+pub const PRAGMAS: &str = "PRAGMA synchronous = FULL; PRAGMA checkpoint_fullfsync = ON;";
+
+/// The maximum number of buffered bytes. Larger writes are not buffered.
+const GATHERED_MAX: usize = 1 << 20;
+
+/// The number of bytes that are written with one call. SQLite itself does not
+/// write much more at once, and its VFS for Unix uses only 17 bits for the
+/// length.
+const CALL_MAX: usize = 1 << 16;
+
+/// The number of bytes that are filled with zeros after the end of the log, if
+/// commits are really synced.
+const FILLED_AHEAD: sqlite3_int64 = 1 << 20;
+
+/// The bits of a sync's flags that contain its type.
+const SYNC_KIND: c_int = 0x0f;
+
+/// Registers the VFS, once per process.
+pub fn register() -> Result<(), String> {
+    static REGISTERED: OnceLock<Result<(), String>> = OnceLock::new();
+    REGISTERED.get_or_init(make).clone()
+}
+
+fn make() -> Result<(), String> {
+    super::wal_index::protect()?;
+    #[cfg(any(test, feature = "testing"))]
+    super::faults::register();
+    vfs::register::<Gathered>(NAME, false)
+}
+
+/// Buffered bytes, to be written to the file at `start`.
+#[derive(Default)]
+struct Gathered {
+    start: sqlite3_int64,
+    bytes: Vec<u8>,
+    /// The size of the file when it was last measured. After a `stat`, Linux records
+    /// the exact time of the next write, and a sync then has one more block to write.
+    known_size: sqlite3_int64,
+}
+
+impl Gathered {
+    fn end(&self) -> sqlite3_int64 {
+        self.start.saturating_add(self.bytes.len() as sqlite3_int64)
+    }
+
+    fn continues(&self, offset: sqlite3_int64, length: usize) -> bool {
+        offset == self.end() && self.bytes.len() + length <= GATHERED_MAX
+    }
+
+    /// Writes the buffered bytes. If that fails they are discarded, because the
+    /// error also ends the transaction.
+    fn flush(&mut self, below: Below<'_>) -> Io {
+        let mut written = Ok(());
+        for chunk in self.bytes.chunks(CALL_MAX) {
+            written = below.write(chunk, self.start);
+            if written.is_err() {
+                break;
+            }
+            self.start += chunk.len() as sqlite3_int64;
+        }
+        self.bytes.clear();
+        written
+    }
+
+    /// Fills the file with zeros after the bytes that were just written. This
+    /// connection is the only writer. Errors are ignored, because the next
+    /// commit tries it again.
+    fn fill_ahead(&mut self, below: Below<'_>) {
+        static ZEROS: [u8; CALL_MAX] = [0; CALL_MAX];
+        let written = self.end();
+        if written < self.known_size {
+            return;
+        }
+        let Ok(size) = below.size() else { return };
+        self.known_size = size;
+        if written < size {
+            return;
+        }
+        let mut offset = written;
+        while offset < written + FILLED_AHEAD && below.write(&ZEROS, offset).is_ok() {
+            offset += CALL_MAX as sqlite3_int64;
+        }
+    }
+}
+
+impl FileLayer for Gathered {
+    fn open(_path: Option<&CStr>, flags: c_int) -> Opening<Gathered> {
+        match flags & ffi::SQLITE_OPEN_WAL {
+            0 => Opening::Plain,
+            _ => Opening::Layered(Gathered::default()),
+        }
+    }
+
+    fn close(&mut self, below: Below<'_>) -> Io {
+        self.flush(below)
+    }
+
+    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+        if offset < self.end() && offset + buffer.length() > self.start {
+            self.flush(below)?;
+        }
+        below.read(buffer, offset)
+    }
+
+    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+        super::work::note();
+        if offset == 0 {
+            // The log begins again, and another connection may have truncated it.
+            self.known_size = 0;
+        }
+        if !self.continues(offset, bytes.len()) {
+            self.flush(below)?;
+            self.start = offset;
+        }
+        if bytes.len() > GATHERED_MAX {
+            return below.write(bytes, offset);
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+        self.flush(below)?;
+        self.known_size = 0;
+        below.truncate(size)
+    }
+
+    fn sync(&mut self, below: Below<'_>, flags: c_int) -> Io {
+        let commits = !self.bytes.is_empty();
+        self.flush(below)?;
+        if flags & SYNC_KIND != ffi::SQLITE_SYNC_FULL {
+            return Ok(());
+        }
+        if commits {
+            self.fill_ahead(below);
+        }
+        below.sync(flags)
+    }
+
+    fn size(&mut self, below: Below<'_>) -> Io<sqlite3_int64> {
+        self.flush(below)?;
+        below.size()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rusqlite::{Connection, OpenFlags};
+
+    use super::*;
+
+    fn writer(path: &std::path::Path) -> Connection {
+        register().expect("SQLite takes the VFS");
+        let connection = Connection::open_with_flags_and_vfs(path, OpenFlags::default(), NAME)
+            .expect("the file opens");
+        connection
+            .execute_batch("PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0")
+            .expect("a log");
+        connection.execute_batch(PRAGMAS).expect("settings");
+        connection
+    }
+
+    /// Other connections see committed changes immediately and do not see
+    /// uncommitted ones. The writer can read its own frames before they are
+    /// written.
+    #[test]
+    fn commits_reach_the_file() {
+        let directory = tempfile::tempdir().expect("temporary directories can be made");
+        let path = directory.path().join("a.db");
+        let one = writer(&path);
+        // With a small cache, SQLite writes frames to the log before the
+        // commit.
+        one.execute_batch("PRAGMA cache_size = 8; CREATE TABLE t (a INTEGER PRIMARY KEY, b)")
+            .expect("a table");
+        let other = Connection::open(&path).expect("the file opens");
+        let count = |connection: &Connection| -> i64 {
+            connection
+                .query_row("SELECT count(b) FROM t", [], |row| row.get(0))
+                .expect("a count")
+        };
+        for round in 1..=20i64 {
+            one.execute_batch("BEGIN").expect("begins");
+            one.execute(
+                "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500) \
+                 INSERT INTO t (b) SELECT randomblob(100) FROM n",
+                [],
+            )
+            .expect("rows");
+            assert_eq!(count(&one), round * 500);
+            assert_eq!(count(&other), (round - 1) * 500);
+            one.execute_batch("SAVEPOINT s; UPDATE t SET b = NULL; ROLLBACK TO s; COMMIT")
+                .expect("commits");
+            assert_eq!(count(&other), round * 500);
+            if round % 7 == 0 {
+                let checkpoint = "PRAGMA wal_checkpoint(RESTART)";
+                one.query_row(checkpoint, [], |_| Ok(())).expect("moves");
+            }
+        }
+        // This is like the state after `kill -9`: another connection opens what
+        // is on disk.
+        let check: String = other
+            .query_row("PRAGMA integrity_check", [], |row| row.get(0))
+            .expect("a check");
+        assert_eq!(check, "ok");
+        drop(one);
+        assert_eq!(count(&other), 10_000);
+    }
+
+    /// If commits are really synced, the log file is longer than its contents.
+    /// The bytes after the last frame are ignored.
+    #[test]
+    fn a_log_is_filled_ahead() {
+        let directory = tempfile::tempdir().expect("temporary directories can be made");
+        let path = directory.path().join("a.db");
+        let one = writer(&path);
+        one.execute_batch("PRAGMA fullfsync = ON; CREATE TABLE t (a INTEGER PRIMARY KEY, b)")
+            .expect("a table");
+        let log = || std::fs::metadata(path.with_extension("db-wal")).map_or(0, |it| it.len());
+        let filled = log();
+        assert!(filled > FILLED_AHEAD as u64, "{filled}");
+        let mut sizes = std::collections::BTreeSet::new();
+        for round in 1..=300 {
+            one.execute("INSERT INTO t (b) VALUES (randomblob(10000))", [])
+                .expect("a row");
+            sizes.insert(log());
+            if round == 150 {
+                let copy = directory.path().join("b.db");
+                std::fs::copy(&path, &copy).expect("a copy");
+                std::fs::copy(path.with_extension("db-wal"), copy.with_extension("db-wal"))
+                    .expect("a copy");
+                let found = Connection::open(&copy).expect("as after a crash");
+                let count: i64 = found
+                    .query_row("SELECT count(*) FROM t", [], |row| row.get(0))
+                    .expect("a count");
+                assert_eq!(count, round);
+                let checkpoint = "PRAGMA wal_checkpoint(RESTART)";
+                one.query_row(checkpoint, [], |_| Ok(())).expect("moves");
+            }
+        }
+        assert!(sizes.len() <= 4, "it grows in few steps: {sizes:?}");
+    }
+}

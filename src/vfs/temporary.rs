@@ -1,0 +1,102 @@
+//! A VFS that counts the temporary files of statements, which SQLite uses to
+//! sort, group or store rows that do not fit into its caches. If a session
+//! exceeds its limit, SQLite gets `SQLITE_FULL`, and the statement ends with
+//! 53400.
+//!
+//! The database file itself may be read ahead; see [`super::read_ahead`]. All other files use the
+//! default VFS.
+
+use std::ffi::{CStr, c_int};
+use std::sync::OnceLock;
+
+use pyql_base::limits::{TemporaryFile, scope};
+use rusqlite::ffi::{self, sqlite3_int64};
+
+use super::read_ahead::Version;
+use super::vfs::{self, Below, Buffer, FileLayer, Io, Opening};
+
+const NAME: &CStr = c"pyql-temporary";
+
+/// Registers the VFS, once per process, and returns its name for opening
+/// connections. If that fails, returns the default VFS, and nothing is counted.
+pub fn name() -> &'static CStr {
+    static REGISTERED: OnceLock<&'static CStr> = OnceLock::new();
+    REGISTERED.get_or_init(|| match make() {
+        Ok(()) => NAME,
+        Err(error) => {
+            tracing::warn!(error, "temporary files are not counted");
+            c"unix"
+        }
+    })
+}
+
+fn make() -> Result<(), String> {
+    #[cfg(any(test, feature = "testing"))]
+    super::faults::register();
+    vfs::register::<ReaderFile>(NAME, false)
+}
+
+enum ReaderFile {
+    Temporary(TemporaryFile),
+    Database(Version),
+}
+
+impl FileLayer for ReaderFile {
+    fn open(path: Option<&CStr>, flags: c_int) -> Opening<ReaderFile> {
+        Opening::Layered(match (path, scope::limits()) {
+            (None, Some(limits)) => ReaderFile::Temporary(TemporaryFile::new(&limits)),
+            (Some(_), _) if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
+                ReaderFile::Database(Version::of_new_file())
+            }
+            _ => return Opening::Plain,
+        })
+    }
+
+    fn read(&mut self, below: Below<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
+        match self {
+            ReaderFile::Temporary(_) => below.read(buffer, offset),
+            ReaderFile::Database(version) => version.read(below, buffer, offset),
+        }
+    }
+
+    fn write(&mut self, below: Below<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+        let end = offset.saturating_add(bytes.len() as sqlite3_int64);
+        let end = u64::try_from(end).unwrap_or(0);
+        match self {
+            ReaderFile::Database(version) => version.advance(),
+            ReaderFile::Temporary(file) if end > file.bytes() => {
+                if let Err(error) = file.resize(end) {
+                    scope::end(error);
+                    return Err(ffi::SQLITE_FULL);
+                }
+            }
+            ReaderFile::Temporary(_) => {}
+        }
+        below.write(bytes, offset)
+    }
+
+    fn truncate(&mut self, below: Below<'_>, size: sqlite3_int64) -> Io {
+        below.truncate(size)?;
+        let size = u64::try_from(size).unwrap_or(0);
+        if let ReaderFile::Temporary(file) = self
+            && size < file.bytes()
+        {
+            // Shrinking never fails.
+            let _ = file.resize(size);
+        }
+        Ok(())
+    }
+
+    fn lock(&mut self, below: Below<'_>, level: c_int) -> Io {
+        self.before_shm_lock(level)?;
+        below.lock(level)
+    }
+
+    /// Every snapshot begins with a lock.
+    fn before_shm_lock(&mut self, _: c_int) -> Io {
+        if let ReaderFile::Database(version) = self {
+            version.advance();
+        }
+        Ok(())
+    }
+}
