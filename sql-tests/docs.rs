@@ -172,13 +172,13 @@ fn a_newcomer_can_follow_readme_and_the_tour() {
 }
 
 #[test]
-#[ignore = "builds a release; runs with PYQL_TEST_ALL=1"]
+#[ignore = "builds a release; runs with ./test all"]
 fn a_newcomer_can_begin_with_an_empty_clone() {
     run("walk", &[]);
 }
 
 #[test]
-#[ignore = "needs a Docker engine; runs with PYQL_TEST_ALL=1"]
+#[ignore = "needs a Docker engine; runs with ./test all"]
 fn the_debian_package_is_installed_and_purged() {
     run("package", &[PROGRAM]);
 }

@@ -48,13 +48,13 @@ macro_rules! faults {
             use super::{Fault, Members, run};
 
             #[test]
-            #[ignore = "long; runs with PYQL_TEST_ALL=1"]
+            #[ignore = "long; runs with ./test all"]
             fn alone() {
                 run(Fault::$fault, Members::Stay, 3);
             }
 
             #[test]
-            #[ignore = "long; runs with PYQL_TEST_ALL=1"]
+            #[ignore = "long; runs with ./test all"]
             fn while_members_change() {
                 run(Fault::$fault, Members::Change, 1);
             }
@@ -86,11 +86,11 @@ fn a_selection() {
 }
 
 #[test]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 fn upgrade_from_the_previous_version() {
     match previous_program() {
         Some(_) => run(Fault::Upgrade, Members::Stay, 1),
-        None => say("LEFT OUT: the upgrade, because PYQL_PREVIOUS names no program"),
+        None => crate::left_out("the upgrade, because PYQL_PREVIOUS names no program"),
     }
 }
 

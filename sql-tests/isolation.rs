@@ -23,7 +23,7 @@ use play::{Server, Stage, Transcript};
 use postgres::Postgres;
 use spec::{Case, Difference, Spec};
 
-/// One in this many cases runs, unless `PYQL_TEST_ALL` or `ISOLATION` is set.
+/// One in this many cases runs, unless `PYQL_TEST_ALL` or `ISOLATION` is set. The seed chooses which.
 const STRIDE: usize = 3;
 
 /// The number of cases that run at the same time. They mostly wait.
@@ -48,7 +48,12 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     let chosen = std::env::var("ISOLATION").is_ok();
     let all = std::env::var_os("PYQL_TEST_ALL").is_some();
     let stride = if all || chosen { 1 } else { STRIDE };
-    let cases = specs.iter().flat_map(Spec::cases).step_by(stride);
+    let first = crate::seed().wrapping_sub(1) as usize % stride;
+    let cases = specs
+        .iter()
+        .flat_map(Spec::cases)
+        .skip(first)
+        .step_by(stride);
     let cases: Arc<Vec<Case>> = Arc::new(cases.collect());
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = tokio::task::JoinSet::new();

@@ -22,7 +22,7 @@ fn manifests_match_the_schemas() {
 }
 
 #[test]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 fn rehearsal_with_containers() {
     run("rehearsal.py");
 }

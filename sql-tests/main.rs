@@ -199,7 +199,7 @@ async fn built_in_objects_are_listed_as_by_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn pgadmin_shows_what_it_shows_of_postgresql() {
     report(endpoints::pgadmin_works().await.err().as_slice());
 }
@@ -255,7 +255,7 @@ async fn clients_of_a_mixed_data_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn many_clients_of_mixed_data_clusters() {
     for seed in seed() + 1..seed() + 9 {
         report(&endpoints::clients_of_mixed(seed).await);
@@ -268,7 +268,7 @@ async fn scripts_on_mysql_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn quick_restarts_leave_no_client_waiting() {
     report(&endpoints::mysql::quick_restarts().await);
 }
@@ -284,7 +284,7 @@ async fn faults_of_mysql_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn bad_networks_around_mysql_lose_nothing() {
     report(&endpoints::networks_lose_nothing(Engine::Mysql).await);
 }
@@ -361,7 +361,7 @@ async fn drivers_of_java_javascript_and_ruby_work_unmodified() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs more packages; runs with PYQL_TEST_ALL=1"]
+#[ignore = "needs more packages; runs with ./test all"]
 async fn drivers_of_php_and_perl_work_unmodified() {
     report(&drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await);
 }
@@ -386,6 +386,12 @@ fn accepted_definitions_survive_a_dump() {
     report(&Vec::from_iter(survived.err()));
 }
 
+/// Says that a part of a test has not run. The line is printed although the test passes.
+fn left_out(what: &str) {
+    use std::io::Write;
+    writeln!(std::io::stderr(), "LEFT OUT: {what}").expect("the output is open");
+}
+
 /// The seed of random tests. `PYQL_TEST_SEED` selects another one.
 fn seed() -> u64 {
     let chosen = std::env::var("PYQL_TEST_SEED").ok();
@@ -393,7 +399,7 @@ fn seed() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn large_tables_arrive_in_joined_databases() {
     report(&endpoints::large_tables_arrive().await);
 }
@@ -423,14 +429,14 @@ async fn silent_damage_is_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn a_lost_tie_keeps_the_differing_rows() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&verify::a_lost_tie_keeps_the_differing_rows(data.path()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn the_log_is_compacted() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&compact::the_log_is_compacted(data.path()).await);
@@ -467,7 +473,7 @@ async fn kills_leave_no_partial_migration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn large_transactions_use_little_memory() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&bulk::large_transactions(data.path()).await);
@@ -509,14 +515,14 @@ async fn a_large_sort_uses_little_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn lost_replicas_name_a_way_out() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&damage::lost_replicas_name_a_way_out(data.path()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn deleted_files_are_put_back() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&damage::deleted_files_are_put_back(data.path()).await);
@@ -553,14 +559,14 @@ async fn a_kill_at_the_first_start_leaves_a_sandbox() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn damage_does_not_spread_by_copies() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&verify::damage_does_not_spread_by_copies(data.path()).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn two_damaged_replicas_are_told_apart() {
     let data = tempfile::tempdir().expect("a directory can be made");
     report(&verify::two_damaged_replicas_are_told_apart(data.path()).await);
@@ -589,7 +595,7 @@ async fn long_functions_stop_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn large_values_stop_nobody() {
     report(&limits::large_values_stop_nobody().await);
 }
@@ -605,7 +611,7 @@ async fn temporary_files_have_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn kept_memory_has_a_limit() {
     report(&limits::kept_memory_has_a_limit().await);
 }

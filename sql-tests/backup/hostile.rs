@@ -180,8 +180,7 @@ async fn random_changes_of_a_backup_do_no_harm() {
     let sandbox = Sandbox::start();
     let tool = Tool::new(&sandbox, "demo", "demo1234");
     let (parts, client) = (parts(&sandbox, &tool).await, sandbox.client().await);
-    let seed =
-        std::env::var("PYQL_TEST_SEED").map_or(rand::random(), |it| it.parse().expect("a number"));
+    let seed = crate::seed();
     println!("seed {seed}");
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);
     for _ in 0..600 {

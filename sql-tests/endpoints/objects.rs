@@ -70,7 +70,7 @@ fn pagila(place: &Place) -> Option<PathBuf> {
     let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/schemas/pagila-schema.sql");
     let source = std::env::var_os("PAGILA").map_or(usual, PathBuf::from);
     let Ok(schema) = std::fs::read_to_string(&source) else {
-        println!("pagila is left out: there is no {}", source.display());
+        crate::left_out(&format!("Pagila, because there is no {}", source.display()));
         return None;
     };
     let (path, uses) = (

@@ -205,7 +205,7 @@ async fn nodes_are_removed_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn learners_serve_and_are_promoted() {
     let mut group = Group::start(1).await;
     for (format, expected) in [(1, 400), (1000, 200)] {
@@ -250,7 +250,7 @@ async fn learners_serve_and_are_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn a_node_without_its_disk_replaces_itself() {
     let group = Group::start(2).await;
     let free = TcpListener::bind("127.0.0.7:0")
@@ -318,7 +318,7 @@ async fn a_node_with_a_shortened_log_gets_a_new_id() {
 
 /// Each start has new ports.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn moved_nodes_are_found_without_a_leader() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;

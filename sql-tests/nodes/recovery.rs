@@ -75,7 +75,7 @@ async fn a_survivor_begins_an_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 async fn a_survivor_out_of_sync_refuses_the_old_nodes() {
     let mut group = Group::start(2).await;
     let free = std::net::TcpListener::bind("127.0.0.8:0")

@@ -237,9 +237,10 @@ fn random_faults_break_no_promise() {
 }
 
 #[test]
-#[ignore = "long; runs with PYQL_TEST_ALL=1"]
+#[ignore = "long; runs with ./test all"]
 fn many_more_seeds_break_no_promise() {
-    run_seeds(3..100);
+    let first = chosen_seeds().map_or(3, |seeds| seeds.end);
+    run_seeds(first..first + 97);
 }
 
 #[test]

@@ -31,7 +31,8 @@ fn needs<F>(rule: Rule, flaw: &str, scenario: fn(Arc<World>) -> F)
 where
     F: Future<Output = Verdict> + Send + 'static,
 {
-    for seed in chosen_seeds().unwrap_or(0..SEEDS_MAX) {
+    let first = chosen_seeds().map_or(0, |seeds| seeds.start);
+    for seed in first..first + SEEDS_MAX {
         assert_eq!(
             simulate(seed, None, scenario).verdict,
             Ok(()),
