@@ -1,0 +1,40 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  all:
+    runs-on: ubuntu-latest
+    # The tests compare with Debian's PostgreSQL 15, and make network namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+      # Some tests start containers, whose engine needs a file system of its own.
+      volumes:
+        - /var/lib/docker
+    env:
+      DOCKER_HOST: unix:///run/tests-docker.sock
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The test of upgrades builds the previous release.
+          fetch-depth: 0
+      - name: Start a Docker engine
+        run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -qq && apt-get install -y -qq docker.io docker-compose
+          dockerd --host "$DOCKER_HOST" >/tmp/dockerd.log 2>&1 &
+          timeout 60 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done'
+      - run: ./test all
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: target/tmp/logs
