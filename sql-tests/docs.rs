@@ -27,7 +27,13 @@ fn pages() -> Vec<PathBuf> {
     let docs = std::fs::read_dir(Path::new(ROOT).join("docs")).expect("it can be listed");
     let docs = docs.map(|entry| entry.expect("it can be read").path());
     let docs = docs.filter(|it| it.extension().is_some_and(|it| it == "md"));
-    let outside = ["README.md", "CHANGELOG.md"].map(|it| Path::new(ROOT).join(it));
+    let outside = [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+    ]
+    .map(|it| Path::new(ROOT).join(it));
     docs.chain(outside).collect()
 }
 
