@@ -184,17 +184,11 @@ async fn replace(
     let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
-        let pieces = log_rows(
-            job,
-            &cluster,
-            staged,
-            &ids,
-            PieceList {
-                of,
-                pieces: Vec::new(),
-            },
-        )
-        .await?;
+        let empty = PieceList {
+            of,
+            pieces: Vec::new(),
+        };
+        let pieces = log_rows(job, &cluster, staged, &ids, empty).await?;
         job.begin("waiting for other transactions", "");
         for table in old.tables.keys() {
             claim(ClaimKey::table(*table)).await?;

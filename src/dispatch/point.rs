@@ -233,15 +233,7 @@ impl Caller<'_> {
         let Some(key) = self.key(statement, &rules)? else {
             return Ok(None);
         };
-        if update
-            .set
-            .iter()
-            .any(|(place, _)| concerns_key(&rules, *place) || rules.generated.involves(*place))
-        {
-            return Ok(None);
-        }
-        // Only replicas see the new row. They have no clock, no settings and no limit on memory.
-        if !rules.has_quick_checks || !rules.checks.iter().all(|it| is_immutable(&it.expression)) {
+        if !replicas_can_check(update, &rules) {
             return Ok(None);
         }
         let (mut set, mut total) = (Vec::with_capacity(update.set.len()), Total::default());
@@ -315,6 +307,15 @@ impl Caller<'_> {
         // a special case.
         Ok((!values.iter().any(Value::is_null)).then_some(values))
     }
+}
+
+/// Whether the constraints allow that only replicas see the new row of an UPDATE. They look up
+/// no other rows, and have no clock, no settings and no limit on memory.
+fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
+    let mut assigned = update.set.iter().map(|(place, _)| *place);
+    !assigned.any(|place| concerns_key(rules, place) || rules.generated.involves(place))
+        && rules.has_quick_checks
+        && rules.checks.iter().all(|it| is_immutable(&it.expression))
 }
 
 fn changes_something(part: &Expression) -> bool {
